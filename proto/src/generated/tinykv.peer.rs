@@ -42,7 +42,7 @@ pub struct Frame {
     pub crc32c: u32,
 }
 /// A liveness signal between processes. It may be lost, and a later one supersedes it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Heartbeat {
     /// Identifies the sender's process start; increases with each restart.
     #[prost(uint64, tag = "1")]
@@ -59,6 +59,22 @@ pub struct Heartbeat {
     /// In a reply, the support that the sender grants.
     #[prost(message, optional, tag = "5")]
     pub promise: ::core::option::Option<SupportPromise>,
+    /// With `request`, the entries that the sender's leaders have committed since the last one.
+    #[prost(message, repeated, tag = "6")]
+    pub commits: ::prost::alloc::vec::Vec<Commit>,
+}
+/// A committed entry of a Raft group.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Commit {
+    /// The group.
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    /// The entry's term.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// The entry's index.
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
 }
 /// Asks that the receiver's peers that are bound to the sender's leaders do not vote for some time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -45,6 +45,7 @@ use parking_lot::Mutex;
 use tinykv_env::Env;
 use tinykv_process::identity::{Identity, Starts};
 use tinykv_process::spawn::Tasks;
+use tinykv_raft::{EntryId, GroupId};
 use tinykv_replica::{
     LivenessConfig, PeerMessage, StoreId, StoreLiveness, SupportChange, SupportRenewal, home_shard,
 };
@@ -140,6 +141,9 @@ pub(crate) trait Sink: Send + Sync + 'static {
 
     /// Reports a change of the support between this store and another.
     fn support(&self, _store: StoreId, _change: SupportChange) {}
+
+    /// Reports entries that another store's leaders have committed.
+    fn committed(&self, _commits: Vec<(GroupId, EntryId)>) {}
     /// Returns whether a shard has stopped processing its input.
     fn is_stuck(&self, _now: Duration) -> bool {
         false

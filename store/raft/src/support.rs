@@ -32,7 +32,7 @@ use tinykv_mutants::{Mutant, planted};
 
 use crate::message::TransferToken;
 use crate::raft::{Raft, RoleState};
-use crate::types::{PeerId, Term};
+use crate::types::{EntryId, PeerId, Term};
 
 /// One uninterrupted period in which a store supports another. The supporter's epochs increase, also
 /// across its restarts.
@@ -99,6 +99,17 @@ impl Raft {
                     && self.is_willing()
             }
         }
+    }
+
+    /// Returns the last committed entry, if this leader has not announced it to every peer. The
+    /// driver may pass it to their [`Raft::learn_commit`] instead of waiting for the next round.
+    pub fn unannounced_commit(&self) -> Option<EntryId> {
+        let RoleState::Leader(lead) = &self.role_state else {
+            return None;
+        };
+        let commit = self.log.commit();
+        let is_news = lead.progress.values().any(|it| it.commit_sent < commit);
+        is_news.then(|| self.log.id(commit))
     }
 
     /// Returns whether this bound peer has seen a campaign since its leader's last message. The

@@ -6,7 +6,7 @@ use std::vec::Drain;
 
 use bytes::Bytes;
 use tinykv_lsm::WriteBatch;
-use tinykv_raft::{GroupId, PeerId, SupportEpoch};
+use tinykv_raft::{EntryId, GroupId, PeerId, SupportEpoch};
 use tinykv_wal::Batch;
 
 use crate::effects::{
@@ -69,6 +69,8 @@ pub enum Effect<'a, R> {
     WantSupport(Vec<StoreId>),
     /// End an epoch of this store's support.
     Withdraw(SupportEpoch),
+    /// List these committed entries in the next heartbeat to each store.
+    ListCommits(Drain<'a, (StoreId, GroupId, EntryId)>),
 }
 
 impl<R> Effects<R> {
@@ -130,6 +132,9 @@ impl<R> Effects<R> {
             shell(Effect::Flush)?;
         }
         each(self.local.drain(..), Effect::Post, shell)?;
+        if !self.commits.is_empty() {
+            shell(Effect::ListCommits(self.commits.drain(..)))?;
+        }
         each(self.withdrawals.drain(..), Effect::Withdraw, shell)?;
         each(self.wanted_support.take(), Effect::WantSupport, shell)?;
         each(self.watched_stores.take(), Effect::Watch, shell)

@@ -79,6 +79,8 @@ pub struct Effects<R> {
     pub wanted_support: Option<Vec<StoreId>>,
     /// Epochs of this store's support that must end, so that bound peers can vote.
     pub withdrawals: Vec<SupportEpoch>,
+    /// Committed entries of settled leaders, to list in the next heartbeat to each store.
+    pub commits: Vec<(StoreId, GroupId, EntryId)>,
 }
 
 /// A message that was not processed.

@@ -123,6 +123,8 @@ pub enum Event {
     StoreLost(StoreId),
     /// The support between this store and another has changed ([`crate::StoreLiveness`]).
     Support(StoreId, SupportChange),
+    /// Committed entries that another store's heartbeat lists. The event may be lost.
+    Committed(Vec<(GroupId, EntryId)>),
     /// Sets this store's priority for leadership
     /// ([`ShardConfig::leader_priority`](crate::ShardConfig)). A low-priority store transfers its
     /// leaderships one by one, declines new ones, and leads a group only if no other store does.

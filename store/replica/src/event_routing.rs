@@ -34,6 +34,7 @@ impl Event {
             | Event::StoreFresh(_)
             | Event::StoreLost(_)
             | Event::Support(..)
+            | Event::Committed(_)
             | Event::SetLeaderPriority(_)
             | Event::PoolStuck
             | Event::NewPeersFrom(_)
@@ -42,9 +43,13 @@ impl Event {
         }
     }
 
-    /// Returns whether a group would miss this queued event if it left its shard now.
+    /// Returns whether a group needs this queued event, and would miss it if it left its shard now.
     pub fn prevents_move(&self) -> bool {
-        self.group().is_none() && !matches!(self, Event::Tick | Event::Persisted(_))
+        self.group().is_none()
+            && !matches!(
+                self,
+                Event::Tick | Event::Persisted(_) | Event::Committed(_)
+            )
     }
 
     /// Posts the event to the shard of its group, in parts to the shards of its groups, or else to
@@ -71,6 +76,11 @@ impl Event {
             Event::LogCut(cuts) => {
                 for (shard, part) in divide(cuts, shard_of) {
                     post(shard, Event::LogCut(part));
+                }
+            }
+            Event::Committed(commits) => {
+                for (shard, part) in divide(commits, shard_of) {
+                    post(shard, Event::Committed(part));
                 }
             }
             event => (0..shards).for_each(|shard| post(shard, event.clone())),

@@ -112,6 +112,10 @@ pub struct Replica<S: StateMachine> {
     heard: BTreeMap<PeerId, Duration>,
     rest: IdleState,
     pub(crate) timer: Timer,
+    /// On a leader, whether the shard will list its commit index in the next heartbeats.
+    is_listed: bool,
+    /// The last commit index that was listed.
+    listed_commit: LogIndex,
     /// The time to campaign, set when the leader's store is dead.
     campaign_at: Option<Duration>,
     /// The time that this peer waits after its vote hold, so that the peers campaign in turns.

@@ -129,6 +129,7 @@ impl<R> Default for Effects<R> {
             watched_stores: None,
             wanted_support: None,
             withdrawals: Vec::new(),
+            commits: Vec::new(),
         }
     }
 }

@@ -27,7 +27,7 @@ use crate::machine::{Reader, StateMachine, Write};
 use crate::presence::Presence;
 use crate::range_owners::RangeOwners;
 use crate::region::{Peer, StoreId};
-use crate::replica::{GroupStatus, Life, Replica};
+use crate::replica::{GroupStatus, Life, Pace, Replica};
 use crate::run::{Awaiting, Run};
 use crate::stall::StallDetector;
 use crate::store_support::HOLD_MAX;
@@ -68,6 +68,8 @@ pub struct Shard<S: StateMachine> {
     tombstones_awaiting_split: BTreeSet<GroupId>,
     sleepers: Sleepers,
     timers: TimerWheel,
+    /// Settled leaders whose followers may not know their commit index.
+    unannounced: Vec<GroupId>,
     supports: Supports,
     /// Whether some peer can make progress once the runs in `unpersisted` are durable.
     awaits_log: bool,
@@ -141,6 +143,7 @@ impl<S: StateMachine> Shard<S> {
             tombstones_awaiting_split: BTreeSet::new(),
             sleepers: Sleepers::default(),
             timers: TimerWheel::default(),
+            unannounced: Vec::new(),
             supports: Supports::default(),
             awaits_log: false,
             fresh: BTreeSet::new(),
@@ -347,6 +350,9 @@ impl<S: StateMachine> Shard<S> {
         self.awaits_log = self.awaits_log || !replica.ignores_log();
         let limit = self.config.hibernate_after_ticks;
         let pace = replica.pace(limit);
+        if pace == Pace::Slow && replica.begin_listing() {
+            self.unannounced.push(handle.group);
+        }
         self.sleepers
             .set_pace(handle.group, replica.timer.pace, pace);
         self.timers.schedule(handle.group, &mut replica.timer, pace);

@@ -6,8 +6,8 @@
 //! share a group that hibernates or is about to. Each process has one `StoreLiveness`. It does no
 //! I/O, and the shell drives it:
 //!
-//! 1. Call [`StoreLiveness::need`], [`StoreLiveness::want_support`] and [`StoreLiveness::withdraw`]
-//!    for the corresponding [effects](crate::Effect).
+//! 1. Call [`StoreLiveness::need`], [`StoreLiveness::want_support`], [`StoreLiveness::withdraw`] and
+//!    [`StoreLiveness::list_commits`] for the corresponding [effects](crate::Effect).
 //! 2. Call [`StoreLiveness::on_heartbeat`] with each incoming [`Heartbeat`].
 //! 3. Call [`StoreLiveness::poll`] after each of these and at every tick. It returns the heartbeats
 //!    to send, the leases to extend and the events to post to all shards.
@@ -20,7 +20,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tinykv_raft::SupportEpoch;
+use tinykv_raft::{EntryId, GroupId, SupportEpoch};
 
 use crate::region::StoreId;
 use crate::store_support::{
@@ -49,7 +49,7 @@ impl Default for LivenessConfig {
 }
 
 /// A heartbeat between two stores. It may be lost, and a later one supersedes it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The sender's boot number, which increases with each start.
     pub boot: u64,
@@ -61,6 +61,8 @@ pub struct Heartbeat {
     pub request: Option<SupportRequest>,
     /// In a reply, the support that the sender grants.
     pub promise: Option<SupportPromise>,
+    /// In a request for support, entries that the sender's leaders have committed since the last one.
+    pub commits: Vec<(GroupId, EntryId)>,
 }
 
 /// The work that a poll produces for the shell.
@@ -76,6 +78,8 @@ pub struct LivenessChanges {
     pub renewals: Vec<SupportRenewal>,
     /// Changes to report to all shards in this order, as [`crate::Event::Support`].
     pub support: Vec<(StoreId, SupportChange)>,
+    /// Entries to report as [`crate::Event::Committed`].
+    pub commits: Vec<(GroupId, EntryId)>,
 }
 
 /// The liveness state of all watched stores. The module documentation describes how to drive it.
@@ -148,6 +152,11 @@ impl StoreLiveness {
         self.support.want(shard, stores);
     }
 
+    /// Lists committed entries in the next request for each store's support.
+    pub fn list_commits(&mut self, commits: impl Iterator<Item = (StoreId, GroupId, EntryId)>) {
+        commits.for_each(|(store, group, entry)| self.support.list_commit(store, group, entry));
+    }
+
     /// Ends an epoch of this store's support.
     pub fn withdraw(&mut self, epoch: SupportEpoch, now: Duration) {
         self.support.withdraw(epoch, now);
@@ -160,6 +169,7 @@ impl StoreLiveness {
 
     /// Handles a heartbeat from another store.
     pub fn on_heartbeat(&mut self, from: StoreId, heartbeat: Heartbeat, now: Duration) {
+        self.news.commits.extend(heartbeat.commits);
         if heartbeat.is_call {
             let promise = heartbeat
                 .request
@@ -232,7 +242,9 @@ impl StoreLiveness {
             }
         }
         for (store, request) in calls {
+            let commits = request.map_or_else(Vec::new, |_| self.support.take_commits(store));
             let call = Heartbeat {
+                commits,
                 request,
                 ..self.heartbeat(true)
             };
@@ -253,6 +265,7 @@ impl StoreLiveness {
             is_call,
             request: None,
             promise: None,
+            commits: Vec::new(),
         }
     }
 }

@@ -5,6 +5,8 @@
 //! in a Raft round, the requester counts that time from its request and allows for drift.
 //! `store/raft/src/support.rs` states the invariant, and how peers become bound.
 //!
+//! A request also lists the commit indexes that have moved, so a write needs no round to announce it.
+//!
 //! An epoch is withdrawn when its requests stop, when the requester restarts, or when a bound peer
 //! suspects its leader. A store whose shard is stuck sends no heartbeats, so it loses its support.
 
@@ -12,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tinykv_mutants::{Mutant, planted};
-use tinykv_raft::SupportEpoch;
+use tinykv_raft::{EntryId, GroupId, SupportEpoch};
 
 use crate::region::StoreId;
 
@@ -35,6 +37,9 @@ const LOST_AFTER: Duration = Duration::from_millis(350);
 /// Silence after which support is withdrawn. It is just below the shortest election timeout, and
 /// leaves the leaders time to resume their heartbeats.
 const WITHDRAW_AFTER: Duration = Duration::from_millis(450);
+
+/// Maximum number of commits that one heartbeat lists. Rounds announce the others.
+const COMMITS_MAX: usize = 1 << 16;
 
 /// A request for support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +101,8 @@ pub(crate) struct StoreSupport {
     wanted: BTreeMap<usize, Vec<StoreId>>,
     /// The time of the next request to each wanted store.
     request_at: BTreeMap<StoreId, Duration>,
+    /// The commits to list in that request.
+    commits: BTreeMap<StoreId, Vec<(GroupId, EntryId)>>,
     given: BTreeMap<StoreId, Given>,
     received: BTreeMap<StoreId, Received>,
     pub(crate) renewals: Vec<SupportRenewal>,
@@ -133,6 +140,7 @@ impl StoreSupport {
             last_epoch: SupportEpoch(first),
             wanted: BTreeMap::new(),
             request_at: BTreeMap::new(),
+            commits: BTreeMap::new(),
             given: BTreeMap::new(),
             received: BTreeMap::new(),
             renewals: Vec::new(),
@@ -150,9 +158,21 @@ impl StoreSupport {
         self.wanted.insert(shard, stores);
         let wanted: BTreeSet<StoreId> = self.wanted.values().flatten().copied().collect();
         self.request_at.retain(|store, _| wanted.contains(store));
+        self.commits.retain(|store, _| wanted.contains(store));
         for store in wanted {
             self.request_at.entry(store).or_default();
         }
+    }
+
+    pub(crate) fn list_commit(&mut self, store: StoreId, group: GroupId, entry: EntryId) {
+        let commits = self.commits.entry(store).or_default();
+        if commits.len() < COMMITS_MAX {
+            commits.push((group, entry));
+        }
+    }
+
+    pub(crate) fn take_commits(&mut self, store: StoreId) -> Vec<(GroupId, EntryId)> {
+        self.commits.remove(&store).unwrap_or_default()
     }
 
     /// Grants a request, unless it is from an earlier boot or asks for too much.

@@ -263,7 +263,7 @@ impl Context {
     /// Sends a liveness heartbeat from one store to another.
     pub(super) fn send_heartbeat(&mut self, from: StoreId, to: StoreId, heartbeat: Heartbeat) {
         for delay in self.network.send(from.0, to.0, &mut self.random) {
-            let heartbeat = heartbeat_from_proto(travelled(&heartbeat_to_proto(heartbeat)));
+            let heartbeat = heartbeat_from_proto(travelled(&heartbeat_to_proto(heartbeat.clone())));
             let hear = SimEvent::Hear {
                 to,
                 from,

@@ -65,6 +65,7 @@ const MUST_HIT: &[&str] = &[
     "joint",
     "joint_order",
     "group_slept",
+    "commit_listed_in_a_heartbeat",
     "group_moved_to_another_shard",
     "lease_renewed_by_support",
     "support_withdrawn_for_a_peer",

@@ -302,6 +302,7 @@ impl<S: StateMachine> ShardThread<S> {
             Effect::Post(message) => self.shards.post(Event::Local(message)),
             Effect::Watch(stores) => self.transport.need(self.number, stores),
             Effect::WantSupport(stores) => self.transport.want_support(self.number, stores),
+            Effect::ListCommits(commits) => self.transport.list_commits(commits),
             Effect::Withdraw(epoch) => self.transport.withdraw(epoch),
         }
         Ok(())

@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::vec::Drain;
 
 use parking_lot::RwLock;
-use tinykv_raft::GroupId;
+use tinykv_raft::{EntryId, GroupId};
 use tinykv_replica::{
     Event, PeerMessage, Shard, StateMachine, StoreId, SupportChange, SupportRenewal, WaiterId,
 };
@@ -182,6 +182,10 @@ impl<S: StateMachine> Sink for Shards<S> {
 
     fn support(&self, store: StoreId, change: SupportChange) {
         self.post(Event::Support(store, change));
+    }
+
+    fn committed(&self, commits: Vec<(GroupId, EntryId)>) {
+        self.post(Event::Committed(commits));
     }
 
     fn fresh(&self, store: StoreId) {

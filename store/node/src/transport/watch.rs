@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use tinykv_proto::peer;
-use tinykv_raft::SupportEpoch;
+use tinykv_raft::{EntryId, GroupId, LogIndex, SupportEpoch, Term};
 use tinykv_replica::{Heartbeat, StoreId, StoreLiveness, SupportPromise, SupportRequest};
 
 use super::service::is_current;
@@ -22,6 +22,11 @@ impl Transport {
     /// Replaces the set of stores whose support a shard wants.
     pub(crate) fn want_support(&self, shard: usize, stores: Vec<StoreId>) {
         self.watch(|liveness, _| liveness.want_support(shard, stores));
+    }
+
+    /// Lists committed entries in the next heartbeat to each store.
+    pub(crate) fn list_commits(&self, commits: impl Iterator<Item = (StoreId, GroupId, EntryId)>) {
+        self.shared.liveness.lock().list_commits(commits);
     }
 
     /// Ends an epoch of this store's support.
@@ -68,6 +73,9 @@ impl Transport {
         news.lost.into_iter().for_each(|store| sink.lost(store));
         news.fresh.into_iter().for_each(|store| sink.fresh(store));
         drop(liveness);
+        if !news.commits.is_empty() {
+            sink.committed(news.commits);
+        }
         // Withhold heartbeats while a shard is stuck. The followers of supported and hibernating groups
         // then wake up and replace its leaders.
         if sink.is_stuck(now) {
@@ -95,12 +103,22 @@ pub fn heartbeat_from_proto(heartbeat: peer::Heartbeat) -> Heartbeat {
             request: request(it.request?),
         })
     };
+    let commit = |it: peer::Commit| {
+        (
+            GroupId(it.group),
+            EntryId {
+                term: Term(it.term),
+                index: LogIndex(it.index),
+            },
+        )
+    };
     Heartbeat {
         boot: heartbeat.boot,
         seq: heartbeat.seq,
         is_call: heartbeat.is_call,
         request: heartbeat.request.map(request),
         promise: heartbeat.promise.and_then(promise),
+        commits: heartbeat.commits.into_iter().map(commit).collect(),
     }
 }
 
@@ -116,11 +134,17 @@ pub fn heartbeat_to_proto(heartbeat: Heartbeat) -> peer::Heartbeat {
         boot: it.boot,
         request: Some(request(it.request)),
     };
+    let commit = |(group, entry): (GroupId, EntryId)| peer::Commit {
+        group: group.0,
+        term: entry.term.0,
+        index: entry.index.0,
+    };
     peer::Heartbeat {
         boot: heartbeat.boot,
         seq: heartbeat.seq,
         is_call: heartbeat.is_call,
         request: heartbeat.request.map(request),
         promise: heartbeat.promise.map(promise),
+        commits: heartbeat.commits.into_iter().map(commit).collect(),
     }
 }

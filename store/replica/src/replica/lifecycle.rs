@@ -238,6 +238,8 @@ impl<S: StateMachine> Replica<S> {
             heard: BTreeMap::new(),
             rest: IdleState::default(),
             timer: Timer::default(),
+            is_listed: false,
+            listed_commit: LogIndex(0),
             campaign_at: None,
             campaign_delay: Duration::ZERO,
             leaderless_ticks: 0,

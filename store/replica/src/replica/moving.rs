@@ -27,6 +27,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Adopts the new shard's priority, and waits for the writes that the old one has begun.
     pub(crate) fn on_moved(&mut self, run: &mut Run<'_, S::Reply>) {
+        self.is_listed = false;
         match self.raft.unpersisted() {
             Some(number) if planted(Mutant::MovedWriteTrusted) => self.raft.on_persisted(number),
             Some(number) => self.await_durable(Durable::Ready(number), run),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_raft::{Role, SupportEpoch};
+use tinykv_raft::{EntryId, Role, SupportEpoch};
 
 use crate::effects::Supporters;
 use crate::machine::StateMachine;
@@ -11,7 +11,7 @@ use crate::region::StoreId;
 use crate::run::Run;
 use crate::store_support::HOLD_MAX;
 
-use super::Replica;
+use super::{Life, Replica};
 
 /// How often a replica needs a tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -86,6 +86,33 @@ impl<S: StateMachine> Replica<S> {
                 stores: stores.collect(),
             }),
         })
+    }
+
+    /// Returns whether the stores' heartbeats have yet to list this leader's commit index, and notes
+    /// that they will.
+    pub(crate) fn begin_listing(&mut self) -> bool {
+        let is_due = !self.is_listed
+            && self
+                .raft
+                .unannounced_commit()
+                .is_some_and(|it| it.index > self.listed_commit);
+        self.is_listed |= is_due;
+        is_due
+    }
+
+    /// Returns the commit to list in the next heartbeats, and the stores that need it.
+    pub(crate) fn take_listing(&mut self) -> Option<(EntryId, impl Iterator<Item = StoreId>)> {
+        self.is_listed = false;
+        let commit = self.raft.unannounced_commit()?;
+        self.listed_commit = commit.index;
+        Some((commit, self.others().map(|peer| peer.store)))
+    }
+
+    /// Handles a commit that the leader's store has listed in a heartbeat.
+    pub(crate) fn on_commit_listed(&mut self, commit: EntryId) {
+        if matches!(self.life, Life::Active) {
+            self.raft.learn_commit(commit);
+        }
     }
 
     /// Ends this peer's bond to `epoch`. Returns whether there was one.

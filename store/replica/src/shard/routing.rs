@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tinykv_mutants::{Mutant, planted};
-use tinykv_raft::{GroupId, LogIndex, MessageBody, PeerId};
+use tinykv_raft::{EntryId, GroupId, LogIndex, MessageBody, PeerId};
 
 use tinykv_wal::Record;
 
@@ -103,6 +103,7 @@ impl<S: StateMachine> Shard<S> {
                 run.fresh.insert(store);
             }
             Event::StoreLost(store) => self.on_store_lost(store, run),
+            Event::Committed(commits) => self.on_committed(commits),
             Event::Support(store, change) => self.on_support(store, change, run),
             // Already handled by `choose_priority`, because the priority applies to the whole run.
             Event::SetLeaderPriority(_) => {}
@@ -153,6 +154,15 @@ impl<S: StateMachine> Shard<S> {
         }
         self.watch_disk(run);
         run.supports.on_tick();
+        for group in self.unannounced.drain(..) {
+            if let Some((entry, stores)) =
+                self.replicas.get_mut(group).and_then(Replica::take_listing)
+            {
+                run.effects
+                    .commits
+                    .extend(stores.map(|store| (store, group, entry)));
+            }
+        }
         self.timers.advance();
         while let Some(group) = self.timers.pop() {
             let replica = self.replicas.get_mut(group);
@@ -160,6 +170,14 @@ impl<S: StateMachine> Shard<S> {
                 && let Some(replica) = self.touch(group)
             {
                 replica.on_tick(ticks, run);
+            }
+        }
+    }
+
+    fn on_committed(&mut self, commits: Vec<(GroupId, EntryId)>) {
+        for (group, entry) in commits {
+            if let Some(replica) = self.touch(group) {
+                replica.on_commit_listed(entry);
             }
         }
     }

@@ -149,6 +149,7 @@ fn another_boot_is_a_loss_and_an_older_word_is_none() {
         seq: 999,
         request: None,
         promise: None,
+        commits: Vec::new(),
         is_call: false,
     };
     let now = pair.now;

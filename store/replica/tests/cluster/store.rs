@@ -308,6 +308,7 @@ impl Store {
         match effect {
             Effect::VoidLease(group) => drop(self.leases.remove(&group)),
             Effect::WantSupport(_)
+            | Effect::ListCommits(_)
             | Effect::Withdraw(_)
             | Effect::Route(_)
             | Effect::CountDropped(_)

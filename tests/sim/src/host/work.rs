@@ -153,6 +153,10 @@ impl<S: StateMachine> Host<S> {
             }
             context.send_heartbeat(self.id, to, heartbeat);
         }
+        if !news.commits.is_empty() {
+            context.report.probe("commit_listed_in_a_heartbeat");
+            self.post(context, Event::Committed(news.commits));
+        }
         for lost in news.lost {
             self.post(context, Event::StoreLost(lost));
         }
@@ -326,6 +330,7 @@ impl<S: StateMachine> Host<S> {
                 running.liveness.need(number, stores, now);
             }
             Effect::WantSupport(stores) => running.liveness.want_support(number, stores),
+            Effect::ListCommits(commits) => running.liveness.list_commits(commits),
             Effect::Withdraw(epoch) => {
                 context.report.probe("support_withdrawn_for_a_peer");
                 running
