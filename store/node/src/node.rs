@@ -30,6 +30,7 @@ use crate::threads::balancer::Balancer;
 use crate::threads::inbox::Inbox;
 use crate::threads::jobs::Jobs;
 use crate::threads::maintenance::{Maintenance, MaintenanceParts};
+use crate::threads::replies::Replies;
 use crate::threads::shard_thread::{HibernationCount, ShardThread};
 use crate::threads::shards::Shards;
 use crate::threads::throttle::Throttle;
@@ -335,14 +336,14 @@ impl<S: StateMachine> Common<S> {
         for (number, ((shard, recovered, balancer), listening)) in
             recovered.into_iter().zip(sockets).enumerate()
         {
-            let tick = parts.shard.tick;
+            let (tick, tasks) = (parts.shard.tick, self.transport.tasks());
             let thread = ShardThread {
                 number,
                 shard,
                 balancer,
                 listening,
                 shards: Arc::clone(&self.shards),
-                waiters: Waiters::new(),
+                waiters: Waiters::new(Replies::start(&tasks).map_err(no_sockets)?),
                 engine: engine.clone(),
                 env: Arc::clone(&self.env),
                 tick,
@@ -439,7 +440,11 @@ fn open_inboxes<S: StateMachine>(
     (0..shards)
         .map(open)
         .collect::<Result<_, _>>()
-        .map_err(|error| Failure::other(format!("cannot create the sockets of a shard: {error}")))
+        .map_err(no_sockets)
+}
+
+fn no_sockets(error: std::io::Error) -> Failure {
+    Failure::other(format!("cannot create the sockets of a shard: {error}"))
 }
 
 /// Logs a failed join. A thread that panicked has reported that itself, and the join cannot

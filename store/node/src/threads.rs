@@ -10,6 +10,7 @@ pub(crate) mod balancer;
 pub(crate) mod inbox;
 pub(crate) mod jobs;
 pub(crate) mod maintenance;
+pub(crate) mod replies;
 pub(crate) mod shard_health;
 pub(crate) mod shard_map;
 pub(crate) mod shard_thread;

@@ -238,6 +238,7 @@ impl<S: StateMachine> ShardThread<S> {
 
     fn execute(&mut self, mut effects: Effects<S::Reply>) -> Result<(), Stopped> {
         effects.execute(|effect| self.execute_one(effect))?;
+        self.waiters.flush();
         self.shard.recycle(effects);
         self.hibernating.set(self.shard.hibernating());
         Ok(())

@@ -5,17 +5,24 @@ use std::collections::BTreeMap;
 use tinykv_replica::{Doubt, Outcome, Refusal, WaiterId};
 use tokio::sync::oneshot;
 
+use crate::threads::replies::{Answers, Replies};
+
 /// The channel for the outcome of one request.
 pub(crate) type Reply<R> = oneshot::Sender<Outcome<R>>;
 
 /// The pending requests of one shard.
 pub(crate) struct Waiters<R> {
     open: BTreeMap<WaiterId, Reply<R>>,
+    /// The outcomes of the current run.
+    answered: Answers<R>,
+    replies: Replies<R>,
 }
 
-impl<R> Waiters<R> {
-    pub(crate) fn new() -> Waiters<R> {
+impl<R: Send + 'static> Waiters<R> {
+    pub(crate) fn new(replies: Replies<R>) -> Waiters<R> {
         Waiters {
+            answered: Vec::new(),
+            replies,
             open: BTreeMap::new(),
         }
     }
@@ -29,12 +36,18 @@ impl<R> Waiters<R> {
         assert!(taken.is_none(), "waiter {waiter:?} registered twice");
     }
 
-    /// Answers one waiter.
+    /// Answers one waiter at the next [`Waiters::flush`].
     ///
     /// # Panics
     /// If no waiter has this id, which means that the core answered twice.
     pub(crate) fn answer(&mut self, waiter: WaiterId, outcome: Outcome<R>) {
-        answer(self.remove(waiter), outcome);
+        let reply = self.remove(waiter);
+        self.answered.push((reply, outcome));
+    }
+
+    /// Sends the outcomes since the last call together.
+    pub(crate) fn flush(&mut self) {
+        self.replies.send(&mut self.answered);
     }
 
     /// Removes a waiter and returns its channel. Panics like [`Waiters::answer`].
@@ -46,6 +59,7 @@ impl<R> Waiters<R> {
     /// Answers all remaining waiters as undetermined when the thread exits, because their requests
     /// may be in the log.
     pub(crate) fn abandon(&mut self) {
+        self.flush();
         for reply in std::mem::take(&mut self.open).into_values() {
             answer(reply, Outcome::Undetermined(Doubt::ShuttingDown));
         }
@@ -57,7 +71,7 @@ pub(crate) fn refuse<R>(reply: Reply<R>, refusal: Refusal) {
     answer(reply, Outcome::DefinitelyNot(refusal));
 }
 
-fn answer<R>(reply: Reply<R>, outcome: Outcome<R>) {
+pub(super) fn answer<R>(reply: Reply<R>, outcome: Outcome<R>) {
     // The caller may be gone, for example because its connection broke.
     let _unheard = reply.send(outcome);
 }
