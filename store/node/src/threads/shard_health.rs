@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use crate::metrics::moment::Moment;
 
-/// Run time above which a shard counts as stuck. It has then missed an election timeout, so its
-/// active groups elect other leaders.
+/// Time without a poll after which a shard counts as stuck. Its process then stops its heartbeats,
+/// so that the shard's groups elect other leaders.
 const RUN_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The health of one shard, as its thread publishes it.
 #[derive(Debug, Default)]
 pub(crate) struct ShardHealth {
-    /// The start time of the run in progress.
+    /// The time at which the thread last woke, unless it sleeps.
     pub(crate) running_since: Moment,
     /// See [`tinykv_replica::Shard::stalled_since`].
     pub(crate) stalled_since: Moment,
@@ -21,7 +21,7 @@ pub(crate) struct ShardHealth {
 }
 
 impl ShardHealth {
-    /// Returns whether the thread is stuck in a run.
+    /// Returns whether the thread is stuck.
     pub(crate) fn is_stuck(&self, now: Duration) -> bool {
         self.running_since.age(now) > Some(RUN_TIME_MAX)
     }

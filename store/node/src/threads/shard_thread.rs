@@ -152,10 +152,12 @@ impl<S: StateMachine> ShardThread<S> {
     fn receive(&mut self, due: Duration, items: &mut Vec<Item<S>>) {
         let inbox = &self.shards.inboxes()[self.number];
         let patience = due.saturating_sub(self.env.now());
+        self.health().running_since.set(None);
         inbox.sleep(self.shard.awaits_log(), |may_block| {
             self.listening
                 .wait(if may_block { patience } else { Duration::ZERO });
         });
+        self.health().running_since.set(Some(self.env.now()));
         self.listening.read(&self.transport);
         inbox.take(items);
     }
@@ -195,11 +197,11 @@ impl<S: StateMachine> ShardThread<S> {
         if self.hooks.uses_support() {
             self.shard.set_uses_support();
         }
-        self.health().running_since.set(Some(now));
+
         let reader = LsmReader::new(self.engine.lsm(), &wait_for_shortage);
         let effects = self.shard.run_once(events, now, &reader);
         self.execute(effects)?;
-        self.health().running_since.set(None);
+
         self.publish_stall(now);
         let taken = self.env.now().saturating_sub(now);
         self.metrics.shard_run_seconds.observe(taken.as_secs_f64());

@@ -90,9 +90,21 @@ pub(crate) struct Cluster {
 /// Hears whenever something happens on any node: a region changes, an entry is applied, a node
 /// fails.
 #[derive(Clone, Default)]
-struct Changes(watch::Sender<()>);
+struct Changes(watch::Sender<()>, Mode);
+
+/// Whether the nodes support each other's leaders.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Mode {
+    #[default]
+    Rounds,
+    Support,
+}
 
 impl Hooks for Changes {
+    fn uses_support(&self) -> bool {
+        self.1 == Mode::Support
+    }
+
     fn region_changed(&self, _change: &RegionChange) {
         self.0.send_replace(());
     }
@@ -139,6 +151,16 @@ impl Cluster {
     pub(crate) async fn start_sleepy(count: u64) -> Cluster {
         let mut cluster = Cluster::new(EngineOptions::default());
         cluster.hibernate_after_ticks = Some(10);
+        for store in 1..=count {
+            cluster.start_node(store).await;
+        }
+        cluster
+    }
+
+    /// Starts nodes 1 to `count` that support each other's leaders.
+    pub(crate) async fn start_supported(count: u64) -> Cluster {
+        let mut cluster = Cluster::new(EngineOptions::default());
+        cluster.changes.1 = Mode::Support;
         for store in 1..=count {
             cluster.start_node(store).await;
         }

@@ -5,8 +5,10 @@ mod cluster;
 mod faulty;
 mod leases;
 mod merges;
+mod shards;
 mod sleep;
 mod splits;
+mod support;
 
 use std::time::Duration;
 

@@ -17,8 +17,8 @@ async fn all_hold(cluster: &Cluster, stores: &[u64], round: &str) {
     }
 }
 
-/// Children of a group with an odd id have even ids, so that they live on another shard than their
-/// ids say; after each restart parents and children find each other again.
+/// Some children have another home shard than their parent. After each restart, parents and children
+/// find each other again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn children_live_through_restarts_of_everybody() {
     in_time(async {
