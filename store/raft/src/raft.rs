@@ -200,6 +200,7 @@ impl Raft {
             return;
         }
         self.elapsed += 1;
+        self.watch_bond();
         if self.elapsed >= self.timeout || self.wake_at.is_some_and(|at| at <= self.now) {
             self.try_campaign();
         }

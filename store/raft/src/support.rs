@@ -45,7 +45,7 @@ pub(crate) struct Bond {
     epoch: SupportEpoch,
     leader: PeerId,
     term: Term,
-    /// Whether another peer has campaigned since the leader's last message.
+    /// Whether another peer has campaigned, or a heartbeat is overdue, since the leader's last message.
     is_doubted: bool,
 }
 
@@ -82,6 +82,7 @@ impl Raft {
         match &self.role_state {
             RoleState::Follower => {
                 self.follows_bond()
+                    && self.configuration.contains(self.config.id)
                     && !self.doubts_leader()
                     && self.wake_at.is_none()
                     && self.pending_timeout_now.is_none()
@@ -112,8 +113,8 @@ impl Raft {
         is_news.then(|| self.log.id(commit))
     }
 
-    /// Returns whether this bound peer has seen a campaign since its leader's last message. The
-    /// driver should ask the leader for a heartbeat ([`Raft::send_heartbeats`]).
+    /// Returns whether this bound peer has seen a campaign, or has missed a heartbeat, since its
+    /// leader's last message. The driver should ask the leader for a heartbeat ([`Raft::send_heartbeats`]).
     pub fn doubts_leader(&self) -> bool {
         self.bond.is_some_and(|bond| bond.is_doubted)
     }
@@ -172,6 +173,14 @@ impl Raft {
         self.bond.take_if(|bond| bond.term < self.term);
         if let Some(bond) = &mut self.bond {
             bond.is_doubted = false;
+        }
+    }
+
+    /// Doubts a leader whose heartbeat is overdue. This peer may only be ticking faster than that
+    /// leader, so it asks long before its election timeout.
+    pub(crate) fn watch_bond(&mut self) {
+        if let Some(bond) = &mut self.bond {
+            bond.is_doubted |= self.elapsed > 2 * self.config.heartbeat_ticks;
         }
     }
 

@@ -91,13 +91,7 @@ impl<S: StateMachine> Replica<S> {
         self.raft
             .step_supported(raft, support, run.now)
             .map_err(DropReason::Refused)?;
-        if !doubted
-            && self.raft.doubts_leader()
-            && !is_asked_hibernating
-            && let Some(leader) = self.leader()
-        {
-            self.tell(leader, HibernationMessage::Wake, run);
-        }
+        self.ask_if_doubted(doubted || is_asked_hibernating, run);
         if is_asked_hibernating {
             self.wake_with_leader(run);
         }
@@ -204,7 +198,9 @@ impl<S: StateMachine> Replica<S> {
     fn tick_in_service(&mut self, ticks: u32, run: &mut Run<'_, S::Reply>) {
         self.tick_merge(run);
         self.want_support(run);
+        let doubted = self.raft.doubts_leader();
         self.raft.tick(run.now);
+        self.ask_if_doubted(doubted, run);
         self.retry_install(run);
         let free_at = self.raft.vote_hold_until() + self.campaign_delay;
         if self

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tinykv_raft::{EntryId, Role, SupportEpoch};
 
 use crate::effects::Supporters;
+use crate::event::HibernationMessage;
 use crate::machine::StateMachine;
 use crate::region::StoreId;
 use crate::run::Run;
@@ -65,6 +66,16 @@ impl<S: StateMachine> Replica<S> {
         self.raft.use_support(run.config.vote_hold_supported);
         if self.is_leader() {
             self.others().for_each(|peer| run.supports.want(peer.store));
+        }
+    }
+
+    /// Asks for a heartbeat if this peer doubts its leader, unless it `has_asked` already.
+    pub(super) fn ask_if_doubted(&self, has_asked: bool, run: &mut Run<'_, S::Reply>) {
+        if !has_asked
+            && self.raft.doubts_leader()
+            && let Some(leader) = self.leader()
+        {
+            self.tell(leader, HibernationMessage::Wake, run);
         }
     }
 
