@@ -129,6 +129,21 @@ impl Raft {
         self.persistence.last_in_progress()
     }
 
+    /// Returns whether this peer can commit or apply more as soon as its own writes are durable. A
+    /// leader cannot before another peer has acknowledged them.
+    pub fn awaits_own_write(&self) -> bool {
+        let durable = self.persistence.durable();
+        self.log.commit() > durable
+            || match &self.role_state {
+                RoleState::Follower => false,
+                RoleState::PreCandidate(_) | RoleState::Candidate(_) => true,
+                RoleState::Leader(lead) => {
+                    self.configuration.is_only_voter(self.config.id)
+                        || lead.progress.values().any(|peer| peer.matched > durable)
+                }
+            }
+    }
+
     /// Returns the applied index.
     pub fn applied(&self) -> LogIndex {
         self.log.applied()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_raft::{EntryId, Role, SupportEpoch};
+use tinykv_raft::{EntryId, SupportEpoch};
 
 use crate::effects::Supporters;
 use crate::event::HibernationMessage;
@@ -53,9 +53,7 @@ impl<S: StateMachine> Replica<S> {
     /// Returns whether this peer can do nothing more when its writes become durable. A follower's
     /// acknowledgements are sent by the log itself.
     pub(crate) fn ignores_log(&self) -> bool {
-        self.raft.role() == Role::Follower
-            && self.raft.commit() <= self.raft.durable()
-            && self.is_at_rest()
+        !self.raft.awaits_own_write() && matches!(self.life, Life::Active)
     }
 
     /// Asks for the support of the other peers' stores, if this peer leads.
