@@ -10,6 +10,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use crossbeam_skiplist::SkipMap;
+use dashmap::DashMap;
 use parking_lot::Mutex;
 use tinykv_raft::{GroupId, PeerId, SupportEpoch, Term};
 use tinykv_replica::{
@@ -82,11 +83,11 @@ impl RegionEntry {
 /// The index of all local Raft groups.
 #[derive(Debug, Default)]
 pub struct Directory {
-    by_group: SkipMap<GroupId, Arc<RegionEntry>>,
+    by_group: DashMap<GroupId, Arc<RegionEntry>>,
     /// Entries by start key. The key includes the group id because a region and the one that
     /// replaces it may briefly both be present.
     by_start: SkipMap<(Bytes, GroupId), Arc<RegionEntry>>,
-    /// Held by a shard while it changes both maps. Readers take no lock.
+    /// Held by a shard while it changes both maps. Readers do not take it.
     writing: Mutex<()>,
     changes: watch::Sender<()>,
     timeline: Timeline,
@@ -126,10 +127,13 @@ impl Directory {
 
     /// Returns all groups, ordered by id.
     pub fn all(&self) -> Vec<Arc<RegionEntry>> {
-        self.by_group
+        let mut all: Vec<_> = self
+            .by_group
             .iter()
             .map(|it| Arc::clone(it.value()))
-            .collect()
+            .collect();
+        all.sort_unstable_by_key(|entry| entry.group);
+        all
     }
 
     /// Returns the number of groups that this node leads.
@@ -147,9 +151,9 @@ impl Directory {
     /// Returns another region whose range overlaps that of `region`, if there is one.
     pub(crate) fn overlapping(&self, region: &Region) -> Option<GroupId> {
         // By id, because an iteration by start key could miss a region whose start changes meanwhile.
-        let mut others = self.by_group.iter().filter(|it| *it.key() != region.id);
-        let found = others.find(|it| it.value().has_region(|other| other.overlaps(region)))?;
-        Some(*found.key())
+        let others = self.by_group.iter().filter(|it| *it.key() != region.id);
+        let found = others.filter(|it| it.value().has_region(|other| other.overlaps(region)));
+        found.map(|it| *it.key()).min()
     }
 
     /// Applies a change that a shard has published.
