@@ -36,7 +36,11 @@ impl Raft {
                         && progress.commit_sent == last
                         && progress.active
                 });
-                knows_all && lead.transfer.is_none() && lead.pending_reads() == 0
+                // Leadership is offered at a quorum check, for which a hibernating peer gets no ticks.
+                let mut voters = self.configuration.voters.iter();
+                let has_offered = self.is_willing()
+                    || voters.all(|it| *it == self.config.id || lead.offered.contains(it));
+                knows_all && has_offered && lead.transfer.is_none() && lead.pending_reads() == 0
             }
         };
         is_settled && is_at_rest && self.log.applied() > LogIndex(0)

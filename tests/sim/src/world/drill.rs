@@ -88,7 +88,9 @@ impl Drill {
     /// Returns `setup` without other faults, and with enough time for a drill.
     pub(super) fn calm(setup: &Setup) -> Setup {
         let mut without = setup.without.clone();
-        without.extend(Setup::kinds().filter(|kind| !["sleep", "joint"].contains(kind)));
+        without.extend(
+            Setup::kinds().filter(|kind| !["sleep", "joint", "support", "shards"].contains(kind)),
+        );
         Setup {
             without,
             phase_ms: Some(60_000),
