@@ -72,13 +72,7 @@ pub(super) async fn measure(
     let start = Instant::now();
     let activity = Threads::read(&processes)?.since(&old_threads);
     let counters = Counters::fetch(&addresses).await?;
-    let system_calls = match SystemCalls::start(&processes) {
-        Ok(counter) => {
-            let calls_per_second = rate(&mut load, start, 1).await?;
-            Ok(counter.finish()? / calls_per_second)
-        }
-        Err(error) => Err(error.to_string()),
-    };
+    let system_calls = system_calls(&mut load, &processes, start).await?;
     load.stop().await?;
     let per_call = |name| Some(counters.rate_since(&old_counters, name)? / calls_per_second);
     Ok(Cost {
@@ -91,6 +85,27 @@ pub(super) async fn measure(
         allocations: per_call("tinykv_allocations_total"),
         cache_misses: per_call("tinykv_engine_cache_misses_total"),
     })
+}
+
+/// Returns the system calls per call, or the reason why they cannot be counted. It is the median of
+/// three seconds, because a store fills a new log segment with thousands of small writes now and then.
+async fn system_calls(
+    load: &mut Load,
+    processes: &[u32],
+    mut start: Instant,
+) -> Outcome<Result<f64, String>> {
+    let mut counts = [0.0; 3];
+    for count in &mut counts {
+        let counter = match SystemCalls::start(processes) {
+            Ok(counter) => counter,
+            Err(error) => return Ok(Err(error.to_string())),
+        };
+        let calls_per_second = rate(load, start, 1).await?;
+        start = Instant::now();
+        *count = counter.finish()? / calls_per_second;
+    }
+    counts.sort_by(f64::total_cmp);
+    Ok(Ok(counts[1]))
 }
 
 /// Follows the load for `seconds`, and returns its calls per second. `start` is the end of its
