@@ -51,6 +51,8 @@ pub struct Wal {
     pub(crate) covered: Position,
     /// Whether anything was appended since the last maintenance.
     pub(crate) busy: bool,
+    /// Whether the last batch that needed a new segment was rejected for lack of one.
+    was_full: bool,
     /// Whether a caller is filling a spare file.
     pub(crate) is_filling: bool,
     /// Dead segments that readers may still be using.
@@ -326,9 +328,10 @@ impl Wal {
         }
     }
 
-    /// Returns whether less than three quarters of [`WalOptions::segments_max`] are in use.
+    /// Returns whether less than three quarters of [`WalOptions::segments_max`] are in use, and no
+    /// batch is waiting for a segment.
     pub fn has_room_to_spare(&self) -> bool {
-        4 * self.status().segments_used < 3 * self.options.segments_max
+        !self.was_full && 4 * self.status().segments_used < 3 * self.options.segments_max
     }
 
     /// Returns whether the writer rejects all calls because a sync failed.
@@ -359,6 +362,7 @@ impl Wal {
             last_record: Position::default(),
             covered: Position::default(),
             busy: false,
+            was_full: false,
             is_filling: false,
             retired: Vec::new(),
             failed: None,
@@ -401,7 +405,12 @@ impl Wal {
         // would wait forever.
         let used = self.index.lock().segments.len() + self.retired.len();
         let can_shrink = used > self.options.segments_target as usize;
-        if possible < segments + RESERVED && can_shrink && purpose == Purpose::Ordinary {
+        let is_ordinary = purpose == Purpose::Ordinary;
+        let is_full = possible < segments + RESERVED && can_shrink && is_ordinary;
+        if is_ordinary {
+            self.was_full = is_full;
+        }
+        if is_full {
             return Err(WalError::Full {
                 segments_max: self.options.segments_max,
             });

@@ -553,3 +553,44 @@ fn a_log_that_is_kept_for_a_snapshot_grows_but_does_not_fill_up() {
     };
     assert_eq!([false, true].map(segments_at_first_cut), [4, 8]);
 }
+
+/// A small log is full before it uses three quarters of its files.
+#[test]
+fn a_log_that_is_kept_for_a_snapshot_is_cut_when_a_batch_needs_the_room() {
+    let mut options = tiny_options();
+    (options.wal.segments_target, options.wal.segments_max) = (2, 6);
+    let env = SimEnv::new(6);
+    let (engine, recovery) = Engine::open(env.shared(), Path::new(DIR), options).expect("open");
+    let (mut wal, group) = (recovery.writer, GroupId(7));
+    let birth = Record::Birth {
+        group,
+        birth: Bytes::new(),
+        hard_state: HardState::default(),
+        truncated: EntryId::default(),
+    };
+    wal.append(&Batch::from(vec![birth])).expect("append");
+    engine.keep_log(group, LogIndex(0));
+    let mut refusals = 0;
+    for index in 1..=100 {
+        let id = EntryId {
+            term: Term(1),
+            index: LogIndex(index),
+        };
+        let payload = Payload::Command(Bytes::from(vec![0; 4_000]));
+        let entries = vec![Entry { id, payload }];
+        let records = Batch::from(vec![Record::Entries { group, entries }]);
+        if wal.append(&records).is_err() {
+            refusals += 1;
+            engine.lsm().flush().expect("flush");
+            for _ in 0..3 {
+                engine.maintain(&mut wal).expect("maintain");
+            }
+            wal.append(&records).expect("room");
+        }
+        wal.sync().expect("sync");
+        let mut batch = WriteBatch::new();
+        batch.put("key", "value").applied(OriginId(group.0), index);
+        engine.write(&batch).expect("write");
+    }
+    assert!(refusals > 0);
+}
