@@ -3,6 +3,7 @@
 mod bad_input;
 mod callers;
 mod clients;
+mod direct;
 mod grants;
 mod guide;
 mod redis;
