@@ -1,5 +1,6 @@
 """Transactions of the wheel tikv-client over nine regions. Arguments: the members of placement."""
 
+import os
 import sys
 
 from tikv_client import TransactionClient
@@ -22,3 +23,6 @@ for pessimistic in (False, True):
                 raise
     assert sorted(found) == [(key, key) for key in keys], found
     assert client.snapshot(before, pessimistic=False).get(keys[-1]) is None
+
+# The wheel's threads can still call into Python while the interpreter shuts down, which crashes it.
+os._exit(0)
