@@ -20,6 +20,7 @@ mod tikv_rust;
 #[cfg(feature = "tikv-client")]
 mod tikv_transactions;
 
+use std::process::Output;
 use std::time::Duration;
 
 use tinykv_cluster::operator::split;
@@ -48,6 +49,19 @@ fn cluster() -> Cluster {
         done.map_err(|problem| format!("{problem}\n{}", cluster.logs()))?;
         Ok(cluster)
     })
+}
+
+/// Prints a client program's output, and asserts that the program succeeded.
+#[track_caller]
+fn assert_success(output: &Output, cluster: &Cluster) {
+    println!("{}", String::from_utf8_lossy(&output.stdout));
+    assert!(
+        output.status.success(),
+        "the client ended with {}\n{}{}",
+        output.status,
+        String::from_utf8_lossy(&output.stderr),
+        cluster.logs()
+    );
 }
 
 /// Returns the key for a number. The numbers 0 to 199 span nine regions.

@@ -42,7 +42,8 @@ fn a_volume_is_formatted_filled_and_read_again() {
         let told = String::from_utf8_lossy(&output.stderr);
         assert!(
             output.status.success(),
-            "{arguments:?}: {told}\n{}",
+            "{arguments:?} ended with {}: {told}\n{}",
+            output.status,
             cluster.logs()
         );
     };

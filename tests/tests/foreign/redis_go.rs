@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::{cluster, skip};
+use super::{assert_success, cluster, skip};
 
 /// Environment variable with the directory of a Go module that requires the client.
 const MODULE: &str = "TINYKV_TEST_GO_MODULE";
@@ -22,12 +22,5 @@ fn rueidis_works() {
         .current_dir(module)
         .output()
         .expect("go is there");
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success(),
-        "{text}{}{}",
-        String::from_utf8_lossy(&output.stderr),
-        cluster.logs()
-    );
-    println!("{text}");
+    assert_success(&output, &cluster);
 }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::{cluster, skip};
+use super::{assert_success, cluster, skip};
 
 /// Environment variable with the path of a `node_modules` directory that has the clients. CI
 /// creates one.
@@ -27,12 +27,5 @@ fn the_clients_of_node_work() {
     let cluster = cluster();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/foreign/redis_node.cjs");
     let output = node(&[script, &cluster.resp()[1]]).expect("it ran a moment ago");
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success(),
-        "{text}{}{}",
-        String::from_utf8_lossy(&output.stderr),
-        cluster.logs()
-    );
-    println!("{text}");
+    assert_success(&output, &cluster);
 }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::{PYTHON, cluster, skip};
+use super::{PYTHON, assert_success, cluster, skip};
 
 #[test]
 fn its_transactions_and_locks_work() {
@@ -23,11 +23,5 @@ fn its_transactions_and_locks_work() {
         .args([script, &cluster.resp()[0]])
         .output()
         .expect("it ran a moment ago");
-    assert!(
-        output.status.success(),
-        "{}{}{}",
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-        cluster.logs()
-    );
+    assert_success(&output, &cluster);
 }

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use super::{cluster, skip};
+use super::{assert_success, cluster, skip};
 
 /// Environment variable with the path of the compiled program, which CI builds.
 const PROGRAM: &str = "TINYKV_TEST_REDIS_RUST";
@@ -20,12 +20,5 @@ fn the_pool_and_its_connections_work() {
     let cluster = cluster();
     let output = Command::new(program).arg(&cluster.resp()[2]).output();
     let output = output.expect("it was built");
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success(),
-        "{text}{}{}",
-        String::from_utf8_lossy(&output.stderr),
-        cluster.logs()
-    );
-    println!("{text}");
+    assert_success(&output, &cluster);
 }

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use super::{PYTHON, cluster, skip};
+use super::{PYTHON, assert_success, cluster, skip};
 
 #[test]
 fn its_calls_work_over_many_regions() {
@@ -38,11 +38,5 @@ fn run(package: &str, module: &str, script: &str) {
         .args(cluster.placements())
         .output()
         .expect("it ran a moment ago");
-    assert!(
-        output.status.success(),
-        "{}{}{}",
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-        cluster.logs()
-    );
+    assert_success(&output, &cluster);
 }

@@ -44,7 +44,8 @@ async fn other_clients_reach_their_own_keys_only() {
     let output = script.output().await.expect("Python runs");
     assert!(
         output.status.success(),
-        "{}",
+        "Python ended with {}: {}",
+        output.status,
         String::from_utf8_lossy(&output.stderr)
     );
 }
