@@ -171,10 +171,7 @@ impl Member {
 
     /// Serves until `stop` is requested. Then transfers leadership, completes in-flight requests
     /// and returns.
-    ///
-    /// # Errors
-    /// [`Failure::Other`] if the server cannot continue.
-    pub async fn serve(self, stop: Stop) -> Result<(), Failure> {
+    pub async fn serve(self, stop: Stop) {
         let core_stop = Stop::new();
         let (monitor, until) = (
             self.core.service().monitor(self.credentials.clone()),
@@ -236,32 +233,20 @@ impl Member {
             until.requested().await;
         });
         tokio::pin!(serving);
-        let outcome = tokio::select! {
-            outcome = &mut serving => Some(outcome),
-            () = stop.requested() => None,
-        };
+        tokio::select! {
+            () = &mut serving => unreachable!("the server runs until it is drained"),
+            () = stop.requested() => {}
+        }
         // Stopping the leader loop ends the leadership, which in turn ends the streams.
         core_stop.request();
         let rest = async {
             self.node.shutdown().await;
             drained.request();
         };
-        match outcome {
-            Some(outcome) => {
-                rest.await;
-                self.tasks.join(DRAIN_TIME_MAX).await;
-                outcome
-            }
-            None => {
-                let drain = async {
-                    let (served, ()) = tokio::join!(&mut serving, rest);
-                    served
-                };
-                let outcome = drain_for(drain).await;
-                self.tasks.join(DRAIN_TIME_MAX).await;
-                outcome
-            }
-        }
+        let limit = DRAIN_TIME_MAX + NodeOptions::default().evict_time_max;
+        // Work that is unfinished by then is dropped, as in a crash.
+        let _in_time = tokio::time::timeout(limit, async { tokio::join!(serving, rest) }).await;
+        self.tasks.join(DRAIN_TIME_MAX).await;
     }
 }
 
@@ -281,12 +266,6 @@ async fn follow_policy(guard: Arc<Guard>, state: SharedState, stop: Stop) {
     }
 }
 
-/// Waits for `drain` up to a timeout. Unfinished work is then dropped, as in a crash.
-async fn drain_for(drain: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    let limit = DRAIN_TIME_MAX + NodeOptions::default().evict_time_max;
-    tokio::time::timeout(limit, drain).await.unwrap_or(Ok(()))
-}
-
 /// Runs a member in this process until `stop` is requested.
 pub(crate) async fn run(args: Args, stop: Stop) -> Result<(), Failure> {
     let member = tokio::select! {
@@ -301,7 +280,8 @@ pub(crate) async fn run(args: Args, stop: Stop) -> Result<(), Failure> {
         version = tinykv_process::settings::VERSION,
         "placement member serves"
     );
-    Box::pin(member.serve(stop)).await
+    Box::pin(member.serve(stop)).await;
+    Ok(())
 }
 
 /// Returns the founding members from the arguments, or `None` if `--join` is given. They apply only

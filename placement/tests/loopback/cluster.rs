@@ -45,11 +45,7 @@ impl Placement {
         let stop = Stop::new();
         let mut tasks = JoinSet::new();
         let until = stop.clone();
-        tasks.spawn(async move {
-            Box::pin(member.serve(until))
-                .await
-                .expect("it ends in order")
-        });
+        tasks.spawn(Box::pin(member.serve(until)));
         Placement {
             address,
             cluster_id: 0,

@@ -12,7 +12,6 @@ mod places;
 
 use std::fmt;
 use std::future::ready;
-use std::io;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
@@ -29,7 +28,7 @@ use crate::accept::Acceptor;
 use crate::descriptors::Shares;
 use crate::security::Guard;
 
-use connection::Connection;
+pub(crate) use connection::Connection;
 pub use direct::{DIRECT_MARK, Direct, DirectHandler};
 pub(crate) use gate::{Gate, unknown_path};
 use places::{Kind, Places, Purpose};
@@ -70,7 +69,7 @@ impl Connections {
         acceptor: Acceptor,
         guard: Arc<Guard>,
         handler: Option<DirectHandler>,
-    ) -> impl Stream<Item = Result<Connection, io::Error>> {
+    ) -> impl Stream<Item = Connection> {
         let admitted =
             futures::stream::unfold((self, acceptor), |(connections, mut acceptor)| async move {
                 loop {
@@ -90,10 +89,12 @@ impl Connections {
             .map(move |(stream, place, closed)| {
                 Connection::accept(Arc::clone(&guard), stream, place, closed)
             })
-            .buffer_unordered(handshakes_max).filter_map(ready).map(move |connection| direct::divert(connection, handler.clone()))
-// The slots bound the number of connections that wait for their first byte.
-.buffer_unordered(usize::MAX)
-            .filter_map(|connection| ready(connection.map(Ok)))
+            .buffer_unordered(handshakes_max)
+            .filter_map(ready)
+            .map(move |connection| direct::divert(connection, handler.clone()))
+            // The slots bound the number of connections that wait for their first byte.
+            .buffer_unordered(usize::MAX)
+            .filter_map(ready)
     }
 
     fn admit(&self, closed: CancellationToken) -> Option<Occupied> {

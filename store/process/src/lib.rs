@@ -15,6 +15,7 @@ pub mod connections;
 pub mod descriptors;
 pub mod ending;
 pub mod failure;
+pub mod grpc_timeout;
 pub mod identity;
 pub mod logging;
 pub mod memory;

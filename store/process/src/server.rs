@@ -1,28 +1,42 @@
 //! Serves gRPC and HTTP/1.1 on one port.
 //!
-//! gRPC services and plain pages are routes of one axum router under tonic's server. An unknown
+//! gRPC services and plain pages are routes of one axum router under hyper's server. An unknown
 //! path gets `UNIMPLEMENTED` for gRPC clients and 404 for all others. The HTTP/2 settings tolerate
 //! the behaviour of released TiKV clients: frequent pings, large windows and many reset streams.
+//! tonic's own server is not used, because it does not accept another executor for its streams.
+
+mod executor;
 
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, Request};
+use futures::StreamExt;
 use futures::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
 use prometheus_client::registry::Registry;
 use tinykv_proto::security::protection_server::ProtectionServer;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::body::Body;
 use tonic::service::Routes;
-use tonic::transport::Server;
 
 use crate::accept::{Acceptor, listen};
-use crate::connections::{Connections, DirectHandler, Gate, unknown_path};
+use crate::connections::{Connection, Connections, DirectHandler, Gate, unknown_path};
 use crate::descriptors::{self, Shares};
 use crate::failure::Failure;
 use crate::memory::{self, Memory};
 use crate::security::Guard;
+
+use executor::StreamExecutor;
+pub use executor::yield_stream;
 
 /// Maximum number of open streams per connection. Further streams wait at the client.
 const STREAMS_PER_CONNECTION_MAX: u32 = 4096;
@@ -126,17 +140,14 @@ impl Listener {
 }
 
 /// Serves until `stop` resolves, then lets open requests finish. Endless streams must be closed by
-/// their services, or by dropping this future.
-///
-/// # Errors
-/// [`Failure::Other`] if the server fails.
+/// their services.
 pub async fn serve(
     listener: Listener,
     services: Routes,
     pages: axum::Router,
     stop: impl Future<Output = ()> + Send,
-) -> Result<(), Failure> {
-    serve_boxed(listener, services, pages, Box::pin(stop)).await
+) {
+    serve_boxed(listener, services, pages, Box::pin(stop)).await;
 }
 
 /// Boxes the server's future in a non-generic function, so that the HTTP server is compiled only
@@ -146,24 +157,19 @@ fn serve_boxed(
     services: Routes,
     pages: axum::Router,
     stop: BoxFuture<'_, ()>,
-) -> BoxFuture<'_, Result<(), Failure>> {
+) -> BoxFuture<'_, ()> {
     Box::pin(run(listener, services, pages, stop))
 }
 
-async fn run(
-    listener: Listener,
-    services: Routes,
-    pages: axum::Router,
-    stop: BoxFuture<'_, ()>,
-) -> Result<(), Failure> {
+async fn run(listener: Listener, services: Routes, pages: axum::Router, stop: BoxFuture<'_, ()>) {
     let Listener {
         acceptor,
         connections,
-        address,
         window_bytes,
         memory,
         guard,
         direct,
+        ..
     } = listener;
     for warning in guard.warnings() {
         tracing::warn!("this process {warning}");
@@ -174,25 +180,66 @@ async fn run(
         .reset_fallback()
         .merge(pages)
         .fallback(async |headers: HeaderMap| unknown_path(&headers));
-    Server::builder()
-        .accept_http1(true)
+    let gate = Gate {
+        router: router.with_state::<()>(()),
+        memory,
+    };
+    let (tasks, closing) = (TaskTracker::new(), CancellationToken::new());
+    {
+        // Leaving this block, or dropping the future, closes the port and drains the connections.
+        let _closing = closing.clone().drop_guard();
+        let mut accepted = pin!(connections.take(acceptor, guard, direct).take_until(stop));
+        while let Some(connection) = accepted.next().await {
+            // A token of its own, because polling a shared one would take a shared lock.
+            let closing = closing.child_token();
+            tasks.spawn(serve_connection(
+                connection,
+                gate.clone(),
+                window_bytes,
+                closing,
+            ));
+        }
+    }
+    tasks.close();
+    tasks.wait().await;
+}
+
+/// Serves one connection. After `closing`, it finishes the open requests and accepts no new ones.
+async fn serve_connection(
+    connection: Connection,
+    gate: Gate,
+    window_bytes: u32,
+    closing: CancellationToken,
+) {
+    let mut http = Builder::new(StreamExecutor);
+    // The timer enables hyper's limit of 30 s for a request's header.
+    http.http1().timer(TokioTimer::new());
+    http.http2()
+        .timer(TokioTimer::new())
         .initial_stream_window_size(window_bytes / 4)
         .initial_connection_window_size(window_bytes)
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
-        .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
-        .http2_max_local_error_reset_streams(Some(PENDING_RESETS_MAX))
-        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-        .serve_with_incoming_shutdown(
-            Gate {
-                router: router.with_state::<()>(()),
-                memory,
-            },
-            connections.take(acceptor, guard, direct),
-            stop,
-        )
-        .await
-        .map_err(|error| Failure::other(format!("the server on {address} failed: {error}")))
+        .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
+        .max_local_error_reset_streams(PENDING_RESETS_MAX)
+        .keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT);
+    let origin = connection.origin();
+    let service = service_fn(move |request: Request<Incoming>| {
+        gate.clone()
+            .answer(Arc::clone(&origin), request.map(Body::new))
+    });
+    let mut serving = pin!(http.serve_connection(TokioIo::new(connection), service));
+    let outcome = tokio::select! {
+        biased;
+        outcome = &mut serving => outcome,
+        () = closing.cancelled() => {
+            serving.as_mut().graceful_shutdown();
+            serving.await
+        }
+    };
+    if let Err(error) = outcome {
+        tracing::debug!("a connection failed: {error}");
+    }
 }
 
 #[cfg(test)]

@@ -258,15 +258,14 @@ impl Store {
             );
             serve_resp(listener, parts, &mut registry, (&servers, &serving));
         }
-        let (parts, health) = (fatal.clone(), health(cluster, node.handle()));
-        let health = move || Health::of_parts(&parts).unwrap_or_else(&health);
+        let health = health(cluster, node.handle());
+        let health = move || Health::of_parts(&fatal).unwrap_or_else(&health);
         let pages = pages::router(health, Arc::new(registry));
         let grpc = listeners.grpc.watching(&shares, &memory);
         let grpc = grpc.with_direct(node.peer_service().direct_handler());
         let until = serving.clone();
         servers.spawn_lasting("server", async move {
-            let server = server::serve(grpc, routes, pages, until.requested());
-            server.await.unwrap_or_else(|failure| fatal.report(failure));
+            server::serve(grpc, routes, pages, until.requested()).await;
         });
         announce(&identity, listening_on);
         Ok(Store {

@@ -192,8 +192,7 @@ impl End {
         tasks.spawn("server", async move {
             let services = Routes::new(service.into_server());
             let until = async move { stopped.requested().await };
-            let served = server::serve(listener, services, Router::new(), until).await;
-            served.expect("the server ends well");
+            server::serve(listener, services, Router::new(), until).await;
         });
         End {
             transport,

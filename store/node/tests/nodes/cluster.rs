@@ -243,10 +243,7 @@ impl Cluster {
         let stopped = stop.clone();
         let tasks = Tasks::new(runtime, fatal);
         tasks.spawn("server", async move {
-            let served = server::serve(listener, services, pages, async move {
-                stopped.requested().await;
-            });
-            served.await.expect("the server ends well");
+            server::serve(listener, services, pages, stopped.requested()).await;
         });
         let running = Running { node, stop, tasks };
         self.running.insert(store, running);

@@ -107,7 +107,7 @@ impl Connection {
         Ok(*self.peeked.insert(first))
     }
 
-    pub(super) fn origin(&self) -> Arc<Origin> {
+    pub(crate) fn origin(&self) -> Arc<Origin> {
         Arc::clone(&self.origin)
     }
 
@@ -136,14 +136,6 @@ impl Connection {
             Standing::Expired => Err(io::ErrorKind::ConnectionAborted.into()),
             Standing::Stranger { .. } | Standing::Known => Ok(()),
         }
-    }
-}
-
-impl Connected for Connection {
-    type ConnectInfo = Arc<Origin>;
-
-    fn connect_info(&self) -> Arc<Origin> {
-        Arc::clone(&self.origin)
     }
 }
 

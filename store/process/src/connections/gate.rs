@@ -3,21 +3,21 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::Router;
 use axum::http::{HeaderMap, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use futures::future::BoxFuture;
 use subtle::ConstantTimeEq;
 use tinykv_access::Login;
-use tonic::Status;
+use tokio::time::timeout;
 use tonic::body::Body;
+use tonic::{Status, TimeoutExpired};
 use tower_service::Service;
 
 use super::connection::{LastLogin, Origin};
 use super::places::Purpose;
+use crate::grpc_timeout;
 use crate::memory::Memory;
 use crate::security::rules::Need;
 use crate::security::{Denial, Session};
@@ -37,45 +37,49 @@ pub(crate) struct Gate {
     pub(crate) memory: Option<Memory>,
 }
 
-impl Service<Request<Body>> for Gate {
-    type Response = Response;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        // A router is always ready.
-        Poll::Ready(Ok(()))
+impl Gate {
+    /// Answers a request. One whose gRPC timeout passes before its response begins is cancelled.
+    pub(crate) async fn answer(
+        self,
+        origin: Arc<Origin>,
+        request: Request<Body>,
+    ) -> Result<Response, Infallible> {
+        let limit = grpc_timeout::of(request.headers());
+        let response = Box::pin(self.forward(&origin, request));
+        let Some(limit) = limit else {
+            return response.await;
+        };
+        let expired = |_| Ok(Status::cancelled(TimeoutExpired(()).to_string()).into_http());
+        timeout(limit, response).await.unwrap_or_else(expired)
     }
 
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let mut router = self.router.clone();
-        let short = self
-            .memory
-            .as_ref()
-            .filter(|memory| memory.is_short())
-            .cloned();
-        Box::pin(async move {
-            let origin = request.extensions_mut().remove::<Arc<Origin>>();
-            let origin = origin.expect("the server tells each request its connection");
-            let (path, headers) = (request.uri().path(), request.headers());
-            let session = match origin.authorize(path, headers).await {
-                Ok(Some(session)) => session,
-                Ok(None) => return Ok(unknown_path(headers)),
-                Err(denial) => return Ok(denied(denial, headers)),
-            };
-            // An unauthenticated connection stays silent, so it is the first to lose its slot.
-            if session.check_known().is_ok() && !origin.place.allows(path) {
-                origin.place.connections.refused.inc();
-                return Ok(Status::unavailable(tinykv_proto::TOO_MANY_CONNECTIONS).into_http());
-            }
-            if let Some(memory) = short.filter(|_| Purpose::of(path) == Purpose::Client) {
-                Box::pin(memory.settled(UNREAD_TIME_MAX)).await;
-            }
-            // tonic reads the caller's address from this extension.
-            request.extensions_mut().insert(origin.addresses.clone());
-            request.extensions_mut().insert(session);
-            router.call(request).await
-        })
+    async fn forward(
+        mut self,
+        origin: &Origin,
+        mut request: Request<Body>,
+    ) -> Result<Response, Infallible> {
+        let (path, headers) = (request.uri().path(), request.headers());
+        let session = match origin.authorize(path, headers).await {
+            Ok(Some(session)) => session,
+            Ok(None) => return Ok(unknown_path(headers)),
+            Err(denial) => return Ok(denied(denial, headers)),
+        };
+        // An unauthenticated connection stays silent, so it is the first to lose its slot.
+        if session.check_known().is_ok() && !origin.place.allows(path) {
+            origin.place.connections.refused.inc();
+            return Ok(Status::unavailable(tinykv_proto::TOO_MANY_CONNECTIONS).into_http());
+        }
+        if let Some(memory) = &self.memory
+            && memory.is_short()
+            && Purpose::of(path) == Purpose::Client
+        {
+            Box::pin(memory.settled(UNREAD_TIME_MAX)).await;
+        }
+        // tonic reads the caller's address from this extension.
+        request.extensions_mut().insert(origin.addresses.clone());
+        request.extensions_mut().insert(session);
+        // A router is always ready.
+        self.router.call(request).await
     }
 }
 

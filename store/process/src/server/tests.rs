@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::routing::get;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,10 +20,13 @@ fn loopback() -> SocketAddr {
 }
 
 async fn ask(address: SocketAddr, path: &str, content_type: &str) -> String {
+    ask_with(address, path, &format!("content-type: {content_type}")).await
+}
+
+async fn ask_with(address: SocketAddr, path: &str, header: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("connect");
-    let request = format!(
-        "GET {path} HTTP/1.1\r\nhost: x\r\ncontent-type: {content_type}\r\nconnection: close\r\n\r\n"
-    );
+    let request =
+        format!("GET {path} HTTP/1.1\r\nhost: x\r\n{header}\r\nconnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("send");
     let mut reply = String::new();
     stream.read_to_string(&mut reply).await.expect("receive");
@@ -65,8 +69,47 @@ async fn pages_answer_over_http1_and_unknown_paths_are_404() {
         stop.send(()).expect("the server listens");
     };
     let both = async { tokio::join!(server, asking) };
-    let (served, ()) = tokio::time::timeout(LIMIT, both).await.expect("in time");
-    assert_eq!(served, Ok(()));
+    tokio::time::timeout(LIMIT, both).await.expect("in time");
+}
+
+#[tokio::test]
+async fn a_request_is_cancelled_after_its_grpc_timeout() {
+    let listener = Listener::bind(loopback()).await.expect("bind");
+    let address = listener.address();
+    let pages = axum::Router::new().route("/never", get(std::future::pending::<()>));
+    let asking = async {
+        let reply = ask_with(address, "/never", "grpc-timeout: 5m").await;
+        assert!(reply.contains("grpc-status: 1\r\n"), "{reply}");
+        assert!(reply.contains("grpc-message: Timeout%20expired"), "{reply}");
+    };
+    let server = serve(listener, Routes::default(), pages, asking);
+    tokio::time::timeout(LIMIT, server).await.expect("in time");
+}
+
+#[tokio::test]
+async fn a_stopping_server_closes_idle_connections_and_finishes_open_requests() {
+    let listener = Listener::bind(loopback()).await.expect("bind");
+    let address = listener.address();
+    let (begun, may_end) = (CancellationToken::new(), CancellationToken::new());
+    let tokens = (begun.clone(), may_end.clone());
+    let slow = move || async move {
+        tokens.0.cancel();
+        tokens.1.cancelled().await;
+        "finished"
+    };
+    let pages = axum::Router::new().route("/slow", get(slow));
+    let idle = TcpStream::connect(address).await.expect("connect");
+    let server = async {
+        serve(listener, Routes::default(), pages, begun.cancelled()).await;
+        assert!(may_end.is_cancelled(), "the server left an open request");
+    };
+    let watching = async {
+        closed(idle).await;
+        may_end.cancel();
+    };
+    let all = async { tokio::join!(ask(address, "/slow", "text/plain"), server, watching) };
+    let (reply, (), ()) = tokio::time::timeout(LIMIT, all).await.expect("in time");
+    assert!(reply.ends_with("finished"), "{reply}");
 }
 
 #[tokio::test]
@@ -141,6 +184,5 @@ async fn connections_beyond_the_share_are_refused_and_questions_answered() {
         stop.send(()).expect("the server listens");
     };
     let both = async { tokio::join!(server, asking) };
-    let (served, ()) = tokio::time::timeout(LIMIT, both).await.expect("in time");
-    assert_eq!(served, Ok(()));
+    tokio::time::timeout(LIMIT, both).await.expect("in time");
 }

@@ -18,6 +18,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, Stream, StreamExt};
 use prost::Message;
+use tinykv_process::server::yield_stream;
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::Response;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
@@ -119,7 +120,7 @@ impl Batch {
             // Yield twice: for the encoder to hand over its buffer, and for the connection to write
             // it.
             tokio::task::yield_now().await;
-            tokio::task::yield_now().await;
+            yield_stream().await;
         }
         let stop = self.services.calls().shared.stop.clone();
         loop {

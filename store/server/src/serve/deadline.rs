@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tinykv_process::grpc_timeout;
 use tonic::metadata::MetadataMap;
 
 /// Timeout for a request whose client specifies none.
@@ -18,15 +19,10 @@ const MARGIN_MAX: Duration = Duration::from_millis(25);
 /// "undetermined" would end as a definite failure.
 const MARGIN_OF_TIMEOUT_MAX: Duration = Duration::from_millis(250);
 
-/// The gRPC header that carries the client's timeout.
-const HEADER: &str = "grpc-timeout";
-
 /// Returns the client's timeout minus a margin for the response to arrive, because a timely
 /// "undetermined" is better than no response.
 pub(crate) fn patience(metadata: &MetadataMap, max_execution_ms: u64) -> Duration {
-    let timeout = metadata
-        .get(HEADER)
-        .and_then(|value| parse(value.to_str().ok()?));
+    let timeout = grpc_timeout::of(metadata.as_ref());
     let execution = Duration::from_millis(max_execution_ms);
     let (time, margin_max) = match (timeout, max_execution_ms) {
         (Some(timeout), 0) => (timeout, MARGIN_OF_TIMEOUT_MAX),
@@ -37,25 +33,6 @@ pub(crate) fn patience(metadata: &MetadataMap, max_execution_ms: u64) -> Duratio
     time.min(TIME_MAX) - (time / 10).min(margin_max)
 }
 
-/// Parses a gRPC timeout: up to eight digits and a unit, as in the gRPC specification.
-fn parse(text: &str) -> Option<Duration> {
-    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|digit| digit.is_ascii_digit())
-    {
-        return None;
-    }
-    let number: u64 = digits.parse().ok()?;
-    Some(match unit {
-        "H" => Duration::from_secs(number * 3600),
-        "M" => Duration::from_secs(number * 60),
-        "S" => Duration::from_secs(number),
-        "m" => Duration::from_millis(number),
-        "u" => Duration::from_micros(number),
-        "n" => Duration::from_nanos(number),
-        _ => return None,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -63,7 +40,7 @@ mod tests {
     fn wait(header: Option<&'static str>, max_execution_ms: u64) -> u128 {
         let mut metadata = MetadataMap::new();
         if let Some(header) = header {
-            metadata.insert(HEADER, header.parse().expect("ascii"));
+            metadata.insert("grpc-timeout", header.parse().expect("ascii"));
         }
         patience(&metadata, max_execution_ms).as_millis()
     }
@@ -77,12 +54,5 @@ mod tests {
         assert_eq!(wait(None, 20_000), 19_975);
         assert_eq!(wait(Some("99999999H"), 0), 599_750);
         assert_eq!(wait(Some("0n"), 0), 0);
-    }
-
-    #[test]
-    fn what_is_no_time_is_not_heard() {
-        for odd in ["", "S", "1", "123456789S", "-1S", "1 S", "1s", "é"] {
-            assert_eq!(parse(odd), None, "{odd}");
-        }
     }
 }
