@@ -28,6 +28,9 @@ pub(crate) type Outcome<T> = Result<T, Box<dyn Error>>;
 pub(crate) const KEYS: u64 = 20_000;
 /// The load of [`Row::Awake`], which keeps 1,000 regions from hibernating.
 const PACED_GETS: &str = "get --rate 1000 --distribution uniform";
+/// Number of times that two loads alternate when their CPU times are compared. The speed of a
+/// virtual machine can change by a third between two measurements.
+const PAIRS: usize = 5;
 /// Timeout for a restarted store to become healthy.
 const RESTART_LIMIT: Duration = Duration::from_secs(60);
 
@@ -71,7 +74,7 @@ pub(crate) enum Row {
 }
 
 /// The settings of a run.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// The executable that runs every role and generates the load.
     pub binary: PathBuf,
@@ -96,15 +99,20 @@ struct Run<'a> {
 pub(crate) async fn measure(settings: &Settings) -> Outcome<Report> {
     let report = Report::start();
     let mut run = Run { settings, report };
-    let own_cluster = [Row::ColdGet, Row::Shards, Row::Stores, Row::Idle];
+    let own_cluster = [
+        Row::Awake,
+        Row::ColdGet,
+        Row::Shards,
+        Row::Stores,
+        Row::Idle,
+    ];
     if settings.rows.iter().any(|row| !own_cluster.contains(row)) {
         let (cluster, mut layout) = start(Cluster::new(&settings.binary, 1, 3)?).await?;
-        let paced = run.gets(&cluster).await?;
+        run.gets(&cluster).await?;
         run.puts(&cluster, &mut layout).await?;
-        if let Some(paced) = paced {
-            layout.split_into(1_000).await?;
-            run.awake(&cluster, &paced).await?;
-        }
+    }
+    if run.wants(Row::Awake) {
+        run.awake().await?;
     }
     if run.wants(Row::ColdGet) {
         run.cold_get().await?;
@@ -130,17 +138,11 @@ pub(crate) async fn start(planned: Cluster) -> Outcome<(Cluster, Layout)> {
 }
 
 impl Run<'_> {
-    /// Measures the reads of one region. Returns the cost of [`PACED_GETS`] if it is needed.
-    async fn gets(&mut self, cluster: &Cluster) -> Outcome<Option<Cost>> {
+    /// Measures the reads of one region.
+    async fn gets(&mut self, cluster: &Cluster) -> Outcome<()> {
         let mut has_keys = false;
         if self.wants(Row::Get) {
             self.bench("get", cluster, "get").await?;
-            has_keys = true;
-        }
-        let mut paced = None;
-        if self.wants(Row::Awake) {
-            let name = "get, 1,000 a second";
-            paced = Some(self.bench(name, cluster, PACED_GETS).await?);
             has_keys = true;
         }
         for (row, name, store, depth) in [
@@ -164,7 +166,7 @@ impl Run<'_> {
             let cost = self.cost(name, cluster, load).await?;
             self.check(row, &cost);
         }
-        Ok(paced)
+        Ok(())
     }
 
     async fn puts(&mut self, cluster: &Cluster, layout: &mut Layout) -> Outcome<()> {
@@ -184,12 +186,24 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn awake(&mut self, cluster: &Cluster, one_region: &Cost) -> Outcome<()> {
-        // If puts have left keys unwritten, `bench` would first empty the regions one by one.
-        load::fill(cluster).await?;
-        let name = "get, 1,000 a second, 1,000 regions";
-        let cost = self.bench(name, cluster, PACED_GETS).await?;
-        let above = cost.activity.cores() - one_region.activity.cores();
+    async fn awake(&mut self) -> Outcome<()> {
+        let (one, many) = (self.cluster(3, 1).await?, self.cluster(3, 1_000).await?);
+        let loads = [
+            ("get, 1,000 a second", &one, PACED_GETS),
+            ("get, 1,000 a second, 1,000 regions", &many, PACED_GETS),
+        ];
+        // Settled regions send their heartbeats seconds apart, and none right after the keys are
+        // written. A short measurement would miss them.
+        let settings = Settings {
+            warm_up_seconds: self.settings.warm_up_seconds.max(4),
+            seconds: self.settings.seconds.max(6),
+            ..self.settings.clone()
+        };
+        let above = self
+            .compare(&settings, loads, |[one, many]| {
+                many.activity.cores() - one.activity.cores()
+            })
+            .await?;
         let name = "1,000 awake regions: cores above one region";
         self.report.limit(name, Some(above), 0.08);
         Ok(())
@@ -242,20 +256,52 @@ impl Run<'_> {
     }
 
     async fn stores(&mut self) -> Outcome<()> {
-        let mut micros = Vec::new();
-        for stores in [3, 9] {
-            let planned = Cluster::new(&self.settings.binary, 1, stores)?;
-            let (cluster, mut layout) = start(planned).await?;
-            let (regions, callers) = (20 * stores, 21 * stores);
-            layout.split_into(regions as u64).await?;
-            let name = format!("put, {stores} stores, {regions} regions");
-            let workload = format!("put --callers {callers}");
-            let cost = self.bench(&name, &cluster, &workload).await?;
-            micros.push(cost.micros_of(|_| true));
-        }
+        let (three, nine) = (self.cluster(3, 60).await?, self.cluster(9, 180).await?);
+        let loads = [
+            ("put, 3 stores, 60 regions", &three, "put --callers 63"),
+            ("put, 9 stores, 180 regions", &nine, "put --callers 189"),
+        ];
+        let ratio = self
+            .compare(self.settings, loads, |[three, nine]| {
+                nine.micros_of(|_| true) / three.micros_of(|_| true)
+            })
+            .await?;
         let name = "CPU time of a put, 9 stores / 3";
-        self.report.limit(name, Some(micros[1] / micros[0]), 1.2);
+        self.report.limit(name, Some(ratio), 1.2);
         Ok(())
+    }
+
+    async fn cluster(&self, stores: usize, regions: u64) -> Outcome<Cluster> {
+        let (cluster, mut layout) = start(Cluster::new(&self.settings.binary, 1, stores)?).await?;
+        layout.split_into(regions).await?;
+        Ok(cluster)
+    }
+
+    /// Alternates between two loads, each given by its name, cluster and workload. Prints the costs
+    /// of the pair with the median `figure`, and returns that figure.
+    async fn compare(
+        &mut self,
+        settings: &Settings,
+        loads: [(&str, &Cluster, &str); 2],
+        figure: fn(&[Cost; 2]) -> f64,
+    ) -> Outcome<f64> {
+        let measure = async |(name, cluster, workload): (&str, &Cluster, &str)| {
+            // This also wakes the regions that hibernated during the other load.
+            load::fill(cluster).await?;
+            let load = Load::bench(cluster, &format!("{workload} --keys {KEYS}"))?;
+            cost_of(name, cluster, load, settings).await
+        };
+        let mut pairs = Vec::new();
+        for _ in 0..PAIRS {
+            pairs.push([measure(loads[0]).await?, measure(loads[1]).await?]);
+        }
+        pairs.sort_by(|one, other| figure(one).total_cmp(&figure(other)));
+        let median = &pairs[PAIRS / 2];
+        for ((name, ..), cost) in loads.iter().zip(median) {
+            self.report.cost(name, cost);
+        }
+        self.report.pairs(loads[1].0, pairs.iter().map(figure));
+        Ok(figure(median))
     }
 
     /// Records the limits that apply to the cost of a single load.
@@ -283,8 +329,7 @@ impl Run<'_> {
     }
 
     async fn cost(&mut self, name: &str, cluster: &Cluster, load: Load) -> Outcome<Cost> {
-        let cost = Box::pin(meter::measure(cluster, load, self.settings)).await;
-        let cost = cost.map_err(|error| format!("{}\n{name}: {error}", cluster.logs()))?;
+        let cost = cost_of(name, cluster, load, self.settings).await?;
         self.report.cost(name, &cost);
         Ok(cost)
     }
@@ -292,4 +337,10 @@ impl Run<'_> {
     fn wants(&self, row: Row) -> bool {
         self.settings.rows.contains(&row)
     }
+}
+
+/// Measures a load. An error includes its name and the cluster's logs.
+async fn cost_of(name: &str, cluster: &Cluster, load: Load, settings: &Settings) -> Outcome<Cost> {
+    let cost = Box::pin(meter::measure(cluster, load, settings)).await;
+    cost.map_err(|error| format!("{}\n{name}: {error}", cluster.logs()).into())
 }

@@ -22,6 +22,8 @@ const COLUMNS: [&str; 10] = [
 pub(crate) struct Report {
     /// The lines of the table of limits.
     limits: Vec<String>,
+    /// For each figure that is a median of pairs, a line with the figures of all pairs.
+    pairs: Vec<String>,
     /// The names of the limits that were missed.
     missed: Vec<&'static str>,
     /// The reason why system calls were not counted.
@@ -78,6 +80,13 @@ impl Report {
         self.add(name, measured, limit, verdict);
     }
 
+    /// Records the figures of all pairs of a comparison.
+    pub(super) fn pairs(&mut self, name: &str, figures: impl Iterator<Item = f64>) {
+        let figures: Vec<String> = figures.map(Some).map(figure).collect();
+        self.pairs
+            .push(format!("all pairs of \"{name}\": {}", figures.join(", ")));
+    }
+
     /// Records a figure that depends on the machine, and so never fails the run.
     pub(super) fn aim(&mut self, name: &str, measured: f64, aim: f64) {
         let verdict = match measured <= aim {
@@ -96,6 +105,9 @@ impl Report {
             println!("\n| {:<43} | measured | at most | result        |", "limit");
             println!("| {:-<43} | -------: | ------: | ------------- |", "");
             println!("{}", self.limits.join("\n"));
+        }
+        if !self.pairs.is_empty() {
+            println!("\n{}", self.pairs.join("\n"));
         }
         if let Some(problem) = &self.system_calls_problem {
             println!("\nSystem calls were not counted: {problem}");

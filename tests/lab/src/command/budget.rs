@@ -17,7 +17,7 @@ pub(crate) struct Args {
     /// Measure only these rows, separated by commas
     #[arg(long, value_name = "NAME,…", value_enum, value_delimiter = ',')]
     only: Vec<Row>,
-    /// Measured duration of each load, in seconds; system calls are counted in one more second
+    /// Measured duration of each load, in seconds; system calls are counted in three more seconds
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
     /// Unmeasured duration of each load, in seconds
