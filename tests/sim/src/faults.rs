@@ -175,6 +175,8 @@ pub(super) struct Plan {
     /// kinds and some only a few, so that one kind does not always mask the effects of another.
     kinds: Vec<&'static str>,
     pause: (u64, u64),
+    /// The number of processes, from the first, that faults can hit.
+    targets_max: usize,
 }
 
 impl Plan {
@@ -193,6 +195,18 @@ impl Plan {
             random,
             kinds,
             pause,
+            targets_max: usize::MAX,
+        }
+    }
+
+    /// Creates a plan with only these kinds of faults, at short intervals. Only the first process
+    /// crashes, so the others keep their quorum.
+    pub(super) fn frequent(kinds: &[&'static str], random: Prng) -> Plan {
+        Plan {
+            random,
+            kinds: kinds.to_vec(),
+            pause: (20, 400),
+            targets_max: 1,
         }
     }
 
@@ -200,7 +214,7 @@ impl Plan {
     /// number of possible targets.
     pub(super) fn next(&mut self, processes: usize) -> (Duration, &'static str, Fault) {
         let wait = Duration::from_millis(self.random.between(self.pause.0, self.pause.1));
-        let process = self.random.below(processes as u64) as usize;
+        let process = self.random.below(processes.min(self.targets_max) as u64) as usize;
         let kind = self.random.pick(&self.kinds).copied().unwrap_or("heal");
         (wait, kind, self.fault(kind, process))
     }

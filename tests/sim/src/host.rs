@@ -217,6 +217,7 @@ impl<S: StateMachine> Host<S> {
                 crash_mode: CrashMode::DropUnsynced,
                 fails_in_joint: random.chance(2),
                 fails_in_jobs: random.chance(2),
+                job_ios_max: 20,
                 failing_sync: None,
                 hurt: None,
             },
@@ -243,6 +244,16 @@ impl<S: StateMachine> Host<S> {
     /// Restricts outgoing messages to the processes that `resolver` knows.
     pub(super) fn resolve_by(&mut self, resolver: Arc<MemberResolver>) {
         self.resolver = Some(resolver);
+    }
+
+    /// Makes the first store flush rarely, and crash before an installation has flushed. The others
+    /// flush often and keep almost no log for it, so it needs a snapshot after each restart.
+    pub(super) fn provoke_snapshots(&mut self) {
+        let is_first = self.id.0 == FIRST_STORE;
+        self.options.lsm.memtable_bytes_max = if is_first { 64 << 10 } else { 2 << 10 };
+        self.config.log_bytes_silent_max = 64;
+        self.computer.fails_in_jobs = is_first;
+        self.computer.job_ios_max = 3;
     }
 
     /// Disables the machine's faults that `setup` does not allow.

@@ -85,7 +85,18 @@ impl Bank {
         }
     }
 
+    /// Leaves out the backups and all tellers except one that chases changes of regions.
+    pub(super) fn only_chasing(mut self) -> Bank {
+        self.tellers = 0;
+        self
+    }
+
     pub(super) fn open(&mut self, place: tinykv_backup::Place) {
+        if self.tellers == 0 {
+            self.tellers = 1;
+            let ends = [0, self.keys.len() - 1].map(|at| self.keys[at].clone());
+            return self.tasks.spawn(self.teller().chase_merges(ends));
+        }
         let (findings, found) = mpsc::channel();
         self.findings = Some(found);
         let backups = backups::Backups {

@@ -5,6 +5,7 @@ mod clients;
 mod convergence;
 mod drill;
 mod faults;
+mod focus;
 mod founding;
 mod members;
 mod placement;
@@ -36,6 +37,7 @@ use super::workload::{self, Keys, Workload};
 
 use self::convergence::{Healed, LIVENESS_LIMIT};
 use self::drill::Drill;
+use self::focus::Focus;
 use self::founding::{Founding, Ids};
 use self::members::Newcomer;
 use self::size::Size;
@@ -98,11 +100,19 @@ impl World {
         if drill.is_some() {
             (size.stores, weather) = (3, Weather::FAIR);
         }
+        let focus = Focus::of(seed, setup.profile);
+        if let Some(focus) = focus {
+            (size, weather) = (focus.resize(size), Weather::FAIR);
+        }
         let member_ids: Vec<StoreId> = (1..=size.members).map(StoreId).collect();
         let count = size.stores;
         let stores: Vec<Store> = (0..count)
             .map(|index| {
-                let mut host = Host::new(store_id(index), &mut random).limited(setup);
+                let mut host = Host::new(store_id(index), &mut random);
+                if focus == Some(Focus::SnapshotAfterSplit) {
+                    host.provoke_snapshots();
+                }
+                let mut host = host.limited(setup);
                 if setup.allows("sleep") {
                     host.config.hibernate_after_ticks = size.hibernate_after;
                 }
@@ -133,12 +143,19 @@ impl World {
             .map_or(usize::MAX, |most| most.max(1) as usize);
         clients.truncate(most);
         let has_bank = !members.is_empty() && drill.is_none() && random.chance(2);
-        let bank = has_bank.then(|| Bank::new(clients.len(), keys.clone(), random.fork()));
+        let mut new_bank = || Bank::new(clients.len(), keys.clone(), random.fork());
+        let bank = match focus {
+            Some(Focus::CommitAfterMerge) => Some(new_bank().only_chasing()),
+            Some(Focus::SnapshotAfterSplit) | None => has_bank.then(new_bank),
+        };
         let mut workload = workload::draw(&kinds, clients.len(), &mut random);
-        if has_bank {
+        if bank.is_some() {
             workload.allow_transactions();
         }
-        let plan = Plan::draw(random.fork());
+        let plan = match focus {
+            Some(focus) => Plan::frequent(focus.faults(), random.fork()),
+            None => Plan::draw(random.fork()),
+        };
         World {
             context: Context::new(Network::new(Weather::FAIR), random, keep_trace),
             ids: Ids::after(FIRST_STORE + count as u64),

@@ -26,6 +26,8 @@ pub(crate) struct Computer {
     pub(super) fails_in_joint: bool,
     /// Whether the process may crash while it starts, destroys a peer or installs a snapshot.
     pub(super) fails_in_jobs: bool,
+    /// Maximum number of I/Os from the start of a job to such a crash.
+    pub(super) job_ios_max: u64,
     /// The sequence number of the sync that will fail.
     pub(super) failing_sync: Option<u64>,
     /// The disk fault that may have lost acknowledged data. The next start must detect it unaided.

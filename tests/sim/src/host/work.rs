@@ -380,7 +380,7 @@ impl<S: StateMachine> Host<S> {
         if self.computer.fails_in_jobs && context.random.chance(2) {
             // Crash during one of the next I/Os, when the job's record is durable or about to be.
             context.report.fault("crash_in_job");
-            let ios = context.random.between(1, 20);
+            let ios = context.random.between(1, self.computer.job_ios_max);
             self.computer
                 .env
                 .crash_at(self.computer.env.io_count() + ios);

@@ -24,18 +24,40 @@ impl Teller {
         let account = &self.accounts[self.net.below(self.accounts.len() as u64) as usize];
         let key = format!("{account}+late");
         while !self.net.is_closing() {
-            let _may_have_died = self.write_behind_readers(&key).await;
+            let began = (self.net.now(), self.net.timestamp().await);
+            let _may_have_died = self.write_behind_readers(&key, began, WATCHES_MAX).await;
             self.net.sleep(WATCH_INTERVAL).await;
+        }
+        self.history.on_left();
+    }
+
+    /// Like [`Teller::chase_changes`], for the two ends of the key range in turn.
+    pub(super) async fn chase_merges(self, ends: [String; 2]) {
+        let [mut key, mut other] = ends.map(|key| format!("{key}+late"));
+        while !self.net.is_closing() {
+            let (begun, start) = (self.net.now(), self.net.timestamp().await);
+            // After this commit, the other key's leader needs no new timestamp for its term or for
+            // `start`. Only a merge can make it ask for one.
+            let later = (self.net.now(), self.net.timestamp().await);
+            let _may_have_died = self.write_behind_readers(&other, later, 0).await;
+            let _may_have_died = self
+                .write_behind_readers(&key, (begun, start), WATCHES_MAX)
+                .await;
+            std::mem::swap(&mut key, &mut other);
         }
         self.history.on_left();
     }
 
     /// Tests that a transaction that started before a former leader's reads commits after them
     /// (X1).
-    async fn write_behind_readers(&self, key: &str) -> Result<(), GaveUp> {
-        let (begun, start) = (self.net.now(), self.net.timestamp().await);
+    async fn write_behind_readers(
+        &self,
+        key: &str,
+        (begun, start): (Duration, u64),
+        watches_max: u32,
+    ) -> Result<(), GaveUp> {
         let before = self.read(key, start).await?;
-        for _ in 0..WATCHES_MAX {
+        for _ in 0..watches_max {
             self.net.sleep(WATCH_INTERVAL).await;
             let version = self.net.timestamp().await;
             let request = pb::GetRequest {

@@ -1,0 +1,57 @@
+//! Seeds that concentrate on one race.
+//!
+//! A race of three or more rare events occurs about once in a thousand ordinary seeds, so any change
+//! of timing can remove it from a batch. A focused seed has only the faults that its race needs, and
+//! has them often. Its checks are those of every other seed.
+
+use super::super::setup::Profile;
+use super::size::Size;
+
+/// Each focus gets one seed in this many.
+const SEEDS_PER_FOCUS: u64 = 50;
+
+/// The race on which a seed concentrates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Focus {
+    /// An old transaction commits right after its key has merged into a region with another leader.
+    CommitAfterMerge,
+    /// A store replays a split, gets a snapshot, and crashes again before it has flushed.
+    SnapshotAfterSplit,
+}
+
+impl Focus {
+    /// Returns the seed's focus, if it has one.
+    pub(super) fn of(seed: u64, profile: Profile) -> Option<Focus> {
+        match seed % SEEDS_PER_FOCUS {
+            _ if !profile.has_everything() => None,
+            20 => Some(Focus::CommitAfterMerge),
+            40 => Some(Focus::SnapshotAfterSplit),
+            _ => None,
+        }
+    }
+
+    /// Returns `size` with three stores, which all regions share, and the regions that the race needs.
+    pub(super) fn resize(self, size: Size) -> Size {
+        let (members, regions_max) = match self {
+            // Timestamps need placement. With two regions, each merge involves the chased key.
+            Focus::CommitAfterMerge => (1, 2),
+            Focus::SnapshotAfterSplit => (0, 16),
+        };
+        Size {
+            stores: 3,
+            members,
+            keys_times: 1,
+            first_regions: 1,
+            regions_max,
+            ..size
+        }
+    }
+
+    /// Returns the kinds of faults, each repeated according to its weight.
+    pub(super) fn faults(self) -> &'static [&'static str] {
+        match self {
+            Focus::CommitAfterMerge => &["split", "transfer_leader", "merge", "merge"],
+            Focus::SnapshotAfterSplit => &["split", "split", "crash"],
+        }
+    }
+}
