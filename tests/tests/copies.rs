@@ -33,8 +33,8 @@ impl Site {
             let stores: serde_json::Value = serde_json::from_str(stores).expect("JSON");
             let mut stores = stores.as_array().expect("a list").iter();
             stores.any(|store| store["address"] == address.as_str() && store["state"] == "up")
-// The list may still show the killed process at this address.
-&& runtime().block_on(http::get(&address, "/health")).is_ok()
+                // The list may still show the killed process at this address.
+                && runtime().block_on(http::get(&address, "/health")).is_ok()
         });
     }
 
@@ -110,9 +110,20 @@ fn a_store_ends_when_a_later_copy_of_its_directory_is_let_in() {
         .expect("paused");
     site.copy(0, 3);
     site.come_back(3);
+    // The original runs for a moment before it is refused. Without its peers, it cannot acknowledge
+    // an entry in that time.
+    let peers = [1, 2].map(Node::Store);
+    for peer in peers {
+        site.0.kill(peer).expect("killed");
+    }
     site.0
         .signal(Node::Store(0), libc::SIGCONT)
         .expect("resumed");
     site.assert_ends(0);
+    for peer in peers {
+        site.0.start(peer).expect("started");
+    }
+    site.0
+        .until(&["get", "greeting"], |answer| answer.contains("hello"));
     site.0.until(&["status"], |_| true);
 }
