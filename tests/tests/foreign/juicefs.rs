@@ -39,10 +39,10 @@ fn a_volume_is_formatted_filled_and_read_again() {
     let run = |arguments: &[&str]| {
         let output = Command::new(&juicefs).args(arguments).output();
         let output = output.expect("it runs");
-        let told = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(
             output.status.success(),
-            "{arguments:?} ended with {}: {told}\n{}",
+            "{arguments:?} ended with {}: {stderr}\n{}",
             output.status,
             cluster.logs()
         );
