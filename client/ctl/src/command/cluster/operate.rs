@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Serialize;
-use tinykv_client::placement::Link;
+use tinykv_client::placement::{CallError, Link};
 use tinykv_keys::RoutingKey;
+use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::placement::add_operator_request::Action;
 use tinykv_proto::placement::{
     AddOperatorRequest, AddPeerOn, ListOperatorsRequest, MergeInto, MovePeer, RemovePeerFrom,
@@ -28,6 +29,9 @@ use crate::status::{Operator, Region, overview_with_regions};
 
 /// Polling interval for an operator's state.
 const POLL: Duration = Duration::from_millis(100);
+
+/// Maximum time to wait for another operator on the region, such as a leader transfer for balance.
+const BUSY_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The target region, selected by id or by key.
 #[derive(Clone, Debug, clap::Args)]
@@ -247,7 +251,16 @@ async fn give(
         return forecast(global, Change::Operator(request)).await;
     }
     let link = global.link();
-    let answer = link.call_until_answered(request.clone()).await?;
+    let until = Instant::now() + BUSY_WAIT_MAX;
+    let answer = loop {
+        match link.call_until_answered(request.clone()).await {
+            Err(CallError::Refused {
+                kind: ErrorType::DuplicatedEntry,
+                ..
+            }) if Instant::now() < until => sleep(POLL).await,
+            answer => break answer?,
+        }
+    };
     let begun = Operator::of(&answer.operator.unwrap_or_default());
     if !waiting.wait {
         let sentence = format!(
