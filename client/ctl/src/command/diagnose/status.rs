@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tinykv_proto::explain::OldLocksRequest;
 use tinykv_proto::explain::activity_client::ActivityClient;
+use tokio::time::{Instant, sleep};
 
 use crate::failure::Failure;
 use crate::global::Global;
@@ -18,8 +19,12 @@ const OPERATORS_MAX: usize = 5;
 /// A disk that is projected to fill up within this time gets a note.
 const DISK_MS_MIN: u64 = 86_400_000;
 
+/// Maximum time to wait for incomplete regions on healthy stores, and the polling interval.
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(2);
+const SETTLE_INTERVAL: Duration = Duration::from_millis(200);
+
 pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
-    let mut overview = overview_with_probes(&global.link()).await?;
+    let mut overview = settled_overview(global).await?;
     let (warnings, old_locks) = tokio::join!(
         protection::warnings(&overview, &global.credentials),
         old_locks(&overview, global)
@@ -109,5 +114,21 @@ fn print(overview: &Overview) {
         if !rest.is_empty() {
             output::line(&format!(" and {} more: see `operator list`", rest.len()));
         }
+    }
+}
+
+/// Returns the overview, after a short wait if incomplete regions are the only problem. A new leader
+/// reports its followers as pending until they have answered, which is no reason for an alarm.
+async fn settled_overview(global: &Global) -> Result<Overview, Failure> {
+    let (link, until) = (global.link(), Instant::now() + SETTLE_TIME_MAX);
+    loop {
+        let overview = overview_with_probes(&link).await?;
+        let may_settle = overview.problems.len() == 1
+            && overview.regions_complete < overview.regions
+            && overview.stores_up() == overview.stores.len();
+        if !may_settle || Instant::now() >= until {
+            return Ok(overview);
+        }
+        sleep(SETTLE_INTERVAL).await;
     }
 }
