@@ -7,8 +7,10 @@
 //! | first byte | rest of the key: value |
 //! | --- | --- |
 //! | `b` | a transactional key and a transaction: the long value that the transaction wrote |
+//! | `e` | a raw key without keyspace, a generation and a number: a page of its collection |
 //! | `g` | a transactional key and a transaction: a marker that its long value was replaced |
 //! | `h` | reserved for a history of raw keys |
+//! | `i` | a raw key without keyspace and a call's id: the call's receipt |
 //! | `k` | a raw key with its keyspace prefix |
 //! | `l` | a transactional key: its lock |
 //! | `m` | region id (8 bytes, big-endian, 0 for the store itself), record type (1 byte) |
@@ -26,12 +28,14 @@
 //! A decision about a key and a transaction needs only point lookups, never a search: the lock, the
 //! newest version and the transaction's outcome all have engine keys that are known in advance.
 
+mod attached;
 mod transactional;
 
 use crate::bounds::{Bounds, KeyView, OwnedBounds};
 use crate::memcomparable;
 use crate::routing::RoutingKey;
 
+pub use attached::{attached_key, attached_numbers, page, receipt};
 pub use transactional::{body, gone, lock, newest, past, records, user_key_and_start};
 
 /// The kind of an engine key, stored as its first byte.
@@ -40,8 +44,12 @@ pub use transactional::{body, gone, lock, newest, past, records, user_key_and_st
 pub enum Kind {
     /// A long value of a transactional key.
     Body = b'b',
+    /// A page of a collection.
+    Page = b'e',
     /// The time at which a long value was replaced.
     Gone = b'g',
+    /// The receipt of a call.
+    Receipt = b'i',
     /// Raw data of a keyspace.
     KeyspaceRaw = b'k',
     /// The lock of a transactional key.
@@ -62,9 +70,11 @@ pub enum Kind {
 
 impl Kind {
     /// Kinds that hold the data of regions, in the order of their ranges.
-    pub const DATA: [Kind; 9] = [
+    pub const DATA: [Kind; 11] = [
         Kind::Body,
+        Kind::Page,
         Kind::Gone,
+        Kind::Receipt,
         Kind::KeyspaceRaw,
         Kind::Lock,
         Kind::RawLock,
@@ -78,7 +88,9 @@ impl Kind {
     pub fn of(engine_key: &[u8]) -> Option<Kind> {
         match engine_key.first()? {
             b'b' => Some(Kind::Body),
+            b'e' => Some(Kind::Page),
             b'g' => Some(Kind::Gone),
+            b'i' => Some(Kind::Receipt),
             b'k' => Some(Kind::KeyspaceRaw),
             b'l' => Some(Kind::Lock),
             b'm' => Some(Kind::Meta),
@@ -137,7 +149,7 @@ pub fn keyspace_raw(prefixed_key: &[u8]) -> Vec<u8> {
     tagged(Kind::KeyspaceRaw, prefixed_key)
 }
 
-/// Returns the user key in an engine key, or `None` for metadata and per-transaction records.
+/// Returns the user key in an engine key, or `None` for metadata and keys that hold it encoded.
 pub fn user_key(engine_key: &[u8]) -> Option<&[u8]> {
     match Kind::of(engine_key)? {
         Kind::Raw
@@ -146,7 +158,7 @@ pub fn user_key(engine_key: &[u8]) -> Option<&[u8]> {
         | Kind::KeyspaceRaw
         | Kind::Lock
         | Kind::Newest => Some(&engine_key[1..]),
-        Kind::Meta | Kind::Past | Kind::Body | Kind::Gone => None,
+        Kind::Meta | Kind::Past | Kind::Body | Kind::Gone | Kind::Page | Kind::Receipt => None,
     }
 }
 
@@ -192,6 +204,13 @@ pub fn region_range(kind: Kind, bounds: &Bounds<'_>) -> Option<EngineRange> {
     let seen = match kind {
         Kind::Meta => return None,
         Kind::Raw | Kind::RawLock | Kind::RawRecord => bounds.seen_by(KeyView::Raw)?,
+        Kind::Page | Kind::Receipt => {
+            let OwnedBounds { start, end } = bounds.seen_by(KeyView::Raw)?;
+            OwnedBounds {
+                start: encode_bound(&start),
+                end: encode_bound(&end),
+            }
+        }
         Kind::Past | Kind::Body | Kind::Gone => bounds.seen_by(KeyView::Encoded)?,
         Kind::KeyspaceRaw | Kind::Lock | Kind::Newest => {
             let OwnedBounds { start, end } = bounds.seen_by(KeyView::Encoded)?;
@@ -227,6 +246,7 @@ pub fn boundary_before(engine_key: &[u8]) -> Option<RoutingKey> {
     match kind {
         Kind::Meta => None,
         Kind::Raw | Kind::RawLock | Kind::RawRecord => Some(RoutingKey::cut_before_raw(key)),
+        Kind::Page | Kind::Receipt => Some(RoutingKey::cut_before_raw(&attached_key(engine_key)?)),
         Kind::KeyspaceRaw | Kind::Lock | Kind::Newest => Some(RoutingKey::of_encoded(key)),
         Kind::Past | Kind::Body | Kind::Gone => {
             let (encoded, _start) = key.split_last_chunk::<8>()?;
@@ -250,6 +270,14 @@ fn meta(id: u64, what: u8) -> [u8; 10] {
     engine_key[1..9].copy_from_slice(&id.to_be_bytes());
     engine_key[9] = what;
     engine_key
+}
+
+/// Encodes a bound of the raw view. An empty bound stays empty.
+fn encode_bound(bound: &[u8]) -> Vec<u8> {
+    match bound {
+        [] => Vec::new(),
+        bound => memcomparable::encode(bound),
+    }
 }
 
 /// Decodes a bound in the encoded view. An empty bound stays empty.

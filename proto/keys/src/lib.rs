@@ -32,6 +32,7 @@ pub mod memcomparable;
 mod routing;
 
 mod bounds;
+mod database;
 mod edges;
 pub mod engine;
 mod limits;
@@ -42,6 +43,7 @@ pub use bounds::{Bounds, KeyView, OwnedBounds};
 #[doc(hidden)]
 pub use bounds::KeyView as Asker;
 
+pub use database::Database;
 pub use edges::{bootstrap_edges, bootstrap_regions, edge_name, is_bootstrap_edge};
 pub use limits::{KEY_BYTES_MAX, LimitError, VALUE_BYTES_MAX, check_key, check_value};
 pub use routing::{INTERNAL_KEYSPACE, KeyspaceMode, RoutingKey, keyspace_prefix, prefixed_key};

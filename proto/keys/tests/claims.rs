@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use tinykv_keys::engine::{self, Kind};
-use tinykv_keys::{Bounds, KeyView, OwnedBounds, RoutingKey, memcomparable};
+use tinykv_keys::{Bounds, Database, KeyView, OwnedBounds, RoutingKey, memcomparable};
 
 /// Bytes that meet each other often: few values, those that markers and padding are made of.
 fn dense_bytes() -> impl Strategy<Value = Vec<u8>> + Clone {
@@ -223,6 +223,14 @@ proptest! {
         }
     }
 
+    #[test]
+    fn a_raw_key_belongs_to_one_database(number in 0..16_i64, key in dense_bytes()) {
+        let database = Database::new(number).expect("in range");
+        let raw = database.raw_key(&key).expect("not reserved");
+        prop_assert_eq!(Database::of(&raw), Some((database, &key[..])));
+        prop_assert_eq!(Database::default().raw_key(&raw).is_some(), number == 0);
+    }
+
     /// A region's engine ranges hold exactly the keys that belong to it.
     #[test]
     fn engine_ranges_hold_the_regions_keys(range in bounds(), key in dense_bytes()) {
@@ -230,6 +238,8 @@ proptest! {
         let ranges = engine::region_ranges(&bounds);
         let holds = |at: Vec<u8>| ranges.iter().any(|range| range.contains(&at));
         prop_assert_eq!(holds(engine::raw(&key)), bounds.contains_raw(&key));
+        prop_assert_eq!(holds(engine::page(&key, u64::MAX, 0)), bounds.contains_raw(&key));
+        prop_assert_eq!(holds(engine::receipt(&key, 0, 0)), bounds.contains_raw(&key));
         let encoded = bounds.contains_encoded(&key);
         prop_assert_eq!(holds(engine::keyspace_raw(&key)), encoded);
         prop_assert_eq!(holds(engine::lock(&key)), encoded);
@@ -264,6 +274,8 @@ proptest! {
         prop_assume!(!key.is_empty());
         let boundary = |at: &[u8]| engine::boundary_before(at).expect("data").into_bytes();
         let raw = boundary(&engine::raw(&key));
+        prop_assert_eq!(&boundary(&engine::page(&key, 7, 7)), &raw);
+        prop_assert_eq!(&boundary(&engine::receipt(&key, 7, 7)), &raw);
         // The one raw key that is an encoding stays below its boundary.
         let above = Bounds::new(&raw, &[]);
         prop_assert_eq!(above.contains_raw(&key), !memcomparable::is_encoding(&key));

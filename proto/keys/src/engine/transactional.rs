@@ -65,7 +65,9 @@ pub fn user_key_and_start(engine_key: &[u8]) -> Option<(Vec<u8>, u64)> {
         | Kind::Newest
         | Kind::Raw
         | Kind::RawLock
-        | Kind::RawRecord => None,
+        | Kind::RawRecord
+        | Kind::Page
+        | Kind::Receipt => None,
     }
 }
 
