@@ -22,6 +22,8 @@
 //!          25 locking            (see `locking`)
 //!          26 ingest             count:u32 bytes*
 //!          27 ingest new         count:u32 bytes*
+//!          28 effects            (see `effects`)
+//!          29 drop pages         count:u32 garbage*
 //! write     = ttl_ms:u64 bytes bytes
 //! swap      = 0 | 1 ttl_ms:u64 bytes
 //! optional  = 0 | 1 bytes
@@ -34,6 +36,7 @@
 //! Integers are little-endian. Decoding slices the input and copies nothing. It never panics and
 //! never allocates more than the length of the input.
 
+mod effects;
 mod locking;
 mod percolator;
 mod steps;
@@ -68,6 +71,8 @@ const DESTROY: u8 = 24;
 const LOCKING: u8 = 25;
 const INGEST: u8 = 26;
 const INGEST_NEW: u8 = 27;
+const EFFECTS: u8 = 28;
+const DROP_PAGES: u8 = 29;
 
 /// An error decoding a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -129,33 +134,14 @@ impl Command {
                 put_optional(out, expected.as_ref());
                 put_swap(out, swap);
             }
-            Operation::Shorthand(Shorthand::Increment { key, delta }) => {
-                out.put_u8(INCREMENT);
-                out.put_i64_le(*delta);
-                put_bytes(out, key);
+            Operation::Shorthand(update) => put_shorthand(out, update),
+            Operation::Effects(effects) => {
+                out.put_u8(EFFECTS);
+                effects::put(out, effects);
             }
-            Operation::Shorthand(Shorthand::Append { key, suffix }) => {
-                out.put_u8(APPEND);
-                put_bytes(out, key);
-                put_bytes(out, suffix);
-            }
-            Operation::Shorthand(Shorthand::PutIf {
-                key,
-                stored,
-                condition,
-                expiry,
-            }) => {
-                out.put_u8(PUT_IF);
-                put_condition(out, *condition);
-                put_expiry(out, *expiry);
-                put_bytes(out, key);
-                put_bytes(out, stored);
-            }
-            Operation::Shorthand(Shorthand::Remove { keys }) => put_tagged_list(out, REMOVE, keys),
-            Operation::Shorthand(Shorthand::Expire { key, ttl_ms }) => {
-                out.put_u8(EXPIRE);
-                out.put_u64_le(*ttl_ms);
-                put_bytes(out, key);
+            Operation::DropPages(list) => {
+                out.put_u8(DROP_PAGES);
+                put_each(out, list, effects::put_garbage);
             }
             Operation::Steps(list) => {
                 out.put_u8(STEPS);
@@ -233,6 +219,10 @@ impl Command {
                 Operation::Steps(list) => steps::len(list),
                 Operation::Percolator(command) => percolator::len(command),
                 Operation::Locking(command) => locking::len(command),
+                Operation::Effects(effects) => effects.encoded_len(),
+                Operation::DropPages(list) => {
+                    4 + list.iter().map(effects::garbage_len).sum::<usize>()
+                }
                 Operation::RaiseSafePoint(_) => 8,
                 Operation::DropBodies(list)
                 | Operation::Ingest(list)
@@ -295,6 +285,8 @@ impl Command {
             DROP_BODIES => Operation::DropBodies(input.list(Input::bytes)?),
             INGEST => Operation::Ingest(input.list(Input::bytes)?),
             INGEST_NEW => Operation::IngestNew(input.list(Input::bytes)?),
+            EFFECTS => Operation::Effects(Box::new(effects::get(&mut input)?)),
+            DROP_PAGES => Operation::DropPages(input.list(effects::garbage)?),
             DESTROY => Operation::Destroy {
                 start: input.bytes()?,
                 end: input.bytes()?,
@@ -304,6 +296,39 @@ impl Command {
         match input.0.len() {
             0 => Ok(Command { now, operation }),
             left => Err(CommandError::Trailing(left)),
+        }
+    }
+}
+
+fn put_shorthand(out: &mut BytesMut, update: &Shorthand) {
+    match update {
+        Shorthand::Increment { key, delta } => {
+            out.put_u8(INCREMENT);
+            out.put_i64_le(*delta);
+            put_bytes(out, key);
+        }
+        Shorthand::Append { key, suffix } => {
+            out.put_u8(APPEND);
+            put_bytes(out, key);
+            put_bytes(out, suffix);
+        }
+        Shorthand::PutIf {
+            key,
+            stored,
+            condition,
+            expiry,
+        } => {
+            out.put_u8(PUT_IF);
+            put_condition(out, *condition);
+            put_expiry(out, *expiry);
+            put_bytes(out, key);
+            put_bytes(out, stored);
+        }
+        Shorthand::Remove { keys } => put_tagged_list(out, REMOVE, keys),
+        Shorthand::Expire { key, ttl_ms } => {
+            out.put_u8(EXPIRE);
+            out.put_u64_le(*ttl_ms);
+            put_bytes(out, key);
         }
     }
 }
@@ -328,6 +353,11 @@ fn put_bytes(out: &mut BytesMut, bytes: &Bytes) {
 fn put_list(out: &mut BytesMut, list: &[Bytes]) {
     put_len(out, list.len());
     list.iter().for_each(|bytes| put_bytes(out, bytes));
+}
+
+fn put_each<T>(out: &mut BytesMut, items: &[T], put: impl Fn(&mut BytesMut, &T)) {
+    put_len(out, items.len());
+    items.iter().for_each(|item| put(out, item));
 }
 
 fn put_tagged_list(out: &mut BytesMut, tag: u8, list: &[Bytes]) {

@@ -4,12 +4,14 @@
 //! from the log entry to the memtable. It holds keys as *engine keys* and values in their *stored
 //! form*, so applying a plain put copies nothing. Everything that depends on stored data
 //! (compare-and-swap) or on time (expiry) is decided at apply time, from the state that all
-//! replicas share, never at proposal time.
+//! replicas share, never at proposal time. The exception is [`effects`], which are
+//! computed earlier, and checked at apply time.
 //!
 //! The encoding includes a format version. Operation numbers are never reused. A new operation may
 //! be proposed only once the cluster version allows it, because a store must stop when it
 //! encounters an unknown operation.
 
+pub mod effects;
 pub mod limits;
 pub mod steps;
 pub mod value;
@@ -22,7 +24,8 @@ use bytes::{Bytes, BytesMut};
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::answer::{Answer, Refusal};
 
-use crate::value::{PlacementTime, ValueError};
+use crate::value::{CollectionKind, PlacementTime, ValueError};
+use effects::{Effects, Garbage, Verdict};
 use locking::{Blocker, Locking};
 use steps::{StepList, StepsOutcome};
 
@@ -106,6 +109,10 @@ pub enum Operation {
     Ingest(Vec<Bytes>),
     /// Like `Ingest`, but also ingests nothing if one of the raw keys has a value.
     IngestNew(Vec<Bytes>),
+    /// Writes the effects of Redis commands if their checks hold. Its keys are user keys.
+    Effects(Box<Effects>),
+    /// Removes the pages of collections that no longer exist. Its keys are user keys.
+    DropPages(Vec<Garbage>),
 }
 
 impl Operation {
@@ -113,6 +120,8 @@ impl Operation {
     pub const STEPS_FROM: u32 = 3;
     /// The first cluster version in which all stores support [`Operation::Percolator`].
     pub const PERCOLATOR_FROM: u32 = 4;
+    /// The first cluster version in which all stores support [`Operation::Effects`] and collections.
+    pub const EFFECTS_FROM: u32 = 6;
 
     /// Returns the lowest cluster version at which the operation may be proposed. A store that cannot
     /// decode a committed entry has to stop.
@@ -154,6 +163,15 @@ impl Operation {
             | Operation::DropBodies(_) => Operation::PERCOLATOR_FROM,
             Operation::Ingest(_) => 5,
             Operation::IngestNew(_) => 6,
+            Operation::Locking(
+                Locking::Open { .. }
+                | Locking::TryLock { .. }
+                | Locking::Stage { .. }
+                | Locking::PrepareAt(..)
+                | Locking::Commit { .. },
+            )
+            | Operation::Effects(_)
+            | Operation::DropPages(_) => Operation::EFFECTS_FROM,
         }
     }
 
@@ -168,7 +186,7 @@ impl Operation {
         encoded.freeze()
     }
 
-    /// Returns the raw keys that the operation explicitly reads or writes.
+    /// Returns the engine keys of raw values that the operation names.
     pub fn raw_keys(&self) -> Vec<&Bytes> {
         match self {
             Operation::Put(Write { key, .. })
@@ -186,6 +204,8 @@ impl Operation {
             | Operation::Destroy { .. }
             | Operation::Ingest(_)
             | Operation::IngestNew(_)
+            | Operation::Effects(_)
+            | Operation::DropPages(_)
             | Operation::DropBodies(_) => Vec::new(),
         }
     }
@@ -274,6 +294,10 @@ pub enum Reply {
     Percolated(Result<Answer, Vec<Refusal>>),
     /// The outcome of a locking command on raw keys.
     Locking(locking::Answer),
+    /// The outcome of effects.
+    Effects(Verdict),
+    /// The command needs a string, and the key holds a collection. Nothing was changed.
+    WrongType(CollectionKind),
     /// A key is locked; nothing was changed. The operation can be proposed again when the lock is gone.
     Blocked(Box<(Blocker, Operation)>),
     /// The part of the range inside the region was destroyed. Holds the key at which the range

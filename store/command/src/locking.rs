@@ -19,17 +19,33 @@
 //! so it removes them with the values. It is then ordered after any transaction that has prepared
 //! its lock, and makes any other transaction fail at step 2.
 //!
+//! Redis commands and scripts discover keys while they run. Their transaction [opens](Locking::Open) a
+//! record without keys, takes late keys [without waiting](Locking::TryLock), and lists its keys when it
+//! [commits](Locking::Commit). A record blocks only a transaction that holds no lock yet, so its
+//! primary need not be the lowest key.
+//!
 //! Keys in this module are user keys in ascending order. A region processes the leading keys that
 //! are within its range.
 
 use bytes::Bytes;
 
+use crate::effects::{Generation, KeyChange, PageChange, PageId, Receipt};
 use crate::value::{PlacementTime, StoredValue};
 
 /// Sequence number of the commands that acquired locks in a region. For a given key it only
 /// increases, even across splits and merges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Serial(pub u64);
+
+impl Serial {
+    /// Returns the page that holds one [staged](Locking::Stage) part of this lock's intent.
+    pub fn staged_page(self, index: u32) -> PageId {
+        PageId {
+            generation: Generation(self.0),
+            number: index.into(),
+        }
+    }
+}
 
 /// The identity of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +61,8 @@ pub struct Owner {
 pub struct Claim {
     /// The key.
     pub key: Bytes,
-    /// Whether a step needs the payload, and not only existence and expiry.
+    /// Whether a step needs the payload, and not only existence and expiry. The head of a
+    /// collection is always returned whole.
     pub needs_payload: bool,
 }
 
@@ -58,6 +75,13 @@ pub enum Intent {
     Put(Bytes),
     /// Removes the key.
     Delete,
+    /// Changes the key and its pages. Only [`Locking::PrepareAt`] may carry this.
+    Change {
+        /// The new value, and the pages that were not staged.
+        change: KeyChange,
+        /// The number of [staged](Locking::Stage) parts that are still to be written.
+        staged: u32,
+    },
 }
 
 /// The intent for one lock.
@@ -116,7 +140,8 @@ pub enum Locking {
     Prepare(Vec<Preparation>),
     /// Updates or reads the transaction's record.
     Decide(Owner, Decision),
-    /// Removes the locks of a decided transaction.
+    /// Removes the locks of a decided transaction. It may stop early after large intents, even before
+    /// the first key is finished.
     Finish {
         /// The transaction.
         owner: Owner,
@@ -127,6 +152,44 @@ pub enum Locking {
     },
     /// Records that the region has no lock or record with this serial or a lower one.
     Clear(Serial),
+    /// Writes a record and locks nothing.
+    Open {
+        /// See [`Locking::Begin`].
+        nonce: u64,
+        /// The key that holds the record.
+        primary: Bytes,
+    },
+    /// Like `Lock`, but answers [`Answer::LockLost`] instead of waiting for another transaction.
+    TryLock {
+        /// The transaction.
+        owner: Owner,
+        /// The keys to lock, or to read again.
+        claims: Vec<Claim>,
+    },
+    /// Stores a part of an intent that is too large for one log entry, if the lock is held and not
+    /// prepared yet. Each `Finish` of the committed lock then writes one part.
+    Stage {
+        /// The locked key.
+        key: Bytes,
+        /// The lock's serial.
+        serial: Serial,
+        /// The part's number, from 0.
+        index: u32,
+        /// The part's pages.
+        pages: Vec<PageChange>,
+    },
+    /// Like `Prepare`, and advances the region's time to that of the transaction.
+    PrepareAt(PlacementTime, Vec<Preparation>),
+    /// Commits an open transaction and writes its receipts. The transaction stays open if a receipt
+    /// exists, has expired or belongs to another region.
+    Commit {
+        /// The transaction.
+        owner: Owner,
+        /// All locked keys.
+        keys: Vec<Bytes>,
+        /// The receipts of the transaction's calls.
+        receipts: Vec<Receipt>,
+    },
 }
 
 /// The answer to a [`Locking`] command.
@@ -145,7 +208,7 @@ pub enum Answer {
     Served(usize),
     /// The status after a decision.
     Status(Status),
-    /// A lock that was to be prepared has been lost.
+    /// A lock that was to be prepared has been lost, or one that was tried is taken.
     LockLost,
     /// The values exceed the size limit. Nothing was locked.
     TooLong,
@@ -171,7 +234,8 @@ pub struct Record {
     pub nonce: u64,
     /// Whether the transaction is committed; otherwise it is open.
     pub is_committed: bool,
-    /// All keys of the transaction, so that another store can finish it.
+    /// All keys of the transaction, so that another store can finish it. After
+    /// [`Locking::Open`] this is only the primary, until the commit.
     pub keys: Vec<Bytes>,
 }
 
@@ -188,18 +252,24 @@ impl Locking {
     /// Returns the command's keys. The first key determines the region.
     pub fn keys(&self) -> Vec<&Bytes> {
         match self {
-            Locking::Begin { claims, .. } | Locking::Lock { claims, .. } => {
-                claims.iter().map(|claim| &claim.key).collect()
+            Locking::Begin { claims, .. }
+            | Locking::Lock { claims, .. }
+            | Locking::TryLock { claims, .. } => claims.iter().map(|claim| &claim.key).collect(),
+            Locking::Prepare(locks) | Locking::PrepareAt(_, locks) => {
+                locks.iter().map(|lock| &lock.key).collect()
             }
-            Locking::Prepare(locks) => locks.iter().map(|lock| &lock.key).collect(),
-            Locking::Decide(owner, _) => vec![&owner.primary],
+            Locking::Decide(owner, _) | Locking::Commit { owner, .. } => vec![&owner.primary],
+            Locking::Open { primary: key, .. } | Locking::Stage { key, .. } => vec![key],
             Locking::Finish { keys, .. } => keys.iter().collect(),
             Locking::Clear(_) => Vec::new(),
         }
     }
 
-    /// Returns whether the command acquires new locks.
+    /// Returns whether the command acquires a record or locks, and waits for them if necessary.
     pub fn acquires(&self) -> bool {
-        matches!(self, Locking::Begin { .. } | Locking::Lock { .. })
+        matches!(
+            self,
+            Locking::Begin { .. } | Locking::Lock { .. } | Locking::Open { .. }
+        )
     }
 }

@@ -1,5 +1,7 @@
 //! The codec keeps every command, shares its input and survives any input.
 
+mod effects;
+
 use bytes::BytesMut;
 use proptest::collection::vec;
 use proptest::option::of;
@@ -105,6 +107,7 @@ fn change() -> impl Strategy<Value = Change> {
 
 fn stored_value() -> impl Strategy<Value = StoredValue> {
     (of(any::<u64>()), bytes()).prop_map(|(expires_at, payload)| StoredValue {
+        collection: None,
         expires_at: expires_at.map(PlacementTime),
         payload,
     })
@@ -301,6 +304,7 @@ fn locking() -> impl Strategy<Value = crate::locking::Locking> {
 fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         5 => update(),
+        7 => effects::operation(),
         5 => transaction().prop_map(Operation::Steps),
         9 => percolator().prop_map(Operation::Percolator),
         6 => locking().prop_map(Operation::Locking),
@@ -422,15 +426,22 @@ fn a_newer_format_and_damage_are_named() {
 }
 
 /// The last kind of operation that each cluster version added, by its number in the encoding.
-const LAST_KINDS: [(u32, u8); 5] = [(1, 11), (3, 12), (4, 25), (5, 26), (6, 27)];
+const LAST_KINDS: [(u32, u8); 5] = [(1, 11), (3, 12), (4, 25), (5, 26), (6, 29)];
+
+/// The last kind of locking command that each cluster version added.
+const LAST_LOCKING_KINDS: [(u32, u8); 2] = [(4, 5), (6, 10)];
 
 proptest! {
     #[test]
     fn an_operation_needs_the_version_that_added_its_encoding(operation in operation()) {
         let needed = operation.version_min();
         // The format and the time precede the kind.
-        let kind = operation.encode()[9];
-        let added = LAST_KINDS.iter().find(|(_, last)| kind <= *last);
+        let (at, kinds) = match operation {
+            Operation::Locking(_) => (10, &LAST_LOCKING_KINDS[..]),
+            _ => (9, &LAST_KINDS[..]),
+        };
+        let kind = operation.encode()[at];
+        let added = kinds.iter().find(|(_, last)| kind <= *last);
         prop_assert_eq!(added.map(|(version, _)| *version), Some(needed));
     }
 }

@@ -7,6 +7,7 @@
 //! therefore never rewrite it.
 
 mod decimal;
+mod effects;
 mod ingest;
 mod integer;
 mod locking;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use tinykv_command::Shorthand;
 use tinykv_command::value::{PlacementTime, StoredValue, ValueError};
 use tinykv_command::{Command, Operation, Reply, Swap, Write};
+use tinykv_keys::engine::{self, Kind};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{EntryId, GroupId};
 use tinykv_replica::{
@@ -34,7 +36,7 @@ use crate::space;
 
 pub use percolator::is_garbage;
 pub use state::MachineState;
-pub use steps::take_steps;
+pub use steps::{take_steps, wrong_type};
 
 /// Applies commands on raw and transactional keys. It is stateless: all state is in the LSM tree
 /// and in the region's state.
@@ -92,6 +94,13 @@ impl StateMachine for StoreMachine {
             }
             Operation::Shorthand(update) => update.keys().iter().try_for_each(inside),
             Operation::Steps(list) => list.keys().try_for_each(inside),
+            Operation::Effects(effects) => {
+                let homes = effects.receipts.iter().map(|receipt| &receipt.home);
+                effects::check(region, effects.keys().chain(homes))
+            }
+            Operation::DropPages(garbage) => {
+                effects::check(region, garbage.iter().map(|it| &it.key))
+            }
             Operation::Locking(command) => locking::check(region, command),
             Operation::Percolator(command) => percolator::check(region, command),
             Operation::Ingest(tables) | Operation::IngestNew(tables) => {
@@ -120,6 +129,7 @@ impl StateMachine for StoreMachine {
             }
             Operation::Percolator(command) => Slot::wanted(command),
             Operation::DropBodies(keys) => keys.clone(),
+            Operation::Effects(effects) => effects::wanted(effects),
             _ => Vec::new(),
         }
     }
@@ -128,17 +138,9 @@ impl StateMachine for StoreMachine {
         !tinykv_keys::is_bootstrap_edge(border)
     }
 
-    /// Excludes expired values and transaction records below the region's safe point, because
-    /// compactions drop them at different times on each replica.
+    /// Excludes obsolete records, because compactions drop them at different times on each replica.
     fn is_content(state: &RegionState, key: &[u8], value: &Bytes) -> bool {
-        if !space::is_raw(key) {
-            let machine = || MachineState::decode(&state.machine).ok();
-            return !is_garbage(key, value, || machine().map(|machine| machine.safe_point));
-        }
-        let Some(expires_at) = StoredValue::expiry_of(value) else {
-            return true;
-        };
-        MachineState::decode(&state.machine).is_ok_and(|state| expires_at > state.time)
+        !is_obsolete(key, value, || MachineState::decode(&state.machine).ok())
     }
 
     /// Combines both states so that no decision of either region is undone. An undecodable state is
@@ -221,10 +223,23 @@ impl StateMachine for StoreMachine {
                 }
                 return Ok(Reply::Destroyed(space::behind(region, &end)));
             }
+            Operation::Effects(effects) => return effects::apply(*effects, now, context),
+            Operation::DropPages(garbage) => effects::drop_pages(garbage, context),
             Operation::RaiseSafePoint(safe_point) => raise_safe_point(safe_point, context),
         }
         Ok(Reply::Done)
     }
+}
+
+/// Returns whether a record is an expired value or receipt, or a version below the safe point. `state`
+/// returns the state of the record's region, if it is known.
+pub fn is_obsolete(key: &[u8], value: &[u8], state: impl Fn() -> Option<MachineState>) -> bool {
+    let end = match Kind::of(key) {
+        Some(Kind::Raw | Kind::KeyspaceRaw) => StoredValue::expiry_of(value),
+        Some(Kind::Receipt) => engine::attached_numbers(key).map(|[end, _]| PlacementTime(end)),
+        _ => return is_garbage(key, value, || state().map(|it| it.safe_point)),
+    };
+    end.is_some_and(|end| state().is_some_and(|state| end <= state.time))
 }
 
 /// Advances the region's time to the command's time and returns the result. Called when a decision
@@ -264,6 +279,7 @@ fn put(write: Write, now: PlacementTime, context: &mut ApplyContext<'_>) {
             let expires_at = advance(now, context).plus_ms(ttl_ms);
             let payload = write.stored.slice(StoredValue::PLAIN_HEADER_LEN..);
             StoredValue {
+                collection: None,
                 expires_at: Some(expires_at),
                 payload,
             }
@@ -282,6 +298,9 @@ fn compare_and_swap(
 ) -> Result<Reply, NeedsKeys> {
     let stored = context.get(&key)?;
     let previous = match live(stored, now, context) {
+        Ok(Some(value)) if let Some(head) = value.collection => {
+            return Ok(Reply::WrongType(head.kind));
+        }
         Ok(previous) => previous.map(|value| value.payload),
         Err(error) => return Ok(Reply::Unreadable(error)),
     };
@@ -315,7 +334,7 @@ fn live(
         return Ok(None);
     };
     let value = StoredValue::decode(&stored)?;
-    if value.expires_at.is_none() {
+    if value.ends_at().is_none() {
         return Ok(Some(value));
     }
     // An already expired value must not affect the result, because other replicas may have

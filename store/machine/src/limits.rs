@@ -83,6 +83,20 @@ pub enum Refused {
     /// See [`tinykv_command::CommandError`].
     #[error("the transaction cannot be read: {0}")]
     Malformed(tinykv_command::CommandError),
+    /// A request with Redis commands cannot be decoded, or is empty.
+    #[error("the request is damaged, too large or from a newer release")]
+    MalformedUnits,
+    /// Redis commands need more keys or values of several regions than a transaction can hold.
+    #[error("the commands need more than 8 MiB of keys or 64 MiB of values; send them in parts")]
+    UnitTooLarge,
+    /// The store runs no scripts.
+    #[error(
+        "scripts are turned off on the store that leads the key; start it with --resp-scripts on"
+    )]
+    ScriptsOff,
+    /// The call needs a string, and the key holds a collection.
+    #[error("the key holds a Redis {}, not a string; use a Redis client", .0.name())]
+    WrongType(tinykv_command::value::CollectionKind),
     /// See [`RANGES_MAX`].
     #[error("the request names {0} ranges, {RANGES_MAX} are allowed; send it in parts")]
     TooManyRanges(usize),

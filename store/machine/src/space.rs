@@ -160,6 +160,13 @@ pub fn ranges(region: &Region) -> Vec<KeyRange> {
     ranges.into_iter().map(key_range).collect()
 }
 
+/// Returns the ranges that count toward a region's size. Receipts do not, because they soon expire.
+pub fn sized_ranges(region: &Region) -> Vec<KeyRange> {
+    let mut ranges = ranges(region);
+    ranges.retain(|range| Kind::of(&range.start) != Some(Kind::Receipt));
+    ranges
+}
+
 /// Returns whether a region contains the engine key of a raw value.
 pub fn contains(region: &Region, engine_key: &[u8]) -> bool {
     match (Kind::of(engine_key), engine::user_key(engine_key)) {

@@ -250,6 +250,16 @@ pub enum Mutant {
     SupportedLeaseKeptInSplit,
     /// A replica that moves to another shard takes its unfinished writes for durable.
     MovedWriteTrusted,
+    /// Effects are applied without checking the keys that were read.
+    EffectsUnchecked,
+    /// A check compares a value that has expired by the region's time.
+    ExpiredHeadCompared,
+    /// Neither the leader nor apply looks for a call's receipt.
+    ReceiptUnchecked,
+    /// Effects are applied to a locked key.
+    EffectsIgnoreLock,
+    /// Effects are applied after a hash field that they saw alive has expired.
+    FieldExpiryIgnored,
 }
 
 impl Mutant {
@@ -362,6 +372,11 @@ impl Mutant {
         Mutant::SupportFromReceiveTime,
         Mutant::SupportedLeaseKeptInSplit,
         Mutant::MovedWriteTrusted,
+        Mutant::EffectsUnchecked,
+        Mutant::ExpiredHeadCompared,
+        Mutant::ReceiptUnchecked,
+        Mutant::EffectsIgnoreLock,
+        Mutant::FieldExpiryIgnored,
     ];
 
     /// Returns the mutant with this name, ignoring case.
@@ -371,6 +386,7 @@ impl Mutant {
     }
 
     /// Returns the ids of the guarantees that the mutant breaks.
+    #[expect(clippy::too_many_lines, reason = "one flat match over all mutants")]
     pub fn breaks(self) -> &'static str {
         match self {
             Mutant::VoteNotPersisted => "D1, R5",
@@ -471,6 +487,11 @@ impl Mutant {
             Mutant::SupportFromReceiveTime => "C7",
             Mutant::SupportedLeaseKeptInSplit => "M4",
             Mutant::MovedWriteTrusted => "D1, R6",
+            Mutant::EffectsUnchecked
+            | Mutant::ExpiredHeadCompared
+            | Mutant::EffectsIgnoreLock
+            | Mutant::FieldExpiryIgnored => "U1",
+            Mutant::ReceiptUnchecked => "U2",
         }
     }
 }

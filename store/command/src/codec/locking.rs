@@ -4,18 +4,23 @@
 //! locking = 0 nonce:u64 count:u32 claim* | 1 owner count:u32 claim*
 //!         | 2 count:u32 (bytes serial:u64 intent)* | 3 owner decision:u8
 //!         | 4 owner committed:u8 count:u32 bytes* | 5 serial:u64
+//!         | 6 nonce:u64 bytes | 7 owner count:u32 claim* | 8 bytes serial:u64 index:u32 pages
+//!         | 9 time:u64 count:u32 (bytes serial:u64 intent)*
+//!         | 10 owner count:u32 bytes* count:u32 receipt*
 //! answer  = 0 owner time:u64 count:u32 (serial:u64 optional)* | 1 count:u32 | 2 status:u8 | 3 | 4
 //! lock    = version:u8 serial:u64 owner intent
 //! record  = version:u8 serial:u64 nonce:u64 committed:u8 count:u32 bytes*
 //! owner   = bytes serial:u64
 //! claim   = bytes needs_payload:u8
-//! intent  = 0 | 1 bytes | 2
+//! intent  = 0 | 1 bytes | 2 | 3 staged:u32 change
 //! ```
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::steps::stored;
-use super::{CommandError, Input, VERSION, bytes_len, put_bytes, put_len, put_optional};
+use super::{
+    CommandError, Input, VERSION, bytes_len, effects, put_bytes, put_each, put_len, put_optional,
+};
 use crate::locking::{
     Answer, Blocker, Claim, Decision, Intent, Lock, Locking, Owner, Preparation, Record, Serial,
     Status,
@@ -34,15 +39,21 @@ const STATUSES: [Status; 3] = [Status::Open, Status::Committed, Status::Over];
 pub(super) fn len(command: &Locking) -> usize {
     let keys: usize = command.keys().into_iter().map(bytes_len).sum();
     let owner_len = |owner: &Owner| bytes_len(&owner.primary) + 8;
+    let intents_len = |locks: &[Preparation]| {
+        let each = locks.iter().map(|lock| 8 + lock.intent.encoded_len());
+        4 + each.sum::<usize>()
+    };
     let rest = match command {
         Locking::Begin { claims, .. } => 8 + 4 + claims.len(),
-        Locking::Lock { owner, claims } => owner_len(owner) + 4 + claims.len(),
-        Locking::Prepare(locks) => {
-            let each = locks.iter().map(|lock| match &lock.intent {
-                Intent::Put(stored) => 8 + 1 + bytes_len(stored),
-                Intent::Keep | Intent::Delete => 8 + 1,
-            });
-            4 + each.sum::<usize>()
+        Locking::Lock { owner, claims } | Locking::TryLock { owner, claims } => {
+            owner_len(owner) + 4 + claims.len()
+        }
+        Locking::Prepare(locks) => intents_len(locks),
+        Locking::PrepareAt(_, locks) => 8 + intents_len(locks),
+        Locking::Open { .. } => 8,
+        Locking::Stage { pages, .. } => 8 + 4 + effects::pages_len(pages),
+        Locking::Commit { keys, receipts, .. } => {
+            8 + 4 + keys.iter().map(bytes_len).sum::<usize>() + effects::receipts_len(receipts)
         }
         Locking::Decide(..) => 8 + 1,
         Locking::Finish { owner, .. } => owner_len(owner) + 1 + 4,
@@ -52,28 +63,20 @@ pub(super) fn len(command: &Locking) -> usize {
 }
 
 pub(super) fn put(out: &mut BytesMut, command: &Locking) {
-    let put_claim = |out: &mut BytesMut, claim: &Claim| {
-        put_bytes(out, &claim.key);
-        out.put_u8(claim.needs_payload.into());
-    };
     match command {
         Locking::Begin { nonce, claims } => {
             out.put_u8(0);
             out.put_u64_le(*nonce);
-            put_list(out, claims, put_claim);
+            put_each(out, claims, put_claim);
         }
         Locking::Lock { owner, claims } => {
             out.put_u8(1);
             put_owner(out, owner);
-            put_list(out, claims, put_claim);
+            put_each(out, claims, put_claim);
         }
         Locking::Prepare(locks) => {
             out.put_u8(2);
-            put_list(out, locks, |out, lock| {
-                put_bytes(out, &lock.key);
-                out.put_u64_le(lock.serial.0);
-                put_intent(out, &lock.intent);
-            });
+            put_each(out, locks, put_preparation);
         }
         Locking::Decide(owner, decision) => {
             out.put_u8(3);
@@ -88,11 +91,48 @@ pub(super) fn put(out: &mut BytesMut, command: &Locking) {
             out.put_u8(4);
             put_owner(out, owner);
             out.put_u8((*is_committed).into());
-            put_list(out, keys, put_bytes);
+            put_each(out, keys, put_bytes);
         }
         Locking::Clear(serial) => {
             out.put_u8(5);
             out.put_u64_le(serial.0);
+        }
+        Locking::Open { nonce, primary } => {
+            out.put_u8(6);
+            out.put_u64_le(*nonce);
+            put_bytes(out, primary);
+        }
+        Locking::TryLock { owner, claims } => {
+            out.put_u8(7);
+            put_owner(out, owner);
+            put_each(out, claims, put_claim);
+        }
+        Locking::Stage {
+            key,
+            serial,
+            index,
+            pages,
+        } => {
+            out.put_u8(8);
+            put_bytes(out, key);
+            out.put_u64_le(serial.0);
+            out.put_u32_le(*index);
+            effects::put_pages(out, pages);
+        }
+        Locking::PrepareAt(time, locks) => {
+            out.put_u8(9);
+            out.put_u64_le(time.0);
+            put_each(out, locks, put_preparation);
+        }
+        Locking::Commit {
+            owner,
+            keys,
+            receipts,
+        } => {
+            out.put_u8(10);
+            put_owner(out, owner);
+            put_each(out, keys, put_bytes);
+            put_each(out, receipts, effects::put_receipt);
         }
     }
 }
@@ -113,13 +153,7 @@ pub(super) fn get(input: &mut Input) -> Result<Locking, CommandError> {
             owner: owner(input)?,
             claims: input.list(claim)?,
         },
-        2 => Locking::Prepare(input.list(|input| {
-            Ok(Preparation {
-                key: input.bytes()?,
-                serial: Serial(input.u64()?),
-                intent: intent(input)?,
-            })
-        })?),
+        2 => Locking::Prepare(input.list(preparation)?),
         3 => Locking::Decide(owner(input)?, one_of(input, &DECISIONS)?),
         4 => Locking::Finish {
             owner: owner(input)?,
@@ -127,6 +161,26 @@ pub(super) fn get(input: &mut Input) -> Result<Locking, CommandError> {
             keys: input.list(Input::bytes)?,
         },
         5 => Locking::Clear(Serial(input.u64()?)),
+        6 => Locking::Open {
+            nonce: input.u64()?,
+            primary: input.bytes()?,
+        },
+        7 => Locking::TryLock {
+            owner: owner(input)?,
+            claims: input.list(claim)?,
+        },
+        8 => Locking::Stage {
+            key: input.bytes()?,
+            serial: Serial(input.u64()?),
+            index: input.u32()?,
+            pages: input.list(effects::page)?,
+        },
+        9 => Locking::PrepareAt(PlacementTime(input.u64()?), input.list(preparation)?),
+        10 => Locking::Commit {
+            owner: owner(input)?,
+            keys: input.list(Input::bytes)?,
+            receipts: input.list(effects::receipt)?,
+        },
         other => return Err(CommandError::Operation(other)),
     })
 }
@@ -140,7 +194,7 @@ impl Answer {
                 out.put_u8(0);
                 put_owner(&mut out, owner);
                 out.put_u64_le(time.0);
-                put_list(&mut out, found, |out, (serial, value)| {
+                put_each(&mut out, found, |out, (serial, value)| {
                     out.put_u64_le(serial.0);
                     put_optional(out, value.as_ref().map(StoredValue::encode).as_ref());
                 });
@@ -177,6 +231,17 @@ impl Answer {
     }
 }
 
+impl Intent {
+    /// Returns the encoded length in bytes.
+    pub fn encoded_len(&self) -> usize {
+        match self {
+            Intent::Keep | Intent::Delete => 1,
+            Intent::Put(stored) => 1 + bytes_len(stored),
+            Intent::Change { change, .. } => 1 + 4 + change.encoded_len(),
+        }
+    }
+}
+
 impl Lock {
     /// Encodes the lock in its stored form.
     pub fn encode(&self) -> Bytes {
@@ -204,7 +269,7 @@ impl Record {
         let mut out = head(self.serial);
         out.put_u64_le(self.nonce);
         out.put_u8(self.is_committed.into());
-        put_list(&mut out, &self.keys, put_bytes);
+        put_each(&mut out, &self.keys, put_bytes);
         out.freeze()
     }
 
@@ -248,11 +313,6 @@ fn behind_head<T>(
     }
 }
 
-fn put_list<T>(out: &mut BytesMut, items: &[T], put: impl Fn(&mut BytesMut, &T)) {
-    put_len(out, items.len());
-    items.iter().for_each(|item| put(out, item));
-}
-
 fn put_owner(out: &mut BytesMut, owner: &Owner) {
     put_bytes(out, &owner.primary);
     out.put_u64_le(owner.serial.0);
@@ -265,11 +325,35 @@ fn owner(input: &mut Input) -> Result<Owner, CommandError> {
     })
 }
 
+fn put_claim(out: &mut BytesMut, claim: &Claim) {
+    put_bytes(out, &claim.key);
+    out.put_u8(claim.needs_payload.into());
+}
+
+fn put_preparation(out: &mut BytesMut, lock: &Preparation) {
+    put_bytes(out, &lock.key);
+    out.put_u64_le(lock.serial.0);
+    put_intent(out, &lock.intent);
+}
+
+fn preparation(input: &mut Input) -> Result<Preparation, CommandError> {
+    Ok(Preparation {
+        key: input.bytes()?,
+        serial: Serial(input.u64()?),
+        intent: intent(input)?,
+    })
+}
+
 fn put_intent(out: &mut BytesMut, intent: &Intent) {
     match intent {
         Intent::Keep => out.put_u8(0),
         Intent::Put(stored) => put_optional(out, Some(stored)),
         Intent::Delete => out.put_u8(2),
+        Intent::Change { change, staged } => {
+            out.put_u8(3);
+            out.put_u32_le(*staged);
+            effects::put_change(out, change);
+        }
     }
 }
 
@@ -281,6 +365,10 @@ fn intent(input: &mut Input) -> Result<Intent, CommandError> {
             stored(value.clone()).map(|_| Intent::Put(value))
         }
         2 => Ok(Intent::Delete),
+        3 => Ok(Intent::Change {
+            staged: input.u32()?,
+            change: effects::change(input)?,
+        }),
         other => Err(CommandError::Operation(other)),
     }
 }

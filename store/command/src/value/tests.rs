@@ -7,7 +7,14 @@ use super::*;
 fn any_value() -> impl Strategy<Value = StoredValue> {
     let expiry = proptest::option::of(any::<u64>().prop_map(PlacementTime));
     let payload = proptest::collection::vec(any::<u8>(), 0..64).prop_map(Bytes::from);
-    (expiry, payload).prop_map(|(expires_at, payload)| StoredValue {
+    let head = (0..5_usize, any::<u64>(), proptest::option::of(1..u64::MAX));
+    let head = proptest::option::of(head.prop_map(|(kind, generation, empty_at)| Collection {
+        kind: CollectionKind::ALL[kind],
+        generation: Generation(generation),
+        empty_at: empty_at.map(PlacementTime),
+    }));
+    (head, expiry, payload).prop_map(|(collection, expires_at, payload)| StoredValue {
+        collection,
         expires_at,
         payload,
     })
@@ -16,6 +23,7 @@ fn any_value() -> impl Strategy<Value = StoredValue> {
 proptest! {
     #[test]
     fn a_value_survives_its_stored_form(value in any_value()) {
+        prop_assert_eq!(StoredValue::expiry_of(&value.encode()), value.ends_at());
         prop_assert_eq!(StoredValue::decode(&value.encode()), Ok(value));
     }
 
@@ -36,6 +44,7 @@ fn a_plain_value_costs_one_byte() {
 #[test]
 fn a_value_expires_exactly_at_its_moment() {
     let value = StoredValue {
+        collection: None,
         expires_at: Some(PlacementTime(1000)),
         payload: Bytes::new(),
     };
@@ -43,6 +52,7 @@ fn a_value_expires_exactly_at_its_moment() {
     assert!(value.expired_at(PlacementTime(1000)));
     assert!(
         !StoredValue {
+            collection: None,
             expires_at: None,
             ..value
         }

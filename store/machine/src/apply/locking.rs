@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tinykv_command::effects::{PageChange, Receipt};
 use tinykv_command::locking::{
     Answer, Blocker, Claim, Decision, Intent, Lock, Locking, Owner, Preparation, Record, Serial,
     Status,
@@ -13,9 +14,12 @@ use tinykv_keys::engine::{self, Kind};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, NeedsKeys, Refusal, Region};
 
-use super::{MachineState, state};
+use super::{MachineState, advance, effects, state};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::space::Space;
+
+/// Bytes of [`Intent::Change`] after which a `Finish` stops. This is part of the log's format.
+const FINISH_BYTES_MAX: usize = 4 << 20;
 
 /// The reason a command cannot be applied at present.
 pub(super) enum Obstacle {
@@ -62,7 +66,14 @@ pub(super) fn check_unlocked(
 ) -> Result<(), Obstacle> {
     let keys = operation.raw_keys().into_iter();
     let plain = keys.filter(|key| Kind::of(key) == Some(Kind::Raw));
-    let keys: Vec<&[u8]> = plain.map(|key| &key[1..]).collect();
+    let mut keys: Vec<&[u8]> = plain.map(|key| &key[1..]).collect();
+    if let Operation::Effects(effects) = operation
+        && !planted(Mutant::EffectsIgnoreLock)
+    {
+        keys.extend(effects.keys().map(|key| &key[..]));
+        keys.sort_unstable();
+        keys.dedup();
+    }
     let locks = load(&keys, engine::raw_lock, Lock::decode, context)?;
     let mut locks = keys.iter().zip(locks);
     let first = locks.find_map(|(key, lock)| Some((key, lock?.serial)));
@@ -83,48 +94,53 @@ pub(super) fn execute(
         .count();
     match command {
         Locking::Begin { nonce, claims } => {
-            let primary = claims[0].key.clone();
-            let at = engine::raw_record(&primary);
-            let record = match load_record(&primary, context)? {
-                Some(record) if record.nonce == *nonce => record,
-                Some(other) => return Err(Obstacle::at(at, other.serial)),
-                None => Record {
-                    serial: next_serial(context),
-                    nonce: *nonce,
-                    is_committed: false,
-                    keys: claims.iter().map(|claim| claim.key.clone()).collect(),
-                },
-            };
-            let serial = record.serial;
-            let answer = lock(Owner { primary, serial }, &claims[..here], now, context)?;
-            if answer != Answer::TooLong {
-                context.put(at.into(), record.encode());
+            begin(*nonce, &command.keys(), &claims[..here], now, context)
+        }
+        Locking::Open { nonce, primary } => begin(*nonce, &[primary], &[], now, context),
+        Locking::Lock { owner, claims } => lock(owner.clone(), &claims[..here], now, context),
+        Locking::TryLock { owner, claims } => {
+            match lock(owner.clone(), &claims[..here], now, context) {
+                Err(Obstacle::Blocked(_)) => Ok(Answer::LockLost),
+                answer => answer,
             }
+        }
+        Locking::Stage {
+            key,
+            serial,
+            index,
+            pages,
+        } => {
+            let lock = load(&[key], engine::raw_lock, Lock::decode, context)?.remove(0);
+            if !lock.is_some_and(|it| it.serial == *serial && it.intent == Intent::Keep) {
+                return Ok(Answer::LockLost);
+            }
+            let at = serial.staged_page(*index).engine_key(key);
+            context.put(at, PageChange::encode_all(pages));
+            Ok(Answer::Served(1))
+        }
+        Locking::Prepare(locks) => prepare(&locks[..here], context),
+        Locking::PrepareAt(time, locks) => {
+            let answer = prepare(&locks[..here], context)?;
+            advance(*time, context);
             Ok(answer)
         }
-        Locking::Lock { owner, claims } => lock(owner.clone(), &claims[..here], now, context),
-        Locking::Prepare(locks) => prepare(&locks[..here], context),
         Locking::Decide(owner, decision) => decide(owner, *decision, context).map(Answer::Status),
+        Locking::Commit {
+            owner,
+            keys,
+            receipts,
+        } => commit(region, owner, keys, receipts, context).map(Answer::Status),
         Locking::Finish {
             owner,
             is_committed,
             keys,
         } => {
-            let locks = load(&keys[..here], engine::raw_lock, Lock::decode, context)?;
-            for (key, lock) in keys.iter().zip(locks) {
-                let Some(lock) = lock.filter(|lock| lock.owner == *owner) else {
-                    continue;
-                };
-                context.delete(engine::raw_lock(key).into());
-                match lock.intent {
-                    Intent::Put(stored) if *is_committed => {
-                        context.put(engine::raw(key).into(), stored)
-                    }
-                    Intent::Delete if *is_committed => context.delete(engine::raw(key).into()),
-                    _ => {}
-                }
-            }
-            Ok(Answer::Served(here))
+            let status = if *is_committed {
+                Status::Committed
+            } else {
+                Status::Over
+            };
+            finish(owner, status, &keys[..here], context).map(Answer::Served)
         }
         Locking::Clear(upto) => {
             let state = state(context);
@@ -133,6 +149,34 @@ pub(super) fn execute(
             Ok(Answer::Served(0))
         }
     }
+}
+
+/// Writes a record that lists `keys` at the first of them, and locks the claimed keys.
+fn begin(
+    nonce: u64,
+    keys: &[&Bytes],
+    claims: &[Claim],
+    now: PlacementTime,
+    context: &mut ApplyContext<'_>,
+) -> Result<Answer, Obstacle> {
+    let primary = keys[0].clone();
+    let at = engine::raw_record(&primary);
+    let record = match load_record(&primary, context)? {
+        Some(record) if record.nonce == nonce => record,
+        Some(other) => return Err(Obstacle::at(at, other.serial)),
+        None => Record {
+            serial: next_serial(context),
+            nonce,
+            is_committed: false,
+            keys: keys.iter().copied().cloned().collect(),
+        },
+    };
+    let serial = record.serial;
+    let answer = lock(Owner { primary, serial }, claims, now, context)?;
+    if answer != Answer::TooLong {
+        context.put(at.into(), record.encode());
+    }
+    Ok(answer)
 }
 
 /// Locks and reads either all of the claimed keys or none.
@@ -156,7 +200,9 @@ fn lock(
         };
         let mut value = value.filter(|value| !value.expired_at(time));
         match &mut value {
-            Some(value) if claim.needs_payload => bytes += value.payload.len(),
+            Some(value) if claim.needs_payload || value.collection.is_some() => {
+                bytes += value.payload.len()
+            }
             Some(value) => value.payload = Bytes::new(),
             None => {}
         }
@@ -195,7 +241,8 @@ fn prepare(wanted: &[Preparation], context: &mut ApplyContext<'_>) -> Result<Ans
             }
             return Ok(Answer::LockLost);
         };
-        if lock.intent != wanted.intent {
+        // A late copy must not reset the count of staged parts.
+        if lock.intent != wanted.intent && !matches!(lock.intent, Intent::Change { .. }) {
             lock.intent = wanted.intent.clone();
             context.put(engine::raw_lock(&wanted.key).into(), lock.encode());
         }
@@ -226,6 +273,77 @@ fn decide(
         (Decision::Ask | Decision::Commit | Decision::RollBack, true) => Status::Committed,
         (Decision::Ask | Decision::Forget, false) => Status::Open,
     })
+}
+
+fn commit(
+    region: &Region,
+    owner: &Owner,
+    keys: &[Bytes],
+    receipts: &[Receipt],
+    context: &mut ApplyContext<'_>,
+) -> Result<Status, Obstacle> {
+    let record = load_record(&owner.primary, context)?;
+    let Some(mut record) = record.filter(|record| record.serial == owner.serial) else {
+        return Ok(Status::Over);
+    };
+    if record.is_committed {
+        return Ok(Status::Committed);
+    }
+    let is_here = |receipt: &Receipt| Space::Plain.contains(region, &receipt.home);
+    if !receipts.iter().all(is_here)
+        || !effects::are_new(receipts, state(context).time, context).map_err(Obstacle::OnDisk)?
+    {
+        return Ok(Status::Open);
+    }
+    (record.is_committed, record.keys) = (true, keys.to_vec());
+    context.put(engine::raw_record(&owner.primary).into(), record.encode());
+    effects::write_receipts(receipts, context);
+    Ok(Status::Committed)
+}
+
+/// Removes a decided transaction's locks, and returns the number of leading keys that are finished.
+fn finish(
+    owner: &Owner,
+    status: Status,
+    keys: &[Bytes],
+    context: &mut ApplyContext<'_>,
+) -> Result<usize, Obstacle> {
+    let locks = load(keys, engine::raw_lock, Lock::decode, context)?;
+    let mut bytes = 0;
+    for (finished, (key, lock)) in keys.iter().zip(locks).enumerate() {
+        let Some(mut lock) = lock.filter(|lock| lock.owner == *owner) else {
+            continue;
+        };
+        if bytes > FINISH_BYTES_MAX {
+            return Ok(finished);
+        }
+        let at = Bytes::from(engine::raw_lock(key));
+        if status != Status::Committed {
+            lock.intent = Intent::Keep;
+        }
+        match lock.intent {
+            Intent::Keep => {}
+            Intent::Put(stored) => context.put(engine::raw(key).into(), stored),
+            Intent::Delete => context.delete(engine::raw(key).into()),
+            Intent::Change { change, staged: 0 } => {
+                bytes += change.encoded_len();
+                effects::write(key, change, context);
+            }
+            Intent::Change { ref mut staged, .. } => {
+                *staged -= 1;
+                let part = lock.serial.staged_page(*staged).engine_key(key);
+                let encoded = context.get(&part).map_err(Obstacle::OnDisk)?;
+                let pages = PageChange::decode_all(&encoded.unwrap_or_default())
+                    .map_err(|error| Obstacle::Unreadable(error.into()))?;
+                effects::write_pages(key, pages, context);
+                context.delete(part);
+                context.put(at, lock.encode());
+                return Ok(finished);
+            }
+        }
+        context.delete(at);
+    }
+    Ok(keys.len())
 }
 
 fn next_serial(context: &ApplyContext<'_>) -> Serial {

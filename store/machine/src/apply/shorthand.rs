@@ -15,7 +15,7 @@ use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Conflict, Expiry, Reply, Shorthand};
 use tinykv_replica::{ApplyContext, NeedsKeys};
 
-use super::{advance, live, reached, take_steps};
+use super::{advance, live, reached, take_steps, wrong_type};
 
 pub(super) fn apply(
     update: &Shorthand,
@@ -30,12 +30,16 @@ pub(super) fn apply(
         let value = match (live(stored.clone(), now, context), update) {
             (Ok(value), _) => value,
             (Err(_), Shorthand::Remove { .. }) => Some(StoredValue {
+                collection: None,
                 expires_at: None,
                 payload: Bytes::new(),
             }),
             (Err(error), _) => return Ok(Reply::Unreadable(error)),
         };
         values.extend(value.map(|value| (key.clone(), value)));
+    }
+    if let Some(kind) = wrong_type(&list, &values) {
+        return Ok(Reply::WrongType(kind));
     }
     let old_len = values.values().next().map_or(0, |it| it.payload.len());
     let (StepsOutcome::Done(outcomes), mut writes) =

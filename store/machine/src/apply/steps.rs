@@ -3,16 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::decimal::{self, DecimalError};
 use bytes::{Bytes, BytesMut};
 use tinykv_command::Reply;
 use tinykv_command::steps::{
     Change, NextExpiry, Step, StepError, StepList, StepOutcome, StepsOutcome, When,
 };
-use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_command::value::{CollectionKind, PlacementTime, StoredValue};
 use tinykv_keys::VALUE_BYTES_MAX;
 use tinykv_replica::{ApplyContext, NeedsKeys};
 
-use super::decimal::{self, DecimalError};
 use super::integer::integer;
 use super::{advance, reached};
 use crate::limits::ANSWER_BYTES_MAX;
@@ -39,12 +39,15 @@ pub(super) fn apply(
             Err(error) => return Ok(Reply::Unreadable(error)),
         }
     }
-    let any_expires = values.values().any(|value| value.expires_at.is_some());
+    let any_expires = values.values().any(|value| value.ends_at().is_some());
     let time = match any_expires || list.steps.iter().any(needs_time) {
         true => advance(now, context),
         false => reached,
     };
     values.retain(|_, value| !value.expired_at(time));
+    if let Some(kind) = wrong_type(&list, &values) {
+        return Ok(Reply::WrongType(kind));
+    }
     let (outcome, writes) = take_steps(list, values, time);
     for (key, stored) in writes {
         match stored {
@@ -55,7 +58,25 @@ pub(super) fn apply(
     Ok(Reply::Steps(outcome))
 }
 
-/// Executes a step list on the given values. Returns its outcome and the new stored form of each
+/// Returns the kind of a collection among `values` that a step would treat as a string. Steps may only
+/// replace, remove or expire a collection, or test that it exists.
+pub fn wrong_type(
+    list: &StepList,
+    values: &BTreeMap<Bytes, StoredValue>,
+) -> Option<CollectionKind> {
+    let needs_string = |step: &&Step| {
+        let is_generic = matches!(
+            step.change,
+            Change::Read | Change::Remove | Change::Put { .. } | Change::Expire { .. }
+        );
+        !is_generic || step.returns_payload || matches!(step.when, When::IfIs(_))
+    };
+    let mut steps = list.steps.iter().filter(needs_string);
+    steps.find_map(|step| Some(values.get(&step.key)?.collection?.kind))
+}
+
+/// Executes a step list on values that are not of the [`wrong_type`].
+/// Returns its outcome and the new stored form of each
 /// changed key.
 pub fn take_steps(
     list: StepList,
@@ -156,8 +177,9 @@ impl WorkingSet {
             Change::Expire { expiry, only } => {
                 let next = self.next_expiry(expiry, expires_at);
                 outcome.done = payload.is_some() && only.allows(expires_at, next);
-                if let Some(payload) = payload.filter(|_| outcome.done) {
-                    self.put(key, payload, next);
+                if let Some(mut value) = previous.filter(|_| outcome.done) {
+                    value.expires_at = next;
+                    self.store(key, value);
                 }
             }
             Change::Add { delta } => {
@@ -208,13 +230,18 @@ impl WorkingSet {
         Ok(())
     }
 
-    /// Stores a value, unless it has expired already.
     fn put(&mut self, key: Bytes, payload: Bytes, expires_at: Option<PlacementTime>) {
-        self.bytes += payload.len();
         let value = StoredValue {
+            collection: None,
             expires_at,
             payload,
         };
+        self.store(key, value);
+    }
+
+    /// Stores a value, unless it has expired already.
+    fn store(&mut self, key: Bytes, value: StoredValue) {
+        self.bytes += value.payload.len();
         if value.expired_at(self.time) {
             return self.remove(key);
         }

@@ -1,5 +1,6 @@
 //! The machine under the real driver, one peer, against a model.
 
+mod effects;
 mod ingest;
 mod locking;
 mod model;
@@ -480,6 +481,7 @@ fn what_has_expired_by_the_regions_time_is_no_content() {
     };
     let key = Space::Plain.engine_key(b"k");
     let expiring = StoredValue {
+        collection: None,
         expires_at: Some(PlacementTime(50)),
         payload: Bytes::from_static(b"v"),
     };

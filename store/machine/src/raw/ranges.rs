@@ -62,7 +62,7 @@ impl View<'_> {
         Ok(scanned.pairs)
     }
 
-    /// Returns the checksum of the live pairs in several ranges, each clamped to the region.
+    /// Returns the checksum of the live strings in several ranges, each clamped to the region.
     pub fn checksum(&self, space: Space, ranges: &[Range]) -> Result<Checksum, Unanswered> {
         let mut sum = Checksum::default();
         for range in ranges {
@@ -72,6 +72,9 @@ impl View<'_> {
                 &range.upper,
                 Order::Forward,
                 |key, value| {
+                    if value.collection.is_some() {
+                        return Step::Continue;
+                    }
                     sum.checksum ^= crc64([key, &value.payload]);
                     sum.pairs += 1;
                     sum.bytes += (key.len() + value.payload.len()) as u64;

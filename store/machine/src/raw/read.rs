@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 use tinykv_command::locking::Blocker;
-use tinykv_command::value::{PlacementTime, StoredValue, ValueError};
+use tinykv_command::value::{CollectionKind, PlacementTime, StoredValue, ValueError};
 use tinykv_keys::engine;
 use tinykv_lsm::{Cached, LsmError, Snapshot};
 use tinykv_replica::{KeyRange, ReadError, Region, RegionState};
@@ -36,6 +36,9 @@ pub enum Unanswered {
     /// A raw transaction has locked a key.
     #[error("a key is locked")]
     Blocked(Blocker),
+    /// The read needs a string, and the key holds a collection.
+    #[error("the key holds a Redis {}", .0.name())]
+    WrongType(CollectionKind),
     /// A block must be read from disk. Retry on a thread that may block.
     #[error("not in memory")]
     NotCached,
@@ -114,7 +117,7 @@ pub enum Order {
 /// Whether a scan returns values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Values {
-    /// Keys and values.
+    /// Keys and values. Collections are left out.
     Included,
     /// Keys only; the values are empty.
     LeftOut,
@@ -142,7 +145,7 @@ pub struct Counted {
 }
 
 impl View<'_> {
-    /// Returns a key's value and expiry.
+    /// Returns a key's value, which may be the head of a collection, and its expiry.
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<StoredValue>, Unanswered> {
         match self.stored(space, key)? {
             None => Ok(None),
@@ -168,7 +171,7 @@ impl View<'_> {
     ) -> Result<Vec<(Bytes, Bytes)>, Unanswered> {
         let mut time = None;
         let read = |key: &[u8]| match self.stored(space, key)? {
-            Some(stored) => Ok(self.live(&stored, &mut time)?.map(|value| value.payload)),
+            Some(stored) => self.live(&stored, &mut time)?.map(string).transpose(),
             None => Ok(None),
         };
         let size = |key: &[u8], value: &Option<Bytes>| {
@@ -199,6 +202,9 @@ impl View<'_> {
         self.visit(space, scan.lower, scan.upper, scan.order, |key, value| {
             if scanned.pairs.len() - before == scan.keys_max {
                 return Step::Stop;
+            }
+            if value.collection.is_some() && scan.values == Values::Included {
+                return Step::Continue;
             }
             let left = |at: PlacementTime| at.0.saturating_sub(self.now.0).max(1);
             let ttl_ms = value.expires_at.map_or(0, left);
@@ -301,7 +307,7 @@ impl View<'_> {
     }
 
     /// Returns the stored form of a key's value. Fails if the key is locked.
-    fn stored(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
+    pub fn stored(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
         if self.may_have_locks && space == Space::Plain {
             let at = engine::raw_lock(key);
             if let Some(lock) = self.lookup(&at)? {
@@ -311,7 +317,8 @@ impl View<'_> {
         self.lookup(&space.engine_key(key))
     }
 
-    pub(crate) fn lookup(&self, engine_key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
+    /// Returns the record at an engine key, whatever its kind, lock and expiry.
+    pub fn lookup(&self, engine_key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
         match self.depth {
             Depth::Disk => Ok(self.snapshot.get(engine_key)?),
             Depth::Memory => match self.snapshot.try_get(engine_key)? {
@@ -330,7 +337,7 @@ impl View<'_> {
         region_time: &mut Option<PlacementTime>,
     ) -> Result<Option<StoredValue>, Unanswered> {
         let value = StoredValue::decode(stored)?;
-        if value.expires_at.is_none() {
+        if value.ends_at().is_none() {
             return Ok(Some(value));
         }
         let time = match *region_time {
@@ -358,6 +365,14 @@ impl View<'_> {
         };
         let state = RegionState::decode(&state).map_err(|error| ReadError(error.to_string()))?;
         Ok(MachineState::decode(&state.machine)?)
+    }
+}
+
+/// Returns the bytes of a string, and refuses a collection.
+pub fn string(value: StoredValue) -> Result<Bytes, Unanswered> {
+    match value.collection {
+        None => Ok(value.payload),
+        Some(head) => Err(Unanswered::WrongType(head.kind)),
     }
 }
 

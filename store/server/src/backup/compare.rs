@@ -87,6 +87,7 @@ pub(super) fn look_up(
     let value = |(pair, record): (&Pair, Option<Bytes>)| match family {
         Family::Transactional => Ok(match view.show(&reader, &pair.key, None, record)? {
             Shown::Value(payload, _) => Some(StoredValue {
+                collection: None,
                 expires_at: None,
                 payload,
             }),

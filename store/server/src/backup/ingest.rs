@@ -128,6 +128,7 @@ fn values(pairs: &[Pair], space: Space, now: PlacementTime) -> Records {
         (
             space.engine_key(&pair.key),
             StoredValue {
+                collection: None,
                 expires_at,
                 payload: pair.value.clone(),
             }

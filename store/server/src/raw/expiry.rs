@@ -22,11 +22,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_command::value::PlacementTime;
 use tinykv_command::{Command, Operation};
 use tinykv_engine::EngineOptions;
 use tinykv_lsm::{CompactionFilter, Lsm, LsmError, Snapshot};
-use tinykv_machine::apply::{MachineState, is_garbage};
+use tinykv_machine::apply::{MachineState, is_obsolete};
 use tinykv_machine::space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::Target;
@@ -117,15 +117,7 @@ impl Expiry {
 
 impl CompactionFilter for Expiry {
     fn drops(&self, key: &[u8], value: &[u8]) -> bool {
-        if !space::is_raw(key) {
-            let cutoff = || self.cutoffs.read().of(key);
-            return is_garbage(key, value, || cutoff().map(|it| it.safe_point));
-        }
-        let Some(expires_at) = StoredValue::expiry_of(value) else {
-            return false;
-        };
-        let cutoff = self.cutoffs.read().of(key);
-        cutoff.is_some_and(|cutoff| expires_at <= cutoff.time)
+        is_obsolete(key, value, || self.cutoffs.read().of(key))
     }
 }
 
@@ -166,8 +158,8 @@ pub(crate) async fn run(context: StoreContext, expiry: Arc<Expiry>) {
     }
 }
 
-/// Advances a region's time if this store leads it. The next attempt is an hour later.
-async fn move_time(context: &StoreContext, group: GroupId) {
+/// Advances a region's time if this store leads it.
+pub(crate) async fn move_time(context: &StoreContext, group: GroupId) {
     let platform = context.platform.as_ref();
     let led = platform.directory().group(group).and_then(|entry| {
         let view = entry.view();

@@ -215,6 +215,7 @@ impl RawService {
             (blocker, operation) = match self.write(target, operation, now, to.deadline).await? {
                 Reply::Blocked(blocked) => *blocked,
                 Reply::Unreadable(error) => return Err(Failed::Broken(error.to_string())),
+                Reply::WrongType(kind) => return Err(Refused::WrongType(kind).into()),
                 reply => return Ok(reply),
             };
             match acquires {
@@ -319,11 +320,13 @@ fn needs_time(operation: &Operation) -> NeedsTime {
         Operation::CompareAndSwap { .. }
         | Operation::Shorthand(_)
         | Operation::Locking(_)
+        | Operation::Effects(_)
         | Operation::Steps(_) => true,
         Operation::AdvanceTime
         | Operation::Percolator(_)
         | Operation::RaiseSafePoint(_)
         | Operation::DropBodies(_)
+        | Operation::DropPages(_)
         | Operation::Ingest(_)
         | Operation::IngestNew(_)
         | Operation::Destroy { .. }
@@ -340,7 +343,7 @@ fn needs_time(operation: &Operation) -> NeedsTime {
     }
 }
 
-fn inside_region<'a>(
+pub(crate) fn inside_region<'a>(
     space: Space,
     region: &Arc<Region>,
     keys: impl IntoIterator<Item = &'a Bytes>,

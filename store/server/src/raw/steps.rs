@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tinykv_command::Reply;
 use tinykv_command::steps::{StepList, StepOutcome, StepsOutcome};
 use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_machine::limits::Refused;
 use tinykv_machine::raw::plan;
 use tinykv_proto::kvrpcpb::ApiVersion;
 use tinykv_proto::store as pb;
@@ -44,6 +45,11 @@ impl RawService {
     ) -> Result<StepsOutcome, Failed> {
         if let (true, [], [step]) = (list.only_reads(), &list.expected[..], &list.steps[..]) {
             let found = self.get(to, step.key.clone()).await?;
+            if let Some(head) = found.as_ref().and_then(|(value, _)| value.collection)
+                && step.returns_payload
+            {
+                return Err(Refused::WrongType(head.kind).into());
+            }
             return Ok(read(found, step.returns_payload));
         }
         let mut operation = plan::steps(to.space, list)?;
@@ -83,6 +89,7 @@ fn read(found: Option<(StoredValue, PlacementTime)>, returns_payload: bool) -> S
 /// payload.
 fn swapped(done: bool, existed: bool) -> StepsOutcome {
     let previous = StoredValue {
+        collection: None,
         expires_at: None,
         payload: Bytes::new(),
     };

@@ -8,6 +8,7 @@ use tinykv_machine::limits::{self, Refused};
 use tinykv_machine::raw::plan::{self, Pair};
 use tinykv_machine::raw::ranges::Each;
 use tinykv_machine::raw::read::Values;
+use tinykv_machine::raw::read::string;
 use tinykv_proto::kvrpcpb as pb;
 
 use super::RawService;
@@ -28,9 +29,10 @@ impl Call for pb::RawGetRequest {
     ) -> Result<pb::RawGetResponse, Failed> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let found = calls.get(&to, self.key).await?;
+        let found = found.map(|(value, _)| string(value)).transpose()?;
         Ok(pb::RawGetResponse {
             not_found: found.is_none(),
-            value: found.map(|(value, _)| value.payload).unwrap_or_default(),
+            value: found.unwrap_or_default(),
             ..pb::RawGetResponse::default()
         })
     }

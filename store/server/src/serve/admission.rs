@@ -131,6 +131,7 @@ pub fn frees_space(operation: &Operation) -> bool {
         Operation::AdvanceTime
         | Operation::RaiseSafePoint(_)
         | Operation::DropBodies(_)
+        | Operation::DropPages(_)
         | Operation::Destroy { .. }
         | Operation::Delete { .. }
         | Operation::BatchDelete { .. }
@@ -140,6 +141,7 @@ pub fn frees_space(operation: &Operation) -> bool {
             let mut steps = list.steps.iter();
             steps.all(|step| matches!(step.change, Change::Read | Change::Remove))
         }
+        Operation::Effects(effects) => effects.changes.iter().all(|(_, it)| it.stored.is_none()),
         // Commands that end a transaction are allowed, because readers wait for its locks.
         Operation::Locking(command) => !command.acquires(),
         Operation::Percolator(command) => {

@@ -70,8 +70,12 @@ pub(crate) fn sample_versions<'a>(traffic: &Traffic, keys: impl Iterator<Item = 
 /// Returns the number of keys that a command writes. Reading them first does not count separately.
 pub(crate) fn keys_written(operation: &Operation) -> u64 {
     let keys = match operation {
-        Operation::AdvanceTime | Operation::RaiseSafePoint(_) | Operation::DropBodies(_) => 0,
-        Operation::Locking(Locking::Prepare(locks)) => locks.len(),
+        Operation::AdvanceTime
+        | Operation::RaiseSafePoint(_)
+        | Operation::DropBodies(_)
+        | Operation::DropPages(_) => 0,
+        Operation::Effects(effects) => effects.changes.len(),
+        Operation::Locking(Locking::Prepare(locks) | Locking::PrepareAt(_, locks)) => locks.len(),
         Operation::Locking(_) => 0,
         Operation::BatchPut(writes) => writes.len(),
         Operation::BatchDelete { keys } => keys.len(),

@@ -16,7 +16,7 @@ impl Single {
         self.reply(&Command { now, operation })
     }
 
-    fn locking(&mut self, command: &Locking) -> Answer {
+    pub(super) fn locking(&mut self, command: &Locking) -> Answer {
         match self.operate(Operation::Locking(command.clone())) {
             Reply::Locking(answer) => answer,
             other => panic!("{command:?} is answered by {other:?}"),

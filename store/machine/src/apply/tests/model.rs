@@ -167,6 +167,8 @@ impl Model {
             | Operation::Locking(_)
             | Operation::RaiseSafePoint(_)
             | Operation::DropBodies(_)
+            | Operation::DropPages(_)
+            | Operation::Effects(_)
             | Operation::Ingest(_)
             | Operation::IngestNew(_)
             | Operation::Destroy { .. } => {

@@ -93,6 +93,7 @@ fn nothing_is_done_if_a_key_is_another() {
     let expected = |payload: &'static str, expires_at| Expected {
         key: plain(b"k"),
         value: Some(StoredValue {
+            collection: None,
             expires_at: Some(PlacementTime(expires_at)),
             payload: Bytes::from(payload),
         }),

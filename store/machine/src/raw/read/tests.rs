@@ -31,6 +31,7 @@ impl Tree {
         let mut batch = WriteBatch::new();
         for (key, (payload, expires_at)) in values {
             let value = StoredValue {
+                collection: None,
                 expires_at: expires_at.map(PlacementTime),
                 payload: Bytes::copy_from_slice(payload),
             };

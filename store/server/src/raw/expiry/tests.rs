@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use tinykv_command::value::StoredValue;
 use tinykv_env::SimEnv;
 use tinykv_lsm::{LsmOptions, WriteBatch};
 use tinykv_machine::space::Space;
@@ -21,6 +22,7 @@ fn key(user_key: &str) -> Bytes {
 
 fn value(expires_at_ms: Option<u64>) -> Bytes {
     let value = StoredValue {
+        collection: None,
         expires_at: expires_at_ms.map(PlacementTime),
         payload: Bytes::from_static(b"payload"),
     };

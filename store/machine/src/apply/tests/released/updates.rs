@@ -41,6 +41,7 @@ pub(super) fn increment(
         return Ok(Reply::Conflict(Conflict::Overflow));
     };
     let value = StoredValue {
+        collection: None,
         expires_at,
         payload: Bytes::from(sum.to_string()),
     };
@@ -71,6 +72,7 @@ pub(super) fn append(
     payload.extend_from_slice(&head);
     payload.extend_from_slice(suffix);
     let value = StoredValue {
+        collection: None,
         expires_at,
         payload: payload.freeze(),
     };
@@ -145,6 +147,7 @@ pub(super) fn expire(
     let expires_at = expires_at(ttl_ms, now, context);
     if expires_at != previous.expires_at {
         let value = StoredValue {
+            collection: None,
             expires_at,
             payload: previous.payload,
         };
@@ -167,6 +170,7 @@ fn expires_at(
 fn with_expiry(plain: &Bytes, expires_at: Option<PlacementTime>) -> Bytes {
     let payload = plain.slice(StoredValue::PLAIN_HEADER_LEN..);
     StoredValue {
+        collection: None,
         expires_at,
         payload,
     }
