@@ -35,13 +35,17 @@ EDGES = {
     "tinykv-command": {"keys", "transaction"},
 }
 BELOW_NODE = {"node"} | EDGES["tinykv-node"]
-EDGES["tinykv-redis"] = {"client", "command", "keys", "process", "env", "tls", "access"}
-EDGES["tinykv-machine"] = {"command", "transaction", "replica", "lsm", "raft", "keys", "env"}
-EDGES["tinykv-offline"] = BELOW_NODE | {"machine", "command", "transaction", "keys"}
-EDGES["tinykv-store"] = BELOW_NODE | {"machine", "keys", "client", "command", "redis", "transaction", "backup"}
+EDGES["tinykv-redis"] = {"client", "command", "keys", "process", "env", "tls", "access", "types", "lua"}
+EDGES["tinykv-machine"] = {"types", "command", "transaction", "replica", "lsm", "raft", "keys", "env"}
+EDGES["tinykv-offline"] = BELOW_NODE | {"machine", "command", "transaction", "keys", "types"}
+EDGES["tinykv-store"] = BELOW_NODE | {"machine", "keys", "client", "command", "transaction", "backup"}
+EDGES["tinykv-store"] |= {"redis", "types", "lua"}
 EDGES["tinykv-placement"] = BELOW_NODE | {"keys"}
 EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store", "placement", "tls", "access", "backup", "checker"}
-EDGES["tinykv-ctl"] |= {"offline"}
+EDGES["tinykv-ctl"] |= {"offline", "command", "redis", "types"}
+# Only the tests of tinykv-types can use tinykv-lua, because Cargo refuses any other cycle.
+EDGES["tinykv-types"] = {"command", "keys", "lua"}
+EDGES["tinykv-lua"] = {"types"}
 for may_depend in EDGES.values():
     may_depend.add("mutants")
 EDGES["tinykv-mutants"] = set()
@@ -66,6 +70,7 @@ UNREACHABLE = {
     "tinykv-replica": {"tokio", "tonic", "prost"},
     "tinykv-transaction": {"tokio", "tonic", "prost"},
     "tinykv-command": {"tokio", "tonic", "prost"},
+    "tinykv-types": {"tokio", "tonic", "prost"},
     "tinykv-machine": {"tokio", "tonic", "prost"},
     "tinykv-lsm": {"tokio", "tonic", "prost"},
     "tinykv-wal": {"tokio", "tonic", "prost"},
@@ -82,6 +87,7 @@ BANNED = {
     "store/replica/src": PURE,
     "store/transaction/src": PURE,
     "store/command/src": PURE,
+    "store/types/src": PURE,
     "store/machine/src": PURE,
     "store/lsm/src": SHELLED,
     "store/wal/src": SHELLED,

@@ -6,7 +6,6 @@
 //! it, that is, when an expiring value is read or written. Regions without expiring values
 //! therefore never rewrite it.
 
-mod decimal;
 mod effects;
 mod ingest;
 mod integer;

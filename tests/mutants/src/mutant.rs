@@ -260,6 +260,10 @@ pub enum Mutant {
     EffectsIgnoreLock,
     /// Effects are applied after a hash field that they saw alive has expired.
     FieldExpiryIgnored,
+    /// A collection's page changes without a new revision in its head.
+    RevisionKept,
+    /// A script may access any key, whatever its caller's grants.
+    UndeclaredKeyUngranted,
 }
 
 impl Mutant {
@@ -377,6 +381,8 @@ impl Mutant {
         Mutant::ReceiptUnchecked,
         Mutant::EffectsIgnoreLock,
         Mutant::FieldExpiryIgnored,
+        Mutant::RevisionKept,
+        Mutant::UndeclaredKeyUngranted,
     ];
 
     /// Returns the mutant with this name, ignoring case.
@@ -492,6 +498,9 @@ impl Mutant {
             | Mutant::EffectsIgnoreLock
             | Mutant::FieldExpiryIgnored => "U1",
             Mutant::ReceiptUnchecked => "U2",
+            Mutant::RevisionKept => "U3",
+
+            Mutant::UndeclaredKeyUngranted => "U6",
         }
     }
 }

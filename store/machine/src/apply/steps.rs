@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::decimal::{self, DecimalError};
 use bytes::{Bytes, BytesMut};
 use tinykv_command::Reply;
 use tinykv_command::steps::{
@@ -12,6 +11,7 @@ use tinykv_command::steps::{
 use tinykv_command::value::{CollectionKind, PlacementTime, StoredValue};
 use tinykv_keys::VALUE_BYTES_MAX;
 use tinykv_replica::{ApplyContext, NeedsKeys};
+use tinykv_types::decimal::{self, DecimalError};
 
 use super::integer::integer;
 use super::{advance, reached};

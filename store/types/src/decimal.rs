@@ -6,7 +6,7 @@ const PLACES: u32 = 17;
 
 /// An error parsing or adding decimal numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DecimalError {
+pub enum DecimalError {
     /// The text is not a number.
     Malformed,
     /// The number has more than 21 digits before the point.
@@ -14,7 +14,7 @@ pub(super) enum DecimalError {
 }
 
 /// Adds two numbers given as text: digits with an optional sign, point and exponent.
-pub(super) fn add(left: &[u8], right: &[u8]) -> Result<String, DecimalError> {
+pub fn add(left: &[u8], right: &[u8]) -> Result<String, DecimalError> {
     let sum = parse(left)?.checked_add(parse(right)?);
     Ok(print(sum.ok_or(DecimalError::TooLarge)?))
 }

@@ -1,0 +1,113 @@
+//! The requests that carry units to the leader of their home key, and the responses.
+//!
+//! A call that writes leaves a receipt, so it can be sent again without running twice. [`Attempts`] makes
+//! the sender's decisions.
+
+mod attempts;
+mod codec;
+
+use bytes::Bytes;
+use tinykv_command::effects::{CallId, Check, PageChange, PageId};
+use tinykv_command::value::PlacementTime;
+
+use crate::script::ScriptId;
+use crate::unit::{Grants, Search, Unit, UnitResult};
+
+pub use attempts::{Attempts, Next};
+pub use codec::Malformed;
+
+/// Time from the start of a call to its deadline, in milliseconds.
+pub const CALL_LIFE_MS: u64 = 60_000;
+
+/// A request to the leader of a region. Keys are raw keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// Runs units.
+    Call(Call),
+    /// Waits for a change. Answered by [`Response::Woken`].
+    Wait(Wait),
+    /// Reads pages of a key that the calling store has locked. Answered by [`Response::Pages`].
+    Fetch(Fetch),
+}
+
+/// Units of one connection, which run in order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Call {
+    /// The same for all copies of the call.
+    pub id: CallId,
+    /// The key by which the call is routed, and under which its receipt is stored.
+    pub home: Bytes,
+    /// Whether an earlier copy may have been executed, or may still be.
+    pub is_repeated: bool,
+    /// Whether the home key is arbitrary, so that the leader may answer [`Response::Moved`].
+    pub may_move: bool,
+    /// Whether all units should run under locks, because they alternate between regions.
+    pub spans_regions: bool,
+    /// The caller's grants, or `None` if it is unrestricted. Only stores are trusted to set this.
+    pub grants: Option<Grants>,
+    /// The texts of scripts that a leader has asked for.
+    pub scripts: Vec<Bytes>,
+    /// The units; at least one.
+    pub units: Vec<Unit>,
+}
+
+/// A wait for a change of any of some keys. It is only a hint, and may end early.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait {
+    /// The keys, as they were seen; at least one. A key outside the region ends the wait at once.
+    pub keys: Vec<Check>,
+    /// See [`crate::unit::Blocked::is_exclusive`].
+    pub is_exclusive: bool,
+    /// The time at which the client began to wait. The oldest exclusive waiter is woken first.
+    pub since: PlacementTime,
+}
+
+/// A request for pages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fetch {
+    /// The locked key.
+    pub key: Bytes,
+    /// The pages that are needed. At least the first is returned.
+    pub pages: Vec<PageId>,
+    /// The page from which further ones of its generation are returned, in order.
+    pub ahead_from: PageId,
+    /// The approximate size of those further pages.
+    pub ahead_bytes: u64,
+}
+
+/// The response to a [`Request`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Response {
+    /// The results of the leading units; at least one. The other units have not run, and need a new
+    /// call. A blocked unit is the last that runs.
+    Ran(Vec<UnitResult>),
+    /// The first unit needs this script's text in [`Call::scripts`].
+    NeedsScript(ScriptId),
+    /// The first unit needs the result of this search in [`Unit::listings`].
+    NeedsListing(Search),
+    /// The call should have this home key.
+    Moved(Bytes),
+    /// The call's deadline has passed or is too far ahead. Holds the region's time.
+    WrongDeadline(PlacementTime),
+    /// An earlier copy was executed, but its results were too large for a receipt.
+    ResultsLost,
+    /// A wait has ended. Holds whether a key may have changed; if not, it can be sent again.
+    Woken(bool),
+    /// The pages of a fetch.
+    Pages {
+        /// The pages, without contents if they do not exist.
+        pages: Vec<PageChange>,
+        /// The number at which reading ahead continues.
+        next: u64,
+    },
+}
+
+impl Call {
+    /// Returns whether any unit could write or publish.
+    pub fn may_write(&self) -> bool {
+        self.units.iter().any(Unit::may_write)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,316 @@
+//! The encoding of requests and responses. Receipts store responses in it.
+//!
+//! A message starts with a format byte. Integers are LEB128, and byte strings and lists start with their
+//! length. A struct is its fields in the order listed here, and an enum is a tag and then its fields.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use tinykv_command::effects::{CallId, Check, Generation, PageChange, PageId};
+use tinykv_command::value::{Digest, PlacementTime};
+use tinykv_keys::Database;
+
+use super::{Call, Fetch, Request, Response, Wait};
+use crate::reply::Protocol;
+use crate::script::ScriptId;
+use crate::time::Times;
+use crate::unit::{Blocked, Ending, Grants, Message, Search, Unit, UnitResult};
+
+const FORMAT: u8 = 1;
+
+/// Maximum memory of a decoded message's lists. An item can take far more memory than input.
+const LIST_BYTES_MAX: usize = 128 << 20;
+
+/// The error of a message that cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the message is damaged, too large or from a newer release")]
+pub struct Malformed;
+
+impl Call {
+    /// Encodes the call as a [`Request`].
+    pub fn encode(&self) -> Bytes {
+        encode(|out| tagged(out, 0, self))
+    }
+}
+
+impl Request {
+    /// Encodes the request.
+    pub fn encode(&self) -> Bytes {
+        match self {
+            Request::Call(call) => call.encode(),
+            Request::Wait(wait) => encode(|out| tagged(out, 1, wait)),
+            Request::Fetch(fetch) => encode(|out| tagged(out, 2, fetch)),
+        }
+    }
+
+    /// Returns whether an encoded request is a [`Request::Wait`].
+    pub fn is_wait(encoded: &[u8]) -> bool {
+        encoded.starts_with(&[FORMAT, 1])
+    }
+
+    /// Decodes a request. Its byte strings share the input's allocation.
+    pub fn decode(encoded: &Bytes) -> Result<Request, Malformed> {
+        decode(encoded, |input| match input.byte()? {
+            0 => input.get().map(Request::Call),
+            1 => input.get().map(Request::Wait),
+            2 => input.get().map(Request::Fetch),
+            _ => None,
+        })
+    }
+}
+
+impl Response {
+    /// Encodes the response.
+    pub fn encode(&self) -> Bytes {
+        encode(|out| match self {
+            Response::Ran(results) => tagged(out, 0, results),
+            Response::NeedsScript(id) => tagged(out, 1, id),
+            Response::NeedsListing(search) => tagged(out, 2, search),
+            Response::Moved(home) => tagged(out, 3, home),
+            Response::WrongDeadline(time) => tagged(out, 4, time),
+            Response::ResultsLost => out.put_u8(5),
+            Response::Woken(has_changed) => tagged(out, 6, has_changed),
+            Response::Pages { pages, next } => {
+                tagged(out, 7, pages);
+                next.put(out);
+            }
+        })
+    }
+
+    /// Decodes a response. Its byte strings share the input's allocation.
+    pub fn decode(encoded: &Bytes) -> Result<Response, Malformed> {
+        decode(encoded, |input| match input.byte()? {
+            0 => input.get().map(Response::Ran),
+            1 => input.get().map(Response::NeedsScript),
+            2 => input.get().map(Response::NeedsListing),
+            3 => input.get().map(Response::Moved),
+            4 => input.get().map(Response::WrongDeadline),
+            5 => Some(Response::ResultsLost),
+            6 => input.get().map(Response::Woken),
+            7 => input
+                .get()
+                .map(|(pages, next)| Response::Pages { pages, next }),
+            _ => None,
+        })
+    }
+}
+
+fn encode(put: impl FnOnce(&mut BytesMut)) -> Bytes {
+    let mut out = BytesMut::with_capacity(128);
+    out.put_u8(FORMAT);
+    put(&mut out);
+    out.freeze()
+}
+
+fn decode<T>(encoded: &Bytes, get: impl FnOnce(&mut Input) -> Option<T>) -> Result<T, Malformed> {
+    let mut input = Input {
+        rest: encoded.clone(),
+        room: LIST_BYTES_MAX,
+    };
+    input.byte().filter(|it| *it == FORMAT).ok_or(Malformed)?;
+    get(&mut input)
+        .filter(|_| input.rest.is_empty())
+        .ok_or(Malformed)
+}
+
+fn tagged(out: &mut BytesMut, tag: u8, value: &impl Wire) {
+    out.put_u8(tag);
+    value.put(out);
+}
+
+struct Input {
+    rest: Bytes,
+    /// The memory that further lists may take.
+    room: usize,
+}
+
+impl Input {
+    fn get<T: Wire>(&mut self) -> Option<T> {
+        T::get(self)
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        self.rest.try_get_u8().ok()
+    }
+
+    /// Reads a length that the remaining input can hold.
+    fn len(&mut self) -> Option<usize> {
+        let len = usize::try_from(self.get::<u64>()?).ok()?;
+        (len <= self.rest.len()).then_some(len)
+    }
+}
+
+trait Wire: Sized {
+    fn put(&self, out: &mut BytesMut);
+    fn get(input: &mut Input) -> Option<Self>;
+}
+
+impl Wire for u64 {
+    fn put(&self, out: &mut BytesMut) {
+        let mut rest = *self;
+        while rest >= 0x80 {
+            out.put_u8(rest as u8 | 0x80);
+            rest >>= 7;
+        }
+        out.put_u8(rest as u8);
+    }
+
+    fn get(input: &mut Input) -> Option<u64> {
+        let mut number = 0;
+        for shift in (0..64).step_by(7) {
+            let byte = input.byte()?;
+            number |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(number);
+            }
+        }
+        None
+    }
+}
+
+impl Wire for Bytes {
+    fn put(&self, out: &mut BytesMut) {
+        (self.len() as u64).put(out);
+        out.put_slice(self);
+    }
+
+    fn get(input: &mut Input) -> Option<Bytes> {
+        let len = input.len()?;
+        Some(input.rest.split_to(len))
+    }
+}
+
+impl<const N: usize> Wire for [u8; N] {
+    fn put(&self, out: &mut BytesMut) {
+        out.put_slice(self);
+    }
+
+    fn get(input: &mut Input) -> Option<[u8; N]> {
+        let mut array = [0; N];
+        input.rest.try_copy_to_slice(&mut array).ok()?;
+        Some(array)
+    }
+}
+
+impl<T: Wire> Wire for Vec<T> {
+    fn put(&self, out: &mut BytesMut) {
+        (self.len() as u64).put(out);
+        self.iter().for_each(|item| item.put(out));
+    }
+
+    fn get(input: &mut Input) -> Option<Vec<T>> {
+        let len = input.len()?;
+        input.room = input.room.checked_sub(len.checked_mul(size_of::<T>())?)?;
+        let mut items = Vec::with_capacity(len);
+        for _ in 0..len {
+            items.push(input.get()?);
+        }
+        Some(items)
+    }
+}
+
+impl<T: Wire> Wire for Option<T> {
+    fn put(&self, out: &mut BytesMut) {
+        match self {
+            None => out.put_u8(0),
+            Some(value) => tagged(out, 1, value),
+        }
+    }
+
+    fn get(input: &mut Input) -> Option<Option<T>> {
+        match input.get()? {
+            false => Some(None),
+            true => input.get().map(Some),
+        }
+    }
+}
+
+impl<A: Wire, B: Wire> Wire for (A, B) {
+    fn put(&self, out: &mut BytesMut) {
+        self.0.put(out);
+        self.1.put(out);
+    }
+
+    fn get(input: &mut Input) -> Option<(A, B)> {
+        Some((input.get()?, input.get()?))
+    }
+}
+
+impl Wire for Ending {
+    fn put(&self, out: &mut BytesMut) {
+        match self {
+            Ending::Done => out.put_u8(0),
+            Ending::WatchFailed => out.put_u8(1),
+            Ending::Blocked(blocked) => tagged(out, 2, blocked),
+            Ending::Failed(error) => tagged(out, 3, error),
+        }
+    }
+
+    fn get(input: &mut Input) -> Option<Ending> {
+        match input.byte()? {
+            0 => Some(Ending::Done),
+            1 => Some(Ending::WatchFailed),
+            2 => input.get().map(Ending::Blocked),
+            3 => input.get().map(Ending::Failed),
+            _ => None,
+        }
+    }
+}
+
+/// Encodes each type as another one, given the conversions in both directions.
+macro_rules! converted {
+    ($($name:ident as $other:ty: |$it:ident| $to:expr, $from:expr;)*) => {$(
+        impl Wire for $name {
+            fn put(&self, out: &mut BytesMut) {
+                let $it = self;
+                <$other as Wire>::put(&$to, out);
+            }
+
+            fn get(input: &mut Input) -> Option<$name> {
+                let $it: $other = input.get()?;
+                $from
+            }
+        }
+    )*};
+}
+
+converted! {
+    bool as [u8; 1]: |it| [u8::from(*it)], (it[0] < 2).then_some(it[0] == 1);
+    String as Bytes: |it| it.clone().into(), String::from_utf8(it.into()).ok();
+    Database as [u8; 1]: |it| [it.number()], Database::new(it[0].into());
+    Protocol as bool: |it| *it == Protocol::Resp3, Some(if it { Protocol::Resp3 } else { Protocol::Resp2 });
+    Digest as [u8; 16]: |it| it.0.to_le_bytes(), Some(Digest(u128::from_le_bytes(it)));
+    ScriptId as [u8; 20]: |it| it.0, Some(ScriptId(it));
+    PlacementTime as u64: |it| it.0, Some(PlacementTime(it));
+    Generation as u64: |it| it.0, Some(Generation(it));
+}
+
+/// Encodes each struct as its fields, so that one list serves both directions.
+macro_rules! structs {
+    ($($name:ident { $($field:ident),* })*) => {$(
+        impl Wire for $name {
+            fn put(&self, out: &mut BytesMut) {
+                $(self.$field.put(out);)*
+            }
+
+            fn get(input: &mut Input) -> Option<$name> {
+                Some($name { $($field: input.get()?),* })
+            }
+        }
+    )*};
+}
+
+structs! {
+    Call { id, home, is_repeated, may_move, spans_regions, grants, scripts, units }
+    CallId { deadline, nonce }
+    Grants { user, readable, writable }
+    Unit { commands, is_transaction, database, protocol, watched, observed, listings, times }
+    Check { key, digest }
+    Search { database, pattern }
+    Times { placement, wall_ms }
+    UnitResult { replies, ending, messages, observed }
+    Blocked { keys, is_exclusive, timeout_ms, retry }
+    Message { channel, payload, is_sharded }
+    Wait { keys, is_exclusive, since }
+    Fetch { key, pages, ahead_from, ahead_bytes }
+    PageId { generation, number }
+    PageChange { id, contents }
+}

@@ -1,0 +1,65 @@
+//! The encoding of calls, and the sender's decisions.
+
+use tinykv_command::value::Digest;
+
+use super::*;
+use crate::unit::Ending;
+
+fn attempts() -> Attempts {
+    let unit = Unit {
+        commands: vec![vec![Bytes::from("lpop"), Bytes::from("queue")]],
+        watched: vec![Check {
+            key: Bytes::from("watched"),
+            digest: Some(Digest(u128::MAX)),
+        }],
+        ..Unit::default()
+    };
+    Attempts::new(
+        vec![unit],
+        Some(Grants::default()),
+        PlacementTime(1),
+        u64::MAX,
+    )
+}
+
+#[test]
+fn a_request_survives_its_encoding_and_damage_is_refused() {
+    let request = Request::Call(attempts().call);
+    let encoded = request.encode();
+    assert_eq!(Request::decode(&encoded), Ok(request));
+    for at in 0..encoded.len() {
+        assert_eq!(Request::decode(&encoded.slice(..at)), Err(Malformed));
+        for byte in 0..=u8::MAX {
+            let mut damaged = encoded.to_vec();
+            damaged[at] = byte;
+            if let Ok(other) = Request::decode(&damaged.into()) {
+                assert_eq!(Request::decode(&other.encode()), Ok(other));
+            }
+        }
+    }
+}
+
+#[test]
+fn the_format_of_receipts_is_stable() {
+    let response = Response::Ran(vec![UnitResult {
+        replies: vec![Bytes::from(":1\r\n")],
+        ending: Ending::Failed("E".to_owned()),
+        ..UnitResult::default()
+    }]);
+    let stored = Bytes::from("\x01\x00\x01\x01\x04:1\r\n\x03\x01E\x00\x00");
+    assert_eq!(response.encode(), stored);
+    assert_eq!(Response::decode(&stored), Ok(response));
+}
+
+#[test]
+fn a_call_in_doubt_keeps_its_id() {
+    let mut attempts = attempts();
+    let late = |ms| Response::WrongDeadline(PlacementTime(ms));
+    assert_eq!(attempts.on_response(late(100_000)), Next::Send);
+    attempts.on_doubt();
+    assert_eq!(attempts.on_response(late(200_000)), Next::Undetermined);
+    assert_eq!(
+        attempts.call.id.deadline,
+        PlacementTime(100_000 + CALL_LIFE_MS)
+    );
+}

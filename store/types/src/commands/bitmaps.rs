@@ -1,0 +1,165 @@
+//! Commands on the bits of strings. Bit 0 is the highest bit of the first byte.
+
+use bytes::Bytes;
+
+use super::arguments::{at_least, integer, keyword};
+use super::strings::{self, offsets};
+use crate::context::Context;
+use crate::failure::{Outcome, SYNTAX, ensure, error, syntax_error};
+use crate::reply::Reply;
+
+const BAD_OFFSET: &str = "bit offset is not an integer or out of range";
+
+/// Parses an offset in units of `width` bits, and returns it in bits.
+pub(super) fn offset(word: &[u8], width: u64) -> Outcome<u64> {
+    let offset = at_least(word, 0, BAD_OFFSET)?.saturating_mul(width);
+    ensure(offset <= u32::MAX.into(), BAD_OFFSET)?;
+    Ok(offset)
+}
+
+/// Returns a bit. Those after the end are 0.
+pub(super) fn bit(bytes: &[u8], offset: u64) -> u8 {
+    bytes
+        .get((offset / 8) as usize)
+        .map_or(0, |byte| byte >> (7 - offset % 8) & 1)
+}
+
+pub(super) fn put_bit(bytes: &mut [u8], offset: u64, new: u8) {
+    bytes[(offset / 8) as usize] ^= (bit(bytes, offset) ^ new) << (7 - offset % 8);
+}
+
+pub(super) fn getbit(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
+    let offset = offset(&words[2], 1)?;
+    Ok(Reply::Integer(
+        bit(&strings::read(cx, &words[1])?, offset).into(),
+    ))
+}
+
+pub(super) fn setbit(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
+    let offset = offset(&words[2], 1)?;
+    let [digit @ (b'0' | b'1')] = words[3][..] else {
+        return Err(error("bit is not an integer or out of range"));
+    };
+    let (key, old) = (cx.key(&words[1])?, getbit(cx, words)?);
+    cx.edit_string(key, offset / 8 + 1, &mut |bytes| {
+        put_bit(bytes, offset, digit - b'0')
+    })?;
+    Ok(old)
+}
+
+pub(super) fn bitcount(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
+    let key = cx.key(&words[1])?;
+    let Some(value) = cx.string(key)? else {
+        return Ok(Reply::Integer(0));
+    };
+    let indexes = match words.len() {
+        2 => (0, -1),
+        4 | 5 => (integer(&words[2])?, integer(&words[3])?),
+        _ => return Err(syntax_error()),
+    };
+    if indexes.1 < indexes.0 && indexes.0 < 0 {
+        return Ok(Reply::Integer(0));
+    }
+    let bytes = masks(cx, &value, indexes, unit(words.get(4))?)?;
+    Ok(Reply::count(
+        bytes
+            .map(|(at, mask)| u64::from((value[at] & mask).count_ones()))
+            .sum(),
+    ))
+}
+
+pub(super) fn bitpos(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
+    let wanted @ 0..=1 = integer(&words[2])? else {
+        return Err(error("The bit argument must be 1 or 0."));
+    };
+    let key = cx.key(&words[1])?;
+    let Some(value) = cx.string(key)? else {
+        return Ok(Reply::Integer(-wanted));
+    };
+    ensure(words.len() <= 6, SYNTAX)?;
+    let index = |at: usize, default| words.get(at).map_or(Ok(default), |word| integer(word));
+    let (first, unit, last) = (index(3, 0)?, unit(words.get(5))?, index(4, -1)?);
+    let mut is_empty = true;
+    for (at, mask) in masks(cx, &value, (first, last), unit)? {
+        let matching = mask & if wanted == 1 { value[at] } else { !value[at] };
+        if matching != 0 {
+            return Ok(Reply::count(
+                at as u64 * 8 + u64::from(matching.leading_zeros()),
+            ));
+        }
+        is_empty = false;
+    }
+    // A range without an end continues with zeros.
+    Ok(Reply::Integer(
+        if wanted == 0 && words.len() < 5 && !is_empty {
+            value.len() as i64 * 8
+        } else {
+            -1
+        },
+    ))
+}
+
+pub(super) fn bitop(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
+    let operation: fn(u8, u8) -> u8 = match &*keyword(&words[1]) {
+        "and" => |left, right| left & right,
+        "or" => |left, right| left | right,
+        "xor" => |left, right| left ^ right,
+        "not" if words.len() == 4 => |_, right| !right,
+        "not" => return Err(error("BITOP NOT must be called with a single source key.")),
+        _ => return Err(syntax_error()),
+    };
+    let mut inputs = Vec::new();
+    for word in &words[3..] {
+        inputs.push(strings::read(cx, word)?);
+    }
+    let len = inputs.iter().map(Bytes::len).max().unwrap_or(0);
+    cx.meter.hold(len)?;
+    cx.meter.spend(2 * len as u64 * inputs.len() as u64)?;
+    let mut result = vec![
+        if keyword(&words[1]) == "and" {
+            u8::MAX
+        } else {
+            0
+        };
+        len
+    ];
+    for input in inputs {
+        for (at, byte) in result.iter_mut().enumerate() {
+            *byte = operation(*byte, input.get(at).copied().unwrap_or(0));
+        }
+    }
+    let key = cx.key(&words[2])?;
+    cx.delete(key)?;
+    if len > 0 {
+        cx.set_string(key, result.into(), None)?;
+    }
+    Ok(Reply::count(len as u64))
+}
+
+/// Parses the unit of a range, and returns its bits.
+fn unit(word: Option<&Bytes>) -> Outcome<u64> {
+    match word.map(|word| keyword(word)).as_deref() {
+        None | Some("byte") => Ok(8),
+        Some("bit") => Ok(1),
+        Some(_) => Err(syntax_error()),
+    }
+}
+
+/// Returns the index of each byte in a range, with a mask of its bits in the range.
+fn masks(
+    cx: &mut Context<'_>,
+    value: &[u8],
+    indexes: (i64, i64),
+    unit: u64,
+) -> Outcome<impl Iterator<Item = (usize, u8)> + use<>> {
+    let range = offsets(indexes, value.len() as u64 * 8 / unit);
+    let (start, end) = (range.start * unit, range.end * unit);
+    cx.meter.spend((end - start) / 4)?;
+    Ok((start / 8..end.div_ceil(8)).map(move |at| {
+        let (before, after) = (
+            start.saturating_sub(at * 8),
+            (at * 8 + 8).saturating_sub(end),
+        );
+        (at as usize, u8::MAX >> before & u8::MAX << after)
+    }))
+}

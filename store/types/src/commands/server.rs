@@ -1,0 +1,58 @@
+//! Commands without keys.
+
+use bytes::Bytes;
+
+use super::arguments::{database, wrong_arity};
+use crate::context::Context;
+use crate::failure::{Outcome, error};
+use crate::reply::Reply;
+use crate::unit::Message;
+
+pub(super) fn ping(_: &mut Context<'_>, words: &[Bytes]) -> Outcome {
+    match words {
+        [_] => Ok(Reply::simple("PONG")),
+        [_, message] => Ok(Reply::Bulk(message.clone())),
+        _ => Err(wrong_arity(words)),
+    }
+}
+
+pub(super) fn select(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
+    cx.session.database = database(&words[1])?;
+    Ok(Reply::OK)
+}
+
+/// Does nothing, because a unit checks its watched keys before its first command.
+pub(super) fn unwatch(_: &mut Context<'_>, _: &[Bytes]) -> Outcome {
+    Ok(Reply::OK)
+}
+
+pub(super) fn time(cx: &mut Context<'_>, _: &[Bytes]) -> Outcome {
+    let ms = cx.now_ms();
+    Ok(Reply::pair(
+        Reply::text(&(ms / 1000)),
+        Reply::text(&(ms % 1000 * 1000)),
+    ))
+}
+
+/// Queues a message. It is sent after the commit, so the number of receivers is not known.
+pub(super) fn publish(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
+    cx.meter
+        .output(size_of::<Message>() + words[1].len() + words[2].len())?;
+    cx.session.messages.push(Message {
+        channel: words[1].clone(),
+        payload: words[2].clone(),
+        is_sharded: words[0].eq_ignore_ascii_case(b"spublish"),
+    });
+    Ok(Reply::Integer(0))
+}
+
+pub(super) fn info(_: &mut Context<'_>, _: &[Bytes]) -> Outcome {
+    let text = "# Server\r\nredis_version:7.0.0\r\nredis_mode:standalone\r\n\r\n# Replication\r\nrole:master\r\n";
+    Ok(Reply::Verbatim(*b"txt", text.into()))
+}
+
+pub(super) fn flush(_: &mut Context<'_>, _: &[Bytes]) -> Outcome {
+    Err(error(
+        "FLUSHDB and FLUSHALL are not allowed from scripts, because they are not atomic",
+    ))
+}

@@ -1,0 +1,185 @@
+//! A running unit's access to keys and pages, within its grants and its budget.
+
+pub(crate) mod session;
+mod values;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_command::effects::{Check, PageId};
+use tinykv_command::value::PlacementTime;
+
+use crate::failure::{Failure, Outcome};
+use crate::glob;
+use crate::meter::{Meter, NODE_WORK, READ_WORK};
+use crate::source::{Need, Source};
+use crate::state::{Key, Page, State, UNDO_BYTES, Value};
+use crate::tree::{Node, Tree};
+use crate::unit::{Budget, Limit, Stop};
+use session::{Access, Session};
+
+/// The memory that the workspace needs for a key, besides its bytes.
+const KEY_OVERHEAD_BYTES: usize = 192;
+
+/// Everything that a command can use.
+pub(crate) struct Context<'a> {
+    pub(crate) state: &'a mut State,
+    pub(crate) meter: Meter,
+    pub(crate) session: Session<'a>,
+    source: &'a mut dyn Source,
+    /// The size of the changes before the unit.
+    written_bytes_before: usize,
+}
+
+impl<'a> Context<'a> {
+    /// Creates a context for an unrestricted caller in database 0.
+    pub(crate) fn new(
+        state: &'a mut State,
+        source: &'a mut dyn Source,
+        budget: Budget,
+    ) -> Context<'a> {
+        Context {
+            written_bytes_before: state.written_bytes,
+            state,
+            meter: Meter::new(budget),
+            session: Session::default(),
+            source,
+        }
+    }
+
+    /// Resolves a key of the selected database.
+    pub(crate) fn key(&mut self, word: &Bytes) -> Outcome<Key> {
+        self.raw_key(&session::raw_key(self.session.database, word)?)
+    }
+
+    /// Resolves a valid raw key, if the caller may read it.
+    pub(crate) fn raw_key(&mut self, raw_key: &Bytes) -> Outcome<Key> {
+        self.session.check(Access::Read, raw_key)?;
+        let (key, is_first) = self.state.touch(raw_key);
+        match is_first {
+            true => self.meter.retain(KEY_OVERHEAD_BYTES + raw_key.len())?,
+            false => self.meter.pass(raw_key.len())?,
+        }
+        Ok(key)
+    }
+
+    /// Returns a key's value, and reads it from the source if needed.
+    pub(crate) fn value(&mut self, key: Key, need: Need) -> Outcome<&Value> {
+        if let (Value::Unread, _) | (Value::String { payload: None, .. }, Need::Payload) =
+            (self.state.value(key), need)
+        {
+            let value = self.read_value(key, need)?;
+            self.state.load(key, value);
+        }
+        Ok(self.state.value(key))
+    }
+
+    /// Returns a key with the digest of its current value.
+    pub(crate) fn observe(&mut self, key: Key) -> Outcome<Check> {
+        let stored = self.value(key, Need::Payload)?.to_stored();
+        self.meter
+            .pass(stored.as_ref().map_or(0, |stored| stored.payload.len()))?;
+        Ok(Check {
+            key: self.state.raw_key(key).clone(),
+            digest: stored.map(|stored| stored.digest()),
+        })
+    }
+
+    /// Reads a page that holds a node.
+    pub(crate) fn node(&mut self, key: Key, id: PageId) -> Outcome<Arc<Node>> {
+        self.meter.spend(NODE_WORK)?;
+        match self.state.changed_page(key, id) {
+            Some(Page::Node(node)) => return Ok(Arc::clone(node)),
+            Some(_) => return Err(self.damaged(key)),
+            None => {}
+        }
+        if let Some(node) = self.state.cached_node(key, id) {
+            return Ok(node);
+        }
+        let stored = self.read_page(key, id)?;
+        self.meter.spend(stored.len() as u64)?;
+        let node = Arc::new(Node::decode(&stored).ok_or_else(|| self.damaged(key))?);
+        self.state.cache_node(key, id, Arc::clone(&node));
+        Ok(node)
+    }
+
+    /// Reads a page that holds a long name or value.
+    pub(crate) fn long_part(&mut self, key: Key, id: PageId) -> Outcome<Bytes> {
+        let bytes = match self.state.changed_page(key, id) {
+            Some(Page::LongPart(bytes)) => bytes.clone(),
+            Some(_) => return Err(self.damaged(key)),
+            None => self.read_page(key, id)?,
+        };
+        self.meter.pass(bytes.len())?;
+        Ok(bytes)
+    }
+
+    /// Sets the change of a page, or withdraws it.
+    pub(crate) fn change_page(&mut self, key: Key, id: PageId, page: Option<Page>) -> Outcome<()> {
+        if self.state.change_page(key, id, page) {
+            self.meter.retain(UNDO_BYTES)?;
+        }
+        self.meter.spend(NODE_WORK)?;
+        self.check_written()
+    }
+
+    /// Returns the failure for a key with a missing or malformed record.
+    #[cold]
+    pub(crate) fn damaged(&self, key: Key) -> Box<Failure> {
+        Stop::Damaged(self.state.raw_key(key).clone()).into()
+    }
+
+    /// Returns the unit's time in milliseconds since 1970.
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.unix_ms(self.state.now)
+    }
+
+    /// Converts a time to milliseconds since 1970.
+    pub(crate) fn unix_ms(&self, time: PlacementTime) -> i64 {
+        i64::try_from(self.session.times.to_unix_ms(time)).unwrap_or(i64::MAX)
+    }
+
+    /// Matches a glob pattern, and charges the steps.
+    pub(crate) fn matches(&mut self, pattern: &[u8], text: &[u8]) -> Outcome<bool> {
+        const STEP_WORK: u64 = 3;
+        let allowed = self.meter.budget.work.saturating_sub(self.meter.work) / STEP_WORK;
+        let mut left = allowed;
+        let verdict = glob::matches_within(pattern, text, &mut left);
+        self.meter.spend((allowed - left) * STEP_WORK)?;
+        Ok(verdict.ok_or(Stop::Exceeded(Limit::Work))?)
+    }
+
+    fn read_value(&mut self, key: Key, need: Need) -> Outcome<Value> {
+        self.meter.spend(READ_WORK)?;
+        let stored = self.source.value(self.state.raw_key(key), need);
+        let Some(stored) = stored.map_err(|_| Stop::Unavailable)? else {
+            return Ok(Value::Missing);
+        };
+        if stored.collection.is_some() {
+            self.meter.retain(stored.payload.len())?;
+            let tree = Tree::decode(key, &stored).ok_or_else(|| self.damaged(key))?;
+            return Ok(Value::Collection(Box::new(tree)));
+        }
+        let payload = (need == Need::Payload).then_some(stored.payload);
+        self.meter.retain(payload.as_ref().map_or(0, Bytes::len))?;
+        Ok(Value::String {
+            payload,
+            expires_at: stored.expires_at,
+        })
+    }
+
+    fn read_page(&mut self, key: Key, id: PageId) -> Outcome<Bytes> {
+        self.meter.spend(READ_WORK)?;
+        let page = self.source.page(self.state.raw_key(key), id);
+        page.map_err(|_| Stop::Unavailable)?
+            .ok_or_else(|| self.damaged(key))
+    }
+
+    fn check_written(&self) -> Outcome<()> {
+        self.meter.check_written(
+            self.state
+                .written_bytes
+                .saturating_sub(self.written_bytes_before),
+        )
+    }
+}

@@ -1,0 +1,128 @@
+//! The caller of a unit: its database, protocol and grants, and what it gets besides replies.
+
+use bytes::Bytes;
+use tinykv_keys::{Database, KEY_BYTES_MAX, LimitError};
+use tinykv_mutants::{Mutant, planted};
+
+use crate::failure::{Failure, Outcome, coded, error};
+use crate::glob;
+use crate::reply::Protocol;
+use crate::script::Interpreter;
+use crate::time::Times;
+use crate::unit::{Blocked, Grants, Message, Search};
+
+/// Maximum number of a key's bytes that an error shows.
+const KEY_BYTES_SHOWN: usize = 64;
+
+/// The state that the commands of a unit share.
+#[derive(Default)]
+pub(crate) struct Session<'a> {
+    pub(crate) database: Database,
+    /// The protocol of the current command. Some replies have a different shape in each.
+    pub(crate) protocol: Protocol,
+    pub(crate) times: Times,
+    pub(crate) grants: Option<&'a Grants>,
+    pub(crate) interpreter: Option<&'a dyn Interpreter>,
+    pub(crate) listings: &'a [(Search, Vec<Bytes>)],
+    /// The keys that the running script has declared, or `None` outside scripts.
+    pub(crate) script_keys: Option<Vec<Bytes>>,
+    /// Whether the current command is alone, outside any transaction or script.
+    pub(crate) may_block: bool,
+    pub(crate) blocked: Option<Blocked>,
+    pub(crate) messages: Vec<Message>,
+}
+
+/// The level of a grant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Read,
+    Write,
+}
+
+impl Session<'_> {
+    /// Fails unless the caller has a grant for a raw key or a channel.
+    pub(crate) fn check(&self, access: Access, raw_key: &Bytes) -> Outcome<()> {
+        let Some(grants) = self.grants else {
+            return Ok(());
+        };
+        if planted(Mutant::UndeclaredKeyUngranted)
+            && self
+                .script_keys
+                .as_ref()
+                .is_some_and(|keys| !keys.contains(raw_key))
+        {
+            return Ok(());
+        }
+        let (level, prefixes) = match access {
+            Access::Read => ("read", &grants.readable),
+            Access::Write => ("write", &grants.writable),
+        };
+        match prefixes.iter().any(|prefix| raw_key.starts_with(prefix)) {
+            true => Ok(()),
+            false => Err(denial(
+                grants,
+                &format!("{level} on key {}", shown(raw_key, "``")),
+            )),
+        }
+    }
+
+    /// Fails unless the caller may read all keys that a pattern could match.
+    pub(crate) fn check_pattern(&self, pattern: &[u8]) -> Outcome<()> {
+        let Some(grants) = self.grants else {
+            return Ok(());
+        };
+        let prefix = glob::prefix(pattern);
+        let lower = self.database.raw_key(&prefix).map_or(prefix, Bytes::from);
+        if grants
+            .readable
+            .iter()
+            .any(|prefix| lower.starts_with(prefix))
+        {
+            return Ok(());
+        }
+        let (lower, upper) = (
+            shown(&lower, "the first key"),
+            shown(&glob::behind(&lower), "the last"),
+        );
+        Err(denial(
+            grants,
+            &format!("read on the whole range from {lower} to {upper}"),
+        ))
+    }
+}
+
+/// Maps a key of a database to a valid raw key.
+pub(crate) fn raw_key(database: Database, word: &Bytes) -> Outcome<Bytes> {
+    let raw_key = match database.number() == 0 && !word.starts_with(Database::RESERVED) {
+        true => Some(word.clone()),
+        false => database.raw_key(word).map(Bytes::from),
+    };
+    let Some(raw_key) = raw_key else {
+        let prefix = Database::RESERVED.escape_ascii();
+        return Err(error(&format!(
+            "keys that begin with `{prefix}` are reserved for databases 1 to 15"
+        )));
+    };
+    match tinykv_keys::check_key(&raw_key) {
+        Ok(()) => Ok(raw_key),
+        Err(LimitError::EmptyKey) => Err(error(&format!(
+            "the key is empty; keys have 1 to {KEY_BYTES_MAX} bytes"
+        ))),
+        Err(limit) => Err(error(&limit.to_string())),
+    }
+}
+
+fn denial(grants: &Grants, lacks: &str) -> Box<Failure> {
+    let user = &grants.user;
+    coded(&format!(
+        "NOPERM user {user} lacks {lacks}: an administrator can give it with `tinykv-ctl user grant`"
+    ))
+}
+
+fn shown(key: &[u8], if_empty: &str) -> String {
+    match key.len() {
+        0 => if_empty.to_owned(),
+        1..=KEY_BYTES_SHOWN => format!("`{}`", key.escape_ascii()),
+        _ => format!("`{}…`", key[..KEY_BYTES_SHOWN].escape_ascii()),
+    }
+}

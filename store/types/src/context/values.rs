@@ -1,0 +1,198 @@
+//! Reads and writes whole values.
+
+use bytes::Bytes;
+use tinykv_command::value::{CollectionKind, PlacementTime};
+use tinykv_keys::VALUE_BYTES_MAX;
+use tinykv_mutants::{Mutant, planted};
+
+use super::Context;
+use super::session::Access;
+use crate::failure::{Outcome, ensure, wrong_type};
+use crate::source::Need;
+use crate::state::{Key, Value};
+use crate::tree::Tree;
+
+impl Context<'_> {
+    pub(crate) fn exists(&mut self, key: Key) -> Outcome<bool> {
+        Ok(!matches!(self.value(key, Need::Metadata)?, Value::Missing))
+    }
+
+    pub(crate) fn expiry(&mut self, key: Key) -> Outcome<Option<PlacementTime>> {
+        Ok(self.value(key, Need::Metadata)?.expires_at())
+    }
+
+    /// Returns the kind of a collection, or `None` for a string or a missing key.
+    pub(crate) fn kind(&mut self, key: Key) -> Outcome<Option<CollectionKind>> {
+        Ok(match self.value(key, Need::Metadata)? {
+            Value::Collection(tree) => Some(tree.collection.kind),
+            _ => None,
+        })
+    }
+
+    /// Returns a string, or `None` for a missing key. Fails for a collection.
+    pub(crate) fn string(&mut self, key: Key) -> Outcome<Option<Bytes>> {
+        match self.value(key, Need::Payload)? {
+            Value::Collection(_) => Err(wrong_type()),
+            _ => self.string_or_none(key),
+        }
+    }
+
+    /// Returns a string, or `None` for anything else.
+    pub(crate) fn string_or_none(&mut self, key: Key) -> Outcome<Option<Bytes>> {
+        Ok(match self.value(key, Need::Payload)? {
+            Value::String { payload, .. } => payload.clone(),
+            _ => None,
+        })
+    }
+
+    /// Returns a collection, which is empty for a missing key. Fails for another type.
+    pub(crate) fn tree(&mut self, word: &Bytes, kind: CollectionKind) -> Outcome<Tree> {
+        let key = self.key(word)?;
+        match self.value(key, Need::Metadata)? {
+            Value::Missing => Ok(Tree::new(self, key, kind)),
+            Value::Collection(tree) if tree.collection.kind == kind => Ok(Tree::clone(tree)),
+            _ => Err(wrong_type()),
+        }
+    }
+
+    /// Deletes a key of any type, and returns an empty collection to save in its place.
+    pub(crate) fn replacement(&mut self, word: &Bytes, kind: CollectionKind) -> Outcome<Tree> {
+        let key = self.key(word)?;
+        self.delete(key)?;
+        Ok(Tree::new(self, key, kind))
+    }
+
+    /// Makes a changed tree the value of its key, with a new revision. An emptied one deletes the key.
+    pub(crate) fn save(&mut self, mut tree: Tree) -> Outcome<()> {
+        if !tree.is_changed {
+            return Ok(());
+        }
+        if tree.is_void() {
+            // Emptying the tree has freed its pages.
+            return self.write(tree.key, Value::Missing);
+        }
+        tree.check_size(match self.value(tree.key, Need::Metadata)? {
+            Value::Collection(old) => old.size(),
+            _ => 0,
+        })?;
+        if !planted(Mutant::RevisionKept) {
+            tree.revision = self.state.random.bits();
+        }
+        tree.is_changed = false;
+        self.write(tree.key, Value::Collection(Box::new(tree)))
+    }
+
+    /// Deletes a key. Returns whether it existed.
+    pub(crate) fn delete(&mut self, key: Key) -> Outcome<bool> {
+        match self.value(key, Need::Metadata)? {
+            Value::Missing => return Ok(false),
+            Value::Collection(tree) => Tree::clone(tree).discard(self)?,
+            _ => {}
+        }
+        self.write(key, Value::Missing)?;
+        Ok(true)
+    }
+
+    /// Replaces a value of any type by a string. An expiry that has passed deletes the key.
+    pub(crate) fn set_string(
+        &mut self,
+        key: Key,
+        payload: Bytes,
+        expires_at: Option<PlacementTime>,
+    ) -> Outcome<()> {
+        self.delete(key)?;
+        match self.has_passed(expires_at) {
+            true => Ok(()),
+            false => self.write(
+                key,
+                Value::String {
+                    payload: Some(payload),
+                    expires_at,
+                },
+            ),
+        }
+    }
+
+    /// Pads a string with zeros to at least `len` bytes, edits it, and returns its length.
+    ///
+    /// A unit copies the string only once. In return, the command must not fail with an error afterwards.
+    pub(crate) fn edit_string(
+        &mut self,
+        key: Key,
+        len: u64,
+        edit: &mut dyn FnMut(&mut [u8]),
+    ) -> Outcome<usize> {
+        let (payload, expires_at) = (self.string(key)?.unwrap_or_default(), self.expiry(key)?);
+        ensure(
+            len <= VALUE_BYTES_MAX as u64,
+            "string exceeds maximum allowed size (proto-max-bulk-len)",
+        )?;
+        self.session.check(Access::Write, self.state.raw_key(key))?;
+        self.state.maybe_release(key);
+        let len = payload.len().max(len as usize);
+        self.meter.hold(if payload.is_unique() {
+            len - payload.len()
+        } else {
+            len
+        })?;
+        let mut bytes = Vec::from(payload);
+        bytes.resize(len, 0);
+        edit(&mut bytes);
+        self.write(
+            key,
+            Value::String {
+                payload: Some(bytes.into()),
+                expires_at,
+            },
+        )?;
+        Ok(len)
+    }
+
+    /// Sets or removes the expiry of a key, if it exists. An expiry that has passed deletes the key.
+    pub(crate) fn set_expiry(
+        &mut self,
+        key: Key,
+        expires_at: Option<PlacementTime>,
+    ) -> Outcome<()> {
+        if self.has_passed(expires_at) {
+            return self.delete(key).map(drop);
+        }
+        match self.value(key, Need::Payload)?.clone() {
+            Value::String { payload, .. } => self.write(
+                key,
+                Value::String {
+                    payload,
+                    expires_at,
+                },
+            ),
+            Value::Collection(mut tree) => {
+                (tree.expires_at, tree.is_changed) = (expires_at, true);
+                self.save(*tree)
+            }
+            Value::Unread | Value::Missing => Ok(()),
+        }
+    }
+
+    /// Copies a value with its expiry to another key, and replaces the value there.
+    pub(crate) fn copy(&mut self, from: Key, to: Key) -> Outcome<()> {
+        self.delete(to)?;
+        match self.value(from, Need::Payload)?.clone() {
+            Value::Collection(tree) => {
+                let copy = tree.copy_to(self, to)?;
+                self.save(copy)
+            }
+            value => self.write(to, value),
+        }
+    }
+
+    fn has_passed(&self, time: Option<PlacementTime>) -> bool {
+        time.is_some_and(|time| time <= self.state.now)
+    }
+
+    fn write(&mut self, key: Key, value: Value) -> Outcome<()> {
+        self.session.check(Access::Write, self.state.raw_key(key))?;
+        self.value(key, Need::Metadata)?;
+        self.state.change_value(key, value);
+        self.check_written()
+    }
+}

@@ -1,0 +1,109 @@
+//! Counts a unit's work and memory against its budget.
+
+use crate::failure::Outcome;
+use crate::reply::Reply;
+use crate::unit::{Budget, Limit, Stop};
+
+/// The work of dispatching a command.
+pub(crate) const COMMAND_WORK: u64 = 300;
+/// The work of reading a record from the source, without its bytes.
+pub(crate) const READ_WORK: u64 = 1_500;
+/// The work of searching or changing a node in memory.
+pub(crate) const NODE_WORK: u64 = 150;
+/// The work of visiting, copying or comparing one short element.
+pub(crate) const ELEMENT_WORK: u64 = 40;
+
+/// The number of bytes that one unit of work copies or hashes.
+const BYTES_PER_WORK: usize = 4;
+
+/// The resources that a unit has used.
+#[derive(Debug)]
+pub(crate) struct Meter {
+    pub(crate) budget: Budget,
+    pub(crate) work: u64,
+    /// The bytes that are held until the unit ends.
+    retained: usize,
+    /// The bytes that are held until the command ends.
+    temporary: usize,
+    /// The bytes of encoded replies and of messages.
+    output: usize,
+}
+
+impl Meter {
+    pub(crate) fn new(budget: Budget) -> Meter {
+        Meter {
+            budget,
+            work: 0,
+            retained: 0,
+            temporary: 0,
+            output: 0,
+        }
+    }
+
+    pub(crate) fn spend(&mut self, work: u64) -> Outcome<()> {
+        self.work = self.work.saturating_add(work);
+        check(self.work <= self.budget.work, Limit::Work)
+    }
+
+    /// Charges the work of one pass over an element of `len` bytes.
+    pub(crate) fn pass(&mut self, len: usize) -> Outcome<()> {
+        self.spend(ELEMENT_WORK + (len / BYTES_PER_WORK) as u64)
+    }
+
+    /// Charges the work of sorting `count` elements that have `bytes` bytes in total.
+    pub(crate) fn sort(&mut self, count: usize, bytes: usize) -> Outcome<()> {
+        let round = count as u64 * ELEMENT_WORK / 2 + bytes as u64 / 16;
+        self.spend(round * u64::from(count.max(1).ilog2()))
+    }
+
+    /// Charges an element of an intermediate result or a reply, until the command ends.
+    pub(crate) fn hold(&mut self, len: usize) -> Outcome<()> {
+        self.temporary = self.temporary.saturating_add(len.max(size_of::<Reply>()));
+        self.check_memory()?;
+        self.pass(len)
+    }
+
+    /// Charges memory until the unit ends.
+    pub(crate) fn retain(&mut self, len: usize) -> Outcome<()> {
+        self.retained = self.retained.saturating_add(len);
+        self.check_memory()?;
+        self.pass(len)
+    }
+
+    /// Charges an encoded reply or a message.
+    pub(crate) fn output(&mut self, len: usize) -> Outcome<()> {
+        self.output = self.output.saturating_add(len);
+        check(self.output <= self.budget.memory_bytes, Limit::Memory)?;
+        self.spend(len as u64)
+    }
+
+    /// Returns a mark for [`Meter::release`].
+    pub(crate) fn mark(&self) -> usize {
+        self.temporary
+    }
+
+    /// Releases what was [held](Meter::hold) since the mark.
+    pub(crate) fn release(&mut self, mark: usize) {
+        self.temporary = mark;
+    }
+
+    /// Checks the growth of the workspace's changes.
+    pub(crate) fn check_written(&self, bytes: usize) -> Outcome<()> {
+        check(bytes <= self.budget.written_bytes, Limit::Written)
+    }
+
+    fn check_memory(&self) -> Outcome<()> {
+        check(
+            self.retained.saturating_add(self.temporary) <= self.budget.memory_bytes,
+            Limit::Memory,
+        )
+    }
+}
+
+fn check(is_within: bool, limit: Limit) -> Outcome<()> {
+    if is_within {
+        Ok(())
+    } else {
+        Err(Stop::Exceeded(limit).into())
+    }
+}

@@ -1,0 +1,151 @@
+//! Runs units one after the other, and collects their writes.
+
+use bytes::{Bytes, BytesMut};
+use tinykv_command::effects::{Check, KeyChange};
+use tinykv_command::value::PlacementTime;
+
+use crate::commands;
+use crate::context::Context;
+use crate::context::session::Session;
+use crate::failure::{Failure, Outcome, error};
+use crate::script::Interpreter;
+use crate::source::Source;
+use crate::state::State;
+use crate::unit::{Budget, Ending, Grants, Stop, Unit, UnitResult};
+
+/// The size in bytes at which a page is split. Readers accept pages of any size.
+pub const PAGE_BYTES: usize = 1024;
+
+/// The uncommitted state of a sequence of units, over one source.
+#[derive(Debug)]
+pub struct Workspace {
+    state: State,
+}
+
+/// Everything that a unit uses besides the workspace.
+pub struct Environment<'a> {
+    /// The stored records. All units of a workspace must read the same state.
+    pub source: &'a mut dyn Source,
+    /// The interpreter of scripts.
+    pub interpreter: &'a dyn Interpreter,
+    /// The caller's grants, or `None` if it is unrestricted.
+    pub grants: Option<&'a Grants>,
+    /// The unit's limits.
+    pub budget: Budget,
+}
+
+/// The result of a unit, with what it has used.
+#[derive(Debug)]
+pub struct Run {
+    /// The unit's result. After a stop, the workspace is as it was before the unit.
+    pub result: Result<UnitResult, Stop>,
+    /// The distinct raw keys that the unit accessed or tried to, in the order of their first access.
+    pub touched: Vec<Bytes>,
+    /// Whether the unit changed a key.
+    pub has_written: bool,
+    /// The work that was spent.
+    pub work: u64,
+}
+
+/// The writes of all units of a workspace.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// The changed raw keys in ascending order. Each was read from the source first.
+    pub keys: Vec<(Bytes, KeyChange)>,
+    /// The earliest expiry of a stored hash field that was treated as alive.
+    pub valid_until: Option<PlacementTime>,
+    /// The latest expiry of a stored hash field that was treated as expired.
+    pub valid_from: Option<PlacementTime>,
+}
+
+impl Workspace {
+    /// Creates a workspace whose units run at time `now`. Generations, revisions and random choices are
+    /// derived from `seed`, so the changes of at most one workspace with that seed may be committed.
+    pub fn new(now: PlacementTime, seed: u64, page_bytes: usize) -> Workspace {
+        Workspace {
+            state: State::new(now, seed, page_bytes),
+        }
+    }
+
+    /// Runs a unit, which sees the writes of the earlier ones.
+    pub fn run(&mut self, unit: &Unit, environment: Environment<'_>) -> Run {
+        let savepoint = self.state.begin_unit();
+        let mut cx = Context::new(&mut self.state, environment.source, environment.budget);
+        cx.session = Session {
+            database: unit.database,
+            protocol: unit.protocol,
+            times: unit.times,
+            grants: environment.grants,
+            interpreter: Some(environment.interpreter),
+            listings: &unit.listings,
+            may_block: !unit.is_transaction && unit.commands.len() == 1,
+            ..Session::default()
+        };
+        let outcome = evaluate(&mut cx, unit);
+        let work = cx.meter.work;
+        let touched = self.state.take_touched();
+        if outcome.is_err() {
+            self.state.roll_back_unit(savepoint);
+        }
+        let result = outcome.or_else(|failure| match *failure {
+            Failure::Stop(stop) => Err(stop),
+            Failure::Error(text) => Ok(UnitResult {
+                ending: Ending::Failed(String::from_utf8_lossy(&text).into_owned()),
+                ..UnitResult::default()
+            }),
+        });
+        Run {
+            result,
+            touched,
+            has_written: self.state.commit_unit(),
+            work,
+        }
+    }
+
+    /// Returns an upper bound for the encoded size of the changes, with their keys.
+    pub fn written_bytes(&self) -> usize {
+        self.state.written_bytes
+    }
+
+    /// Returns the changes, with each record once.
+    pub fn finish(self) -> Changes {
+        self.state.finish()
+    }
+}
+
+fn evaluate(cx: &mut Context<'_>, unit: &Unit) -> Outcome<UnitResult> {
+    let mut result = UnitResult::default();
+    for check in &unit.watched {
+        if observe(cx, &check.key)? != *check {
+            result.ending = Ending::WatchFailed;
+            return Ok(result);
+        }
+    }
+    for words in &unit.commands {
+        let reply = commands::execute(cx, words)?;
+        let len = reply.encoded_len_max();
+        cx.meter.output(len)?;
+        let mut out = BytesMut::with_capacity(len);
+        reply.encode(unit.protocol, &mut out);
+        result.replies.push(out.freeze());
+    }
+    for key in &unit.observed {
+        result.observed.push(observe(cx, key)?);
+    }
+    result.ending = cx
+        .session
+        .blocked
+        .take()
+        .map_or(Ending::Done, Ending::Blocked);
+    result.messages = std::mem::take(&mut cx.session.messages);
+    Ok(result)
+}
+
+fn observe(cx: &mut Context<'_>, raw_key: &Bytes) -> Outcome<Check> {
+    tinykv_keys::check_key(raw_key).map_err(|limit| error(&limit.to_string()))?;
+    let key = cx.raw_key(raw_key)?;
+    cx.observe(key)
+}
+
+#[cfg(test)]
+mod tests;
