@@ -1,0 +1,51 @@
+//! The clocks that limit the work which cannot be counted.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The time for which a reading of [`thread_time`], a system call, is extrapolated from the wall clock.
+const ESTIMATE_AGE_MAX: Duration = Duration::from_micros(500);
+
+/// A source of time for runs.
+pub(crate) enum Clock {
+    Given(Arc<dyn Fn() -> Duration + Send + Sync>),
+    /// An estimate of [`thread_time`]. It may step back by up to [`ESTIMATE_AGE_MAX`].
+    Thread,
+}
+
+impl Clock {
+    /// Returns a function that reads the clock on the calling thread.
+    pub(crate) fn reader(&self) -> Box<dyn Fn() -> Duration + '_> {
+        if let Clock::Given(clock) = self {
+            return Box::new(&**clock);
+        }
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "only a server selects this clock"
+        )]
+        let sample = || (thread_time(), Instant::now());
+        let latest = Cell::new(sample());
+        Box::new(move || {
+            let (time, sampled_at) = latest.get();
+            let age = sampled_at.elapsed();
+            if age <= ESTIMATE_AGE_MAX {
+                return time + age;
+            }
+            latest.set(sample());
+            latest.get().0
+        })
+    }
+}
+
+/// Returns the processor time that the calling thread has used.
+pub fn thread_time() -> Duration {
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: `time` is valid for writing.
+    let code = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
+    assert_eq!(code, 0, "every thread has a processor clock");
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
