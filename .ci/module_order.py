@@ -15,7 +15,15 @@ from pathlib import Path
 STORE = Path("store/server/src")
 
 # From the bottom up. The folders of one layer do not import each other.
-STORE_LAYERS = [{"context"}, {"serve"}, {"regions"}, {"raw", "mvcc"}, {"backup", "feed"}, {"process"}]
+STORE_LAYERS = [
+    {"context"},
+    {"serve"},
+    {"regions"},
+    {"raw", "mvcc"},
+    {"units"},
+    {"backup", "feed"},
+    {"process"},
+]
 
 ACYCLIC = [
     STORE,

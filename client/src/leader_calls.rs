@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_keys::KeyView;
-use tinykv_proto::store::{RawLockingRequest, RawLockingResponse};
+use tinykv_proto::store::{
+    RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
+};
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 
 use crate::Credentials;
+use crate::retry::{Access, Target};
 use crate::routing::Point;
 use crate::shell::{Driver, Rpc};
 
@@ -76,6 +79,20 @@ impl LeaderCalls {
     ) -> Option<RawLockingResponse> {
         let deadline = self.raw.now() + patience;
         let called = self.raw.call(Point::At(key), deadline, |_| request.clone());
+        called.await.ok().map(|(response, _)| response)
+    }
+
+    /// Like `call_raw`, but reads pages of a collection.
+    #[doc(hidden)]
+    pub async fn fetch_pages(
+        &self,
+        key: Bytes,
+        request: RawUnitsRequest,
+        patience: Duration,
+    ) -> Option<RawUnitsResponse> {
+        let (point, deadline) = (Point::At(key), self.raw.now() + patience);
+        let request = |_: &Target| Ok(request.clone());
+        let called = self.raw.call_as(Access::Read, point, deadline, request);
         called.await.ok().map(|(response, _)| response)
     }
 

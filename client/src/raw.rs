@@ -6,6 +6,7 @@ mod expiry;
 mod range;
 mod scan;
 mod steps;
+mod units;
 mod write;
 
 use std::sync::Arc;

@@ -165,6 +165,7 @@ rpc!(store::RawExpireRequest, StoreClient.raw_expire);
 rpc!(store::RawTransactRequest, StoreClient.raw_transact);
 rpc!(store::RawWriteRequest, StoreClient.raw_write);
 rpc!(store::RawLockingRequest, StoreClient.raw_locking);
+rpc!(store::RawUnitsRequest, StoreClient.raw_units);
 rpc!(kvrpcpb::GetRequest, TikvClient.kv_get, command: Get);
 rpc!(kvrpcpb::BatchGetRequest, TikvClient.kv_batch_get, command: BatchGet);
 rpc!(kvrpcpb::ScanRequest, TikvClient.kv_scan, command: Scan);

@@ -197,3 +197,9 @@ ask!(
     Read,
     |it| told(&it.error)
 );
+ask!(
+    store::RawUnitsRequest,
+    store::RawUnitsResponse,
+    Write,
+    |it| told(&it.error)
+);

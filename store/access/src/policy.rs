@@ -94,10 +94,14 @@ impl<'a> Rights<'a> {
         false
     }
 
+    /// Returns the prefixes of all keys to which the user has access at `level`.
+    pub fn prefixes(self, level: Level, family: Family) -> impl Iterator<Item = Cow<'a, [u8]>> {
+        let sufficient = self.grants().filter(move |grant| grant.level >= level);
+        sufficient.filter_map(move |grant| grant.scope.prefix(family))
+    }
+
     fn prefix_of(self, level: Level, family: Family, key: &[u8]) -> Option<Cow<'a, [u8]>> {
-        let sufficient = self.grants().filter(|grant| grant.level >= level);
-        sufficient
-            .filter_map(|grant| grant.scope.prefix(family))
+        self.prefixes(level, family)
             .find(|prefix| key.starts_with(prefix))
     }
 

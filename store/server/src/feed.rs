@@ -95,15 +95,16 @@ impl Watcher {
     /// keep its whole log entry in memory.
     fn change(&self, write: &Write) -> Option<KeyChange> {
         let user_key = |key: &Bytes| Bytes::copy_from_slice(&key[1..]);
+        let mut collection = String::new();
         let (key, value, end_key) = match write {
             Write::Put(key, _) | Write::Delete(key) if !self.range.contains(key) => return None,
-            Write::Put(key, stored) => (
-                key,
-                Some(Bytes::copy_from_slice(
-                    &StoredValue::decode(stored).ok()?.payload,
-                )),
-                None,
-            ),
+            Write::Put(key, stored) => {
+                let mut value = StoredValue::decode(stored).ok()?;
+                if let Some(head) = value.collection {
+                    (collection, value.payload) = (head.kind.name().to_owned(), Bytes::new());
+                }
+                (key, Some(Bytes::copy_from_slice(&value.payload)), None)
+            }
             Write::Delete(key) => (key, None, None),
             Write::Ingest(_) => unreachable!("it is taken apart"),
             Write::DeleteRange(range) => {
@@ -118,6 +119,7 @@ impl Watcher {
             key: user_key(key),
             value,
             end_key,
+            collection,
         })
     }
 }

@@ -10,6 +10,7 @@
 //! | --- | --- |
 //! | [`process`] | settings, startup and shutdown, the gRPC services, the list of background tasks |
 //! | [`backup`], `feed` | backups, restores and clones; streams of writes |
+//! | [`units`] | Redis's commands, transactions and scripts |
 //! | [`raw`], [`mvcc`] | raw keys, steps and raw transactions; MVCC transactions |
 //! | [`regions`] | heartbeats, orders, splits and consistency checks |
 //! | [`serve`] | the path of a call: grants, admission, routing, reads and writes |
@@ -18,7 +19,7 @@
 //! # Invariants
 //!
 //! * A write is decided at apply time from state that all replicas share, never from a clock, a
-//!   setting or a read at proposal time.
+//!   setting or a read at proposal time. The effects of units carry their reads, which apply checks.
 //! * A value expires once the region's replicated time reaches its expiry, and no reader sees it
 //!   expire earlier. A reader whose own clock is ahead first advances the region's time.
 //! * A read is served from a snapshot, taken either before the lease is checked or after a
@@ -38,6 +39,7 @@ pub mod process;
 pub mod raw;
 pub mod regions;
 pub mod serve;
+pub mod units;
 
 pub use process::{main, run};
 pub use tinykv_process::memory::{BUDGET_MIN as MEMORY_MIN, system_budget};

@@ -229,7 +229,7 @@ impl Store {
         let platform = platform(&servers);
         let memories = (&shares, memory.clone());
         let calls = Calls::new(Arc::new(platform), &context, serving.clone(), memories);
-        let services = Services::new(calls, &context);
+        let services = Services::new(calls, &context, Default::default());
         let (grpc_health, health_service) = tonic_health::server::health_reporter();
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
         let process = (listening_on, placement.credentials(), shares.budget);

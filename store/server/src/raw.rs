@@ -13,6 +13,7 @@ mod tinykv_calls;
 mod transaction;
 
 use std::ops::Deref;
+use std::sync::Arc;
 
 use tinykv_process::security::Session;
 
@@ -23,11 +24,15 @@ use crate::serve::call::Service;
 #[derive(Clone)]
 pub struct RawService {
     calls: Calls,
+    pub(crate) coordinated: locks::Coordinated,
 }
 
 impl RawService {
     pub(crate) fn new(calls: Calls) -> RawService {
-        RawService { calls }
+        RawService {
+            calls,
+            coordinated: Arc::default(),
+        }
     }
 }
 
@@ -39,6 +44,7 @@ impl Service for RawService {
     fn on_behalf_of(&self, session: Option<Session>) -> RawService {
         RawService {
             calls: self.calls.on_behalf_of(session),
+            coordinated: Arc::clone(&self.coordinated),
         }
     }
 }

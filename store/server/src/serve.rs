@@ -14,6 +14,7 @@ pub mod call;
 pub mod convert;
 pub(crate) mod deadline;
 pub(crate) mod error_fields;
+pub(crate) mod key_waits;
 pub(crate) mod load;
 pub mod lock_waits;
 pub(crate) mod metrics;
@@ -192,6 +193,11 @@ impl Calls {
         }
     }
 
+    /// Returns the caller, or `None` for the store itself.
+    pub(crate) fn session(&self) -> Option<&Session> {
+        self.session.as_ref()
+    }
+
     /// Starts recording all calls in `activity`.
     pub(crate) fn record_in(&self, activity: Activity) -> Arc<Activity> {
         Arc::clone(self.shared.activity.get_or_init(|| Arc::new(activity)))
@@ -238,6 +244,7 @@ impl From<Unanswered> for Failed {
             return Failed::Region(error);
         }
         match unanswered {
+            Unanswered::WrongType(kind) => Failed::Refused(Refused::WrongType(kind)),
             Unanswered::TooLong => Failed::Refused(Refused::AnswerTooLong),
             Unanswered::BelowSafePoint => Failed::Refused(Refused::BelowSafePoint),
             other => Failed::Broken(other.to_string()),

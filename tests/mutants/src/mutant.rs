@@ -262,6 +262,20 @@ pub enum Mutant {
     FieldExpiryIgnored,
     /// A collection's page changes without a new revision in its head.
     RevisionKept,
+    /// A call is answered although its log entry was not applied.
+    UnitAnsweredEarly,
+    /// A repeated call that writes nothing leaves no receipt.
+    RepeatWithoutReceipt,
+    /// The pages of a locked key are swept.
+    SweepIgnoresLock,
+    /// A key that was locked late is missing from the committed record.
+    LateKeyUnrecorded,
+    /// The sweeper forgets a record after finishing the keys that it listed before the commit.
+    ForgottenByOldList,
+    /// A coordinator reads pages from a local replica without comparing its head.
+    StalePagesTrusted,
+    /// A blocked client waits for a change from the key's present state, not from what it saw.
+    WaitIgnoresSeen,
     /// A script may access any key, whatever its caller's grants.
     UndeclaredKeyUngranted,
 }
@@ -382,6 +396,13 @@ impl Mutant {
         Mutant::EffectsIgnoreLock,
         Mutant::FieldExpiryIgnored,
         Mutant::RevisionKept,
+        Mutant::UnitAnsweredEarly,
+        Mutant::RepeatWithoutReceipt,
+        Mutant::SweepIgnoresLock,
+        Mutant::LateKeyUnrecorded,
+        Mutant::ForgottenByOldList,
+        Mutant::StalePagesTrusted,
+        Mutant::WaitIgnoresSeen,
         Mutant::UndeclaredKeyUngranted,
     ];
 
@@ -496,10 +517,13 @@ impl Mutant {
             Mutant::EffectsUnchecked
             | Mutant::ExpiredHeadCompared
             | Mutant::EffectsIgnoreLock
-            | Mutant::FieldExpiryIgnored => "U1",
-            Mutant::ReceiptUnchecked => "U2",
-            Mutant::RevisionKept => "U3",
-
+            | Mutant::FieldExpiryIgnored
+            | Mutant::UnitAnsweredEarly
+            | Mutant::LateKeyUnrecorded
+            | Mutant::ForgottenByOldList => "U1",
+            Mutant::ReceiptUnchecked | Mutant::RepeatWithoutReceipt => "U2",
+            Mutant::RevisionKept | Mutant::SweepIgnoresLock | Mutant::StalePagesTrusted => "U3",
+            Mutant::WaitIgnoresSeen => "U4",
             Mutant::UndeclaredKeyUngranted => "U6",
         }
     }

@@ -22,6 +22,7 @@ use super::report::Report;
 use super::schedule::Schedule;
 use super::trace::Trace;
 use super::transactions::Errand;
+use super::units::UnitSettings;
 
 /// Delay until the other side detects a broken connection.
 pub(super) const NOTICE_DELAY: Duration = Duration::from_millis(5);
@@ -178,6 +179,8 @@ pub(super) struct Context {
     pub(super) backups: tinykv_backup::Place,
     /// Pending calls that the bank makes on behalf of stores.
     pub(super) errands: Vec<Errand>,
+    /// The stores' settings, if the seed runs units.
+    pub(super) units: Option<UnitSettings>,
 }
 
 impl Context {
@@ -197,6 +200,7 @@ impl Context {
             lives: BTreeMap::new(),
             hellos: Hellos::default(),
             errands: Vec::new(),
+            units: None,
             backups: tinykv_backup::Place::in_memory(),
         }
     }

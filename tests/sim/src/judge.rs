@@ -92,6 +92,17 @@ const MUST_HIT: &[&str] = &[
     "member_step",
     "member_left",
     "member_hands_over_to_leave",
+    "call_answered_from_receipt",
+    "call_moved",
+    "effects_refused",
+    "units_committed_under_locks",
+    "pages_swept",
+    "watch_failed",
+    "watch_held",
+    "waiter_woken",
+    "undeclared_key_denied",
+    "unit_refused",
+    "tree_verified",
 ];
 /// Rarer code paths, which only a large batch must hit.
 const MUST_HIT_RARELY: &[&str] = &[
@@ -142,6 +153,13 @@ const MUST_HIT_RARELY: &[&str] = &[
     "drill_of_crawling_disk",
     "drill_of_equal_disks",
     "drill_of_placement_disk",
+    "unit_locks_after_setbacks",
+    "late_key_taken",
+    "pages_fetched",
+    "pages_staged",
+    "collection_restored",
+    "unit_undetermined",
+    "commit_raced_the_sweeper",
 ];
 /// Required faults that are not scheduled on their own, but accompany other events.
 const MUST_FIRE: [&str; 4] = ["garble", "crash_in_joint", "crash_in_job", "crash_in_start"];

@@ -22,7 +22,8 @@
 //!
 //! Clients run the cores of `tinykv-client` and exchange wire protocol messages with the stores.
 //! Their requests come from one of two independent workload generators. MVCC transactions also run
-//! through the whole `TransactionClient`. The Redis server is not simulated.
+//! through the whole `TransactionClient`. Some seeds run Redis's commands, transactions and scripts
+//! instead, from the sender's `Attempts` to Lua and the collections. The Redis port is not simulated.
 //!
 //! A run has two phases. In the safety phase any component may fail, and the invariants must hold
 //! after each event. In the liveness phase all faults are healed, and these conditions must hold
@@ -104,6 +105,9 @@
 //! | K4 | `host/work`: an expired proposal is rejected immediately; the checker |
 //! | K2 | `client::fates` |
 //! | K6 | `watched` |
+//! | U1, U2 | `units/history`: one serial order explains all replies and the final state |
+//! | U3 | `units/calls`: no unit meets damage; `units/records` at the end |
+//! | U4, U6 | `units/clients` |
 //! | X5 | `store/collection`: compactions drop nothing that a replay needs; R4: no decision depends on records that may have been collected |
 //!
 //! # Modules
@@ -113,6 +117,7 @@
 //! - `host` is a machine with one process on it. `store` and `placement` are the two kinds of
 //!   process, and `runtime` polls their production tasks.
 //! - `client` is a simulated client, and `workload` generates its requests.
+//! - `transactions` and `units` are the clients of MVCC transactions and of Redis's commands.
 //! - `invariants` checks safety, and `judge` checks that a batch of seeds has enough coverage.
 
 mod client;
@@ -133,6 +138,7 @@ mod setup;
 mod store;
 mod trace;
 mod transactions;
+mod units;
 mod watched;
 mod workload;
 mod world;

@@ -102,7 +102,9 @@ impl<S: StateMachine> Runtime<S> {
             Syscall::Spawn(task) => self.tasks.spawn(task),
             Syscall::Sleep(time, done) => {
                 self.timers.insert(self.last, done);
-                let time = host.computer.clock.true_time(time.min(SLEEP_MAX));
+                // If the conversion rounded down to zero, a task would never reach its deadline.
+                let least = time.min(Duration::from_nanos(1));
+                let time = least.max(host.computer.clock.true_time(time.min(SLEEP_MAX)));
                 context.after(time, host.id, host.life, Work::Timer(self.last));
             }
             Syscall::Post(event) => {

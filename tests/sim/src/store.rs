@@ -252,8 +252,7 @@ impl Process for Store {
         self.host
             .start(context, || Box::new(|_| Watched(StoreMachine)))?;
         let running = self.host.running.as_ref();
-        self.life =
-            running.map(|it| Life::new(&self.host, it, &self.env, &self.link, &context.backups));
+        self.life = running.map(|it| Life::new(&self.host, it, &self.env, &self.link, context));
         context.after(LOOK_INTERVAL, self.host.id, self.host.life, Work::Report);
         match self.is_founded {
             true => self.join(context),

@@ -32,15 +32,17 @@ use tinykv_client::retry::Failure;
 use tinykv_env::Prng;
 use tinykv_isolation::history::History;
 use tinykv_keys::KeyView;
-use tinykv_proto::store::{RawLockingRequest, RawLockingResponse};
+use tinykv_proto::store::{
+    RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
+};
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
 
 use super::runtime::Tasks;
-use net::Net;
+use super::units::Application;
 use teller::Teller;
 
-pub(super) use net::Syscall;
+pub(super) use net::{Net, Syscall};
 
 /// The machine on which the tellers run.
 pub(super) struct Bank {
@@ -51,6 +53,8 @@ pub(super) struct Bank {
     /// The raw key reads and the violations that the backup task reports.
     findings: Option<mpsc::Receiver<Result<Operation, String>>>,
     tellers: usize,
+    /// The clients of Redis's commands, which replace the tellers in some seeds.
+    pub(super) application: Option<Arc<Application>>,
     /// Calls in flight, by call number. `timers` holds the pending timers in the same way.
     answers: BTreeMap<u64, oneshot::Sender<Result<Bytes, Failure>>>,
     timers: BTreeMap<u64, oneshot::Sender<()>>,
@@ -78,6 +82,7 @@ impl Bank {
             keys,
             findings: None,
             tellers,
+            application: None,
             answers: BTreeMap::new(),
             timers: BTreeMap::new(),
             last_timer: 0,
@@ -91,7 +96,16 @@ impl Bank {
         self
     }
 
+    /// Replaces the tellers and their backups with clients of Redis's commands.
+    pub(super) fn only_units(mut self) -> Bank {
+        self.application = Some(Arc::new(Application::new(Arc::clone(&self.net))));
+        self
+    }
+
     pub(super) fn open(&mut self, place: tinykv_backup::Place) {
+        if let Some(application) = self.application.clone() {
+            return self.tasks.spawn(application.run(place));
+        }
         if self.tellers == 0 {
             self.tellers = 1;
             let ends = [0, self.keys.len() - 1].map(|at| self.keys[at].clone());
@@ -125,8 +139,9 @@ impl Bank {
     /// Stops the tellers, and starts the audit that determines each transaction's outcome.
     pub(super) fn close(&mut self) {
         self.net.close();
-        let teller = self.teller();
-        self.tasks.spawn(teller.audit(self.tellers));
+        if self.application.is_none() {
+            self.tasks.spawn(self.teller().audit(self.tellers));
+        }
     }
 
     fn teller(&self) -> Teller {
@@ -147,16 +162,23 @@ impl Bank {
     /// Makes a call on behalf of a store, because simulated stores have no client connections of
     /// their own.
     pub(super) fn run_errand(&mut self, errand: Errand) {
-        let net = Arc::clone(&self.net);
+        let (net, application) = (Arc::clone(&self.net), self.application.clone());
         self.tasks.spawn(async move {
             match errand {
                 Errand::Transactional(key, call, done) => {
                     relay(net.call_as(&text(&key), *call), done).await
                 }
+                Errand::Pages(key, request, limit, done) => {
+                    let application = application.expect("only units have pages");
+                    relay(application.forward(key, *request, limit), done).await
+                }
+                Errand::Raw(key, request, limit, done) if let Some(application) = &application => {
+                    relay(application.relay(key, *request, limit), done).await
+                }
                 // Drop the call, so that the coordinator stalls between two steps and others must
                 // finish its work.
                 Errand::Raw(..) if !net.is_closing() && net.chance(30) => {}
-                Errand::Raw(key, request, done) => {
+                Errand::Raw(key, request, _, done) => {
                     relay(
                         async { net.call_by(KeyView::Raw, key, *request).await.ok() },
                         done,
@@ -213,6 +235,9 @@ impl Bank {
 
     /// Describes the audit's remaining work, or returns `None` if it is complete.
     pub(super) fn problem(&self) -> Option<String> {
+        if let Some(application) = &self.application {
+            return application.problem();
+        }
         if self.history.is_audited() {
             return None;
         }
@@ -225,7 +250,10 @@ impl Bank {
 
     /// Checks all reads and commits for consistency. Returns the backups' reads of raw keys.
     pub(super) fn check(&self) -> Result<Vec<Operation>, String> {
-        self.history.check()?;
+        match &self.application {
+            Some(application) => application.check()?,
+            None => self.history.check()?,
+        }
         self.findings
             .iter()
             .flat_map(mpsc::Receiver::try_iter)
@@ -238,13 +266,20 @@ impl Bank {
     }
 }
 
-/// A call that the bank makes on behalf of a store.
+/// A call that the bank makes on behalf of a store. Calls for raw keys have a time limit.
 pub(super) enum Errand {
     Transactional(Bytes, Box<RegionCall>, oneshot::Sender<RegionAnswer>),
     Raw(
         Bytes,
         Box<RawLockingRequest>,
+        Duration,
         oneshot::Sender<RawLockingResponse>,
+    ),
+    Pages(
+        Bytes,
+        Box<RawUnitsRequest>,
+        Duration,
+        oneshot::Sender<RawUnitsResponse>,
     ),
 }
 
@@ -261,6 +296,6 @@ async fn relay<T>(call: impl Future<Output = Option<T>>, mut done: oneshot::Send
 }
 
 /// Converts a value to a string.
-fn text(bytes: &Bytes) -> String {
+pub(super) fn text(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tinykv_env::{CrashMode, Prng};
+use tinykv_machine::apply::StoreMachine;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Event, Heartbeat, SnapshotSend, StoreId};
 
@@ -33,6 +34,8 @@ use super::process::{AnyHost, Process};
 use super::setup::Setup;
 use super::store::{FIRST_STORE, Store, store_id};
 use super::transactions::Bank;
+use super::units::{self, UnitSettings};
+use super::watched::Watched;
 use super::workload::{self, Keys, Workload};
 
 use self::convergence::{Healed, LIVENESS_LIMIT};
@@ -104,26 +107,15 @@ impl World {
         if let Some(focus) = focus {
             (size, weather) = (focus.resize(size), Weather::FAIR);
         }
+        let has_units = focus::has_units(seed, setup.profile);
+        if has_units {
+            size = size.for_units();
+        }
         let member_ids: Vec<StoreId> = (1..=size.members).map(StoreId).collect();
         let count = size.stores;
         let stores: Vec<Store> = (0..count)
-            .map(|index| {
-                let mut host = Host::new(store_id(index), &mut random);
-                if focus == Some(Focus::SnapshotAfterSplit) {
-                    host.provoke_snapshots();
-                }
-                let mut host = host.limited(setup);
-                if setup.allows("sleep") {
-                    host.config.hibernate_after_ticks = size.hibernate_after;
-                }
-                let contacts = Contacts::new(member_ids.clone());
-                host.withholds_one_in = size.withholds_one_in;
-                if setup.allows("shards") {
-                    host.shard_count = size.shards;
-                }
-                host.supports_from = size.supports_from.filter(|_| setup.allows("support"));
-                Store::new(host, contacts)
-            })
+            .map(|index| store_host(index, &size, focus, setup, &mut random))
+            .map(|host| Store::new(host, Contacts::new(member_ids.clone())))
             .collect();
         let members: Vec<Member> = member_ids
             .iter()
@@ -146,7 +138,7 @@ impl World {
         let mut new_bank = || Bank::new(clients.len(), keys.clone(), random.fork());
         let bank = match focus {
             Some(Focus::CommitAfterMerge) => Some(new_bank().only_chasing()),
-            Some(Focus::SnapshotAfterSplit) | None => has_bank.then(new_bank),
+            _ => has_bank.then(new_bank),
         };
         let mut workload = workload::draw(&kinds, clients.len(), &mut random);
         if bank.is_some() {
@@ -156,7 +148,7 @@ impl World {
             Some(focus) => Plan::frequent(focus.faults(), random.fork()),
             None => Plan::draw(random.fork()),
         };
-        World {
+        let world = World {
             context: Context::new(Network::new(Weather::FAIR), random, keep_trace),
             ids: Ids::after(FIRST_STORE + count as u64),
             founding: Founding::new(weather),
@@ -179,7 +171,18 @@ impl World {
             last_writes: 0,
             safety_until: FOUNDING_MAX,
             healed: None,
-        }
+        };
+        if has_units { world.with_units() } else { world }
+    }
+
+    /// Replaces all clients and their keys with those of [`units`].
+    fn with_units(mut self) -> World {
+        let random = &mut self.context.random;
+        self.context.units = Some(UnitSettings::draw(random));
+        self.clients.clear();
+        self.keys = units::KEYS.map(str::to_owned).into();
+        self.bank = Some(Bank::new(0, Vec::new(), random.fork()).only_units());
+        self
     }
 
     /// Runs the seed from the bootstrap to the final checks. Returns the first violation, if any.
@@ -475,6 +478,29 @@ impl World {
         };
         (process, &mut self.context)
     }
+}
+
+fn store_host(
+    index: usize,
+    size: &Size,
+    focus: Option<Focus>,
+    setup: &Setup,
+    random: &mut Prng,
+) -> Host<Watched<StoreMachine>> {
+    let mut host = Host::new(store_id(index), random);
+    if focus == Some(Focus::SnapshotAfterSplit) {
+        host.provoke_snapshots();
+    }
+    let mut host = host.limited(setup);
+    if setup.allows("sleep") {
+        host.config.hibernate_after_ticks = size.hibernate_after;
+    }
+    host.withholds_one_in = size.withholds_one_in;
+    if setup.allows("shards") {
+        host.shard_count = size.shards;
+    }
+    host.supports_from = size.supports_from.filter(|_| setup.allows("support"));
+    host
 }
 
 fn index_of(store: StoreId) -> usize {

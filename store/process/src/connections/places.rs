@@ -16,8 +16,9 @@ pub(super) enum Purpose {
 }
 
 /// Path prefixes of the calls that only processes of the cluster make.
-const OF_PEERS: [&str; 8] = [
+const OF_PEERS: [&str; 9] = [
     "/tinykv.peer.",
+    "/tinykv.store.Bus/",
     "/tinykv.placement.Members/",
     "/pdpb.PD/StoreHeartbeat",
     "/pdpb.PD/RegionHeartbeat",
@@ -34,8 +35,8 @@ impl Purpose {
     pub(super) fn of(path: &str) -> Purpose {
         let begins = |beginnings: &[&str]| beginnings.iter().any(|it| path.starts_with(it));
         match () {
-            () if begins(&OF_CLIENTS) => Purpose::Client,
             () if begins(&OF_PEERS) => Purpose::Peer,
+            () if begins(&OF_CLIENTS) => Purpose::Client,
             () => Purpose::Question,
         }
     }

@@ -20,7 +20,7 @@ impl Need {
         Some(match path.rsplit_once('/')? {
             ("", "health") | ("/grpc.health.v1.Health", "Check" | "Watch") => Need::Nothing,
 
-            ("/tinykv.peer.Peer" | "/tinykv.placement.Members", _)
+            ("/tinykv.peer.Peer" | "/tinykv.placement.Members" | "/tinykv.store.Bus", _)
             | ("/tinykv.store.Store", "RawLocking")
             | ("/tinykv.check.Check", "ReplicaSum")
             | ("/tinykv.placement.Placement", "ReportLockWaits" | "Dashboard")

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tinykv_access::{Family, Grant, Level, Login, Policy, Rights, Secret};
 
 use super::{Denial, Guard};
@@ -141,6 +142,19 @@ impl Session {
                 format!("{level} on the whole range from {lower} to {upper}")
             })
         })
+    }
+
+    /// Returns the prefixes of the raw keys that the caller may read and of those that it may write, or
+    /// `None` if it is unrestricted.
+    pub fn raw_prefixes(&self) -> Result<Option<[Vec<Bytes>; 2]>, Denial> {
+        let policy = self.guard.policy.load();
+        let of = |rights: Rights<'_>, level| {
+            let prefixes = rights.prefixes(level, Family::Raw);
+            prefixes.map(|it| Bytes::copy_from_slice(&it)).collect()
+        };
+        Ok(self
+            .rights(&policy)?
+            .map(|rights| [of(rights, Level::Read), of(rights, Level::Write)]))
     }
 
     /// Counts a denial and writes it to the audit log.

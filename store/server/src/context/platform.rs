@@ -23,7 +23,9 @@ use tinykv_node::pool::PoolClosed;
 use tinykv_node::regions::directory::Directory;
 use tinykv_node::transport::Unreachable;
 use tinykv_process::process::Stop;
-use tinykv_proto::store::{RawLockingRequest, RawLockingResponse};
+use tinykv_proto::store::{
+    RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
+};
 use tinykv_proto::{metapb, pdpb, placement, tikvpb};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Command, GroupStatus, Outcome, Presence, RegionEpoch, StoreId};
@@ -189,6 +191,13 @@ pub trait ClusterCalls {
         request: RawLockingRequest,
         deadline: Duration,
     ) -> PlatformFuture<'_, Option<RawLockingResponse>>;
+    /// Like `call_raw_leader`, but reads pages of a collection.
+    fn fetch_pages(
+        &self,
+        key: Bytes,
+        request: RawUnitsRequest,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RawUnitsResponse>>;
     /// Forgets the placement leader, so that the next call rediscovers it.
     fn forget_leader(&self);
 }

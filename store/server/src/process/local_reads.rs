@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_client::Expiry;
+use tinykv_machine::raw::read::string;
 use tinykv_proto::kvrpcpb::RawGetRequest;
 use tinykv_proto::store::RawGetExpiryRequest;
 use tinykv_redis::{LocalReads, WouldWait};
@@ -32,7 +33,8 @@ impl fmt::Debug for LeaseReads {
 impl LocalReads for LeaseReads {
     fn get(&self, key: &Bytes) -> Result<Option<Bytes>, WouldWait> {
         let found = self.0.get_at_once::<RawGetRequest>(key);
-        Ok(found.ok_or(WouldWait)?.map(|(value, _)| value.payload))
+        let found = found.ok_or(WouldWait)?.map(|(value, _)| string(value));
+        found.transpose().map_err(|_| WouldWait)
     }
 
     fn expiry(&self, key: &Bytes) -> Result<Expiry, WouldWait> {

@@ -19,24 +19,28 @@ use crate::regions::reporting::{orphans, regions, store};
 use crate::regions::splitting::{Splitter, sizes};
 use crate::serve::Calls;
 use crate::serve::call::{self, Call, Service};
+use crate::units::{UnitOptions, UnitService, garbage};
 
 /// Routes each call to the feature that executes it. Clones share their state.
 #[derive(Clone)]
 pub struct Services {
     raw: RawService,
     mvcc: MvccService,
+    units: UnitService,
     pub(super) backup: BackupService,
     pub(super) splitter: Arc<Splitter>,
 }
 
 impl Services {
     /// Creates the features of a store on top of `calls`.
-    pub fn new(calls: Calls, context: &RegionsContext) -> Services {
+    pub fn new(calls: Calls, context: &RegionsContext, options: UnitOptions) -> Services {
         let (raw, mvcc) = (RawService::new(calls.clone()), MvccService::new(calls));
+        let units = UnitService::new(raw.clone(), Arc::clone(&context.splitter), options);
         Services {
             backup: BackupService::new(raw.clone(), mvcc.clone()),
             raw,
             mvcc,
+            units,
             splitter: Arc::clone(&context.splitter),
         }
     }
@@ -59,16 +63,18 @@ impl Services {
         context: &RegionsContext,
         split_size: u64,
         by_load: Thresholds,
-    ) -> [(&'static str, PlatformFuture<'static, ()>); 7] {
+    ) -> [(&'static str, PlatformFuture<'static, ()>); 8] {
         let shared = || StoreContext::clone(context);
         let heartbeats = store::run(context.clone(), split_size, by_load);
+        let coordinated = Arc::clone(&self.raw.coordinated);
         let deadlocks = deadlocks::run(shared(), self.mvcc.clone());
         [
             ("orphans", Box::pin(orphans::run(context.clone()))),
             ("heartbeats", Box::pin(heartbeats)),
             ("regions", Box::pin(regions::run(context.clone()))),
             ("history", Box::pin(gc::run(shared()))),
-            ("raw locks", Box::pin(sweeper::run(shared()))),
+            ("raw locks", Box::pin(sweeper::run(shared(), coordinated))),
+            ("pages", Box::pin(garbage::run(shared()))),
             ("deadlocks", Box::pin(deadlocks)),
             ("sizes", Box::pin(sizes::run(context.clone(), split_size))),
         ]
@@ -103,6 +109,7 @@ impl Service for Services {
         Services {
             raw: self.raw.on_behalf_of(session.clone()),
             mvcc: self.mvcc.on_behalf_of(session.clone()),
+            units: self.units.on_behalf_of(session.clone()),
             backup: self.backup.on_behalf_of(session),
             splitter: Arc::clone(&self.splitter),
         }
@@ -118,6 +125,12 @@ impl AsRef<RawService> for Services {
 impl AsRef<MvccService> for Services {
     fn as_ref(&self) -> &MvccService {
         &self.mvcc
+    }
+}
+
+impl AsRef<UnitService> for Services {
+    fn as_ref(&self) -> &UnitService {
+        &self.units
     }
 }
 

@@ -1,17 +1,18 @@
 //! The `tinykv.store.Store` gRPC service, for operations that TiKV's protocol lacks.
 
 use tinykv_machine::limits;
-use tinykv_process::memory::DECODE_BYTES_MAX;
 use tinykv_proto::store as pb;
 use tinykv_proto::store::store_server::{Store, StoreServer};
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
 
 use super::services::Services;
+use crate::serve::call::Service;
 
 pub(crate) fn server(services: Services) -> StoreServer<Services> {
+    let message_bytes_max = services.calls().shared.message_bytes_max;
     StoreServer::new(services)
-        .max_decoding_message_size(DECODE_BYTES_MAX)
+        .max_decoding_message_size(message_bytes_max)
         .max_encoding_message_size(limits::ANSWER_BYTES_MAX * 2)
         .accept_compressed(CompressionEncoding::Gzip)
 }
@@ -78,6 +79,13 @@ impl Store for Services {
         &self,
         request: Request<pb::RawLockingRequest>,
     ) -> Result<Response<pb::RawLockingResponse>, Status> {
+        self.serve(request).await
+    }
+
+    async fn raw_units(
+        &self,
+        request: Request<pb::RawUnitsRequest>,
+    ) -> Result<Response<pb::RawUnitsResponse>, Status> {
         self.serve(request).await
     }
 

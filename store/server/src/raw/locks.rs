@@ -7,13 +7,16 @@
 pub(crate) mod coordinator;
 pub(crate) mod sweeper;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use tinykv_command::Operation;
-use tinykv_command::locking::{Answer, Decision, Locking, Owner, Status};
+use tinykv_command::limits::STEPS_MAX;
+use tinykv_command::locking::{Answer, Decision, Locking, Owner, Preparation, Status};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::store::RawLockingRequest;
 
@@ -25,18 +28,28 @@ use crate::serve::routing::RegionError;
 /// Maximum number of regions that one transaction contacts concurrently.
 const REGIONS_AT_ONCE: usize = 16;
 
-/// Timeout for releasing the locks of a decided transaction. After that, the sweeper retries.
-const FINISH_TIME_MAX: Duration = Duration::from_secs(10);
+/// Maximum number of keys in one command. A copy step has two.
+pub(crate) const KEYS_MAX: usize = 2 * STEPS_MAX;
 
-const UNANSWERED: RegionError = RegionError::Busy {
+/// Maximum bytes of keys and intents in one command, unless a single intent is larger.
+const COMMAND_BYTES_MAX: usize = 4 << 20;
+
+/// Timeout for releasing the locks of a decided transaction. After that, the sweeper retries.
+pub(crate) const FINISH_TIME_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) const UNANSWERED: RegionError = RegionError::Busy {
     reason: "a region of the transaction is locked, full or without a leader",
     wait: Duration::from_millis(50),
 };
 
-const LOCK_LOST: RegionError = RegionError::Busy {
+pub(crate) const LOCK_LOST: RegionError = RegionError::Busy {
     reason: "the transaction lost a lock before it was committed",
     wait: Duration::ZERO,
 };
+
+/// The transactions of units that this store is coordinating. Its sweeper leaves them alone, however
+/// long they take.
+pub(crate) type Coordinated = Arc<Mutex<BTreeSet<Owner>>>;
 
 /// Sends commands to the leaders of a transaction's keys.
 pub(crate) struct Participants {
@@ -50,7 +63,7 @@ pub(crate) struct Participants {
 impl Participants {
     /// Sends a command to the region that contains its first key. After an error, the command may
     /// still have been applied.
-    async fn call(&self, command: Locking) -> Result<Answer, RegionError> {
+    pub(crate) async fn call(&self, command: Locking) -> Result<Answer, RegionError> {
         if let Some(own) = &self.own {
             match Box::pin(own.locking_here(&command, self.deadline)).await {
                 Some(Ok(answer)) => return Ok(answer),
@@ -73,7 +86,7 @@ impl Participants {
 
     /// Sends commands until every item of every group is processed. Each group was originally
     /// within one region, and needs more calls if that region has been split.
-    async fn serve<T: Sync>(
+    pub(crate) async fn serve<T: Sync>(
         &self,
         groups: &[Vec<T>],
         command: impl Fn(&[T]) -> Locking + Sync,
@@ -85,9 +98,7 @@ impl Participants {
                 let mut rest = &group[..];
                 while !rest.is_empty() {
                     match self.call(command(rest)).await? {
-                        Answer::Served(count @ 1..) => {
-                            rest = rest.get(count..).ok_or(UNANSWERED)?
-                        }
+                        Answer::Served(count) => rest = rest.get(count..).ok_or(UNANSWERED)?,
                         _ => return Err(LOCK_LOST),
                     }
                 }
@@ -101,7 +112,11 @@ impl Participants {
         ends.into_iter().collect()
     }
 
-    async fn decide(&self, owner: &Owner, decision: Decision) -> Result<Status, RegionError> {
+    pub(crate) async fn decide(
+        &self,
+        owner: &Owner,
+        decision: Decision,
+    ) -> Result<Status, RegionError> {
         match self.call(Locking::Decide(owner.clone(), decision)).await? {
             Answer::Status(status) => Ok(status),
             _ => Err(UNANSWERED),
@@ -110,7 +125,7 @@ impl Participants {
 
     /// Commits or rolls back locks according to their transaction's status. Does nothing if the
     /// transaction is still open.
-    async fn finish(
+    pub(crate) async fn finish(
         &self,
         owner: &Owner,
         status: Status,
@@ -119,7 +134,7 @@ impl Participants {
         let finish = |keys: &[Bytes]| Locking::Finish {
             owner: owner.clone(),
             is_committed: status == Status::Committed,
-            keys: keys.to_vec(),
+            keys: fitting(keys, Bytes::len).to_vec(),
         };
         match status {
             Status::Open => Ok(()),
@@ -147,4 +162,19 @@ impl Participants {
         }
         Ok(())
     }
+}
+
+/// Returns the leading items that fit into one command; at least one.
+pub(crate) fn fitting<T>(items: &[T], size: impl Fn(&T) -> usize) -> &[T] {
+    let mut bytes = 0;
+    let fitting = items.iter().take(KEYS_MAX).take_while(|item| {
+        bytes += size(item);
+        bytes <= COMMAND_BYTES_MAX
+    });
+    &items[..fitting.count().max(1)]
+}
+
+/// Returns the leading locks that one command can prepare.
+pub(crate) fn fitting_locks(locks: &[Preparation]) -> Vec<Preparation> {
+    fitting(locks, |lock| lock.key.len() + lock.intent.encoded_len()).to_vec()
 }

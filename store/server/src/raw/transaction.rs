@@ -9,14 +9,14 @@ use tinykv_command::locking::{Answer, Locking, Status};
 use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_command::{Command, CommandError, Operation, Reply};
 use tinykv_keys::engine;
-use tinykv_machine::limits::{Refused, STEPS_MAX};
+use tinykv_machine::limits::Refused;
 use tinykv_machine::raw::plan;
 use tinykv_machine::space::Space;
 use tinykv_proto::store as pb;
 use tokio::sync::oneshot;
 
 use super::RawService;
-use super::locks::{Participants, coordinator};
+use super::locks::{KEYS_MAX, Participants, coordinator};
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
 use crate::serve::{Failed, request};
@@ -69,8 +69,7 @@ impl Call for pb::RawLockingRequest {
             _ => return Err(Refused::Malformed(CommandError::Operation(0)).into()),
         };
         let keys = command.keys();
-        // A copy step has two keys.
-        if keys.len() > 2 * STEPS_MAX {
+        if keys.len() > KEYS_MAX {
             return Err(Refused::TooManySteps(keys.len()).into());
         }
         keys.iter().try_for_each(|key| to.space.check_key(key))?;
@@ -114,7 +113,7 @@ impl RawService {
         let (tell, outcome) = oneshot::channel();
         let task = coordinator::run(participants, transaction, now, tell);
         self.shared.platform.spawn("coordinator", Box::pin(task));
-        Ok(outcome.await.unwrap_or(Err(coordinator::IN_DOUBT))?)
+        outcome.await.unwrap_or(Err(coordinator::IN_DOUBT.into()))
     }
 
     fn check_locks_allowed(&self, to: &Destination) -> Result<(), Refused> {
@@ -148,6 +147,7 @@ impl RawService {
         };
         let released: Vec<Bytes> = match (&command, &answer) {
             (Locking::Finish { keys, .. }, Answer::Served(count)) => {
+                self.shared.blocked.key_waits.wake(&keys[..*count]);
                 let keys = keys.iter().take(*count);
                 keys.map(|key| engine::raw_lock(key).into()).collect()
             }

@@ -13,6 +13,7 @@
 pub mod middle;
 pub mod sizes;
 pub mod tag;
+mod unit_spans;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,11 +48,16 @@ pub enum Places {
     Beside(RoutingKey),
     /// Near the middle of the region by size.
     Middle,
+    /// Like `Middle`, but not if Redis units often cross that boundary.
+    UncrossedMiddle,
 }
 
 /// The reason a region was not split.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NotSplit {
+    /// See [`Places::UncrossedMiddle`].
+    #[error("Redis commands use keys on both sides of its middle")]
+    Crossed,
     /// An earlier split of the region is still in progress.
     #[error("a split of this region is in progress")]
     InProgress,
@@ -142,6 +148,7 @@ impl NotSplit {
 
 /// Splits the regions that this store leads.
 pub struct Splitter {
+    pub(crate) unit_spans: unit_spans::UnitSpans,
     platform: Arc<dyn Platform>,
     changed_regions: Arc<ChangedRegions>,
     /// Timeout for the leader to execute a split.
@@ -173,6 +180,7 @@ impl Splitter {
         time_max: Duration,
     ) -> Splitter {
         Splitter {
+            unit_spans: unit_spans::UnitSpans::default(),
             platform,
             changed_regions,
             time_max,
@@ -197,11 +205,17 @@ impl Splitter {
             return Err(NotSplit::EpochNotMatch(region));
         }
         let is_named = matches!(places, Places::At(_));
+        let avoids_units = places == Places::UncrossedMiddle;
         let keys = match places {
             Places::At(keys) => checked(&region, keys)?,
             Places::Beside(key) => vec![beside(&region, key)?],
-            Places::Middle => vec![beside(&region, self.middle(&region).await?)?],
+            Places::Middle | Places::UncrossedMiddle => {
+                vec![beside(&region, self.middle(&region).await?)?]
+            }
         };
+        if avoids_units && self.unit_spans.cross(group, &keys[0], self.platform.now()) {
+            return Err(NotSplit::Crossed);
+        }
         let (ids, places) = self.ids(&region, &keys, reason).await?;
         if is_named && let Some(moved) = places.iter().find(|place| !keys.contains(place)) {
             return Err(NotSplit::Kept(RoutingKey::from_stored(moved.as_ref())));

@@ -144,6 +144,8 @@ guarded! { raw, |it, needs|
         .keys(Write, it.mutations.iter().map(|mutation| &mutation.key))
         .and_then(|()| needs.transaction(&it.command)),
     store::RawLockingRequest => needs.0.check_process(),
+    // Each key is checked when a command accesses it.
+    store::RawUnitsRequest => needs.0.check_known(),
     backup::ExportRegionRequest => needs.0.check_grant(&Grant::EVERYTHING),
     backup::RestoreFileRequest => needs.0.check_grant(&Grant::EVERYTHING),
 }

@@ -15,6 +15,7 @@ use tinykv_raft::GroupId;
 use tinykv_transaction::Timestamp;
 
 use super::Calls;
+use super::key_waits::KeyWaits;
 use super::lock_waits::{LockWait, LockWaits, Turn};
 use super::routing::{RegionError, Target};
 
@@ -23,18 +24,25 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A waiter is refused this long before its deadline, because a write proposed later would end as
 /// undetermined.
-const ANSWER_TIME: Duration = Duration::from_millis(100);
+pub(crate) const ANSWER_TIME: Duration = Duration::from_millis(100);
 
 /// Maximum time for which new locks yield to a request with precedence, and the polling interval
 /// meanwhile.
 const YIELD_TIME_MAX: Duration = Duration::from_millis(250);
 const YIELD_INTERVAL: Duration = Duration::from_millis(2);
 
+pub(crate) const LOCKED: RegionError = RegionError::Busy {
+    reason: "a transaction over several regions has locked the key",
+    wait: LOOK_INTERVAL,
+};
+
 /// The blocked requests of a store.
 #[derive(Debug, Default)]
 pub(crate) struct Blocked {
     /// The wait queues, keyed by the engine key of the lock or record.
     pub(crate) waits: Arc<LockWaits>,
+    /// The blocked Redis clients, and the units that wait for a lock.
+    pub(crate) key_waits: KeyWaits,
     /// The requests that have precedence in a region share one token.
     precedence: Mutex<BTreeMap<GroupId, Weak<()>>>,
 }
@@ -85,10 +93,7 @@ impl Waiter {
         });
         loop {
             if platform.now() + ANSWER_TIME >= deadline {
-                return Err(RegionError::Busy {
-                    reason: "a transaction over several regions has locked the key",
-                    wait: LOOK_INTERVAL,
-                });
+                return Err(LOCKED);
             }
             let found = platform.lsm().snapshot().get_cached(key);
             if matches!(found, Ok(Cached::Missing)) {

@@ -59,6 +59,11 @@ pub trait Call: Message + Guarded {
     /// Whether the call's latency is recorded as that of a read.
     const IS_READ: bool = false;
 
+    /// Returns whether this request waits on purpose, so that its latency is not recorded.
+    fn is_long_poll(&self) -> bool {
+        false
+    }
+
     /// Executes the request.
     fn execute(
         self,
@@ -103,7 +108,10 @@ async fn respond<C: Call>(
         .context()
         .map_or((0, GroupId(0)), |it| (it.task_id, GroupId(it.region_id)));
     let platform = &calls.shared.platform;
-    let mut served = served::<C>(calls, id, region, platform.now());
+    let mut served = match call.is_long_poll() {
+        true => None,
+        false => served::<C>(calls, id, region, platform.now()),
+    };
     let outcome = call.execute(service, deadline).await;
     if let Some(served) = &mut served {
         served.failure = outcome.as_ref().err().map(Failed::summary);
@@ -208,6 +216,7 @@ messages!(
     store::RawTransactRequest => RawTransactResponse,
     store::RawWriteRequest => RawWriteResponse,
     store::RawLockingRequest => RawLockingResponse,
+    store::RawUnitsRequest => RawUnitsResponse,
 );
 
 /// Implements `Message` for requests on transactional keys, which are routed by their encoded form.

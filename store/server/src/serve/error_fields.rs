@@ -88,6 +88,7 @@ error_fields!(told:
     store::RawGetExpiryResponse,
     store::RawTransactResponse,
     store::RawWriteResponse,
+    store::RawUnitsResponse,
     store::RawLockingResponse
     => { error: told.text, region_error: told.region_error }
 );

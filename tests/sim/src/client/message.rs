@@ -121,6 +121,7 @@ methods!(
     Together: store::RawWriteRequest => |it| Answered::Together(it.outcome),
     // The callers of these methods decode the responses themselves.
     Locking: store::RawLockingRequest => |_| Answered::Done,
+    Units: store::RawUnitsRequest => |_| Answered::Done,
     TransactionGet: kvrpcpb::GetRequest => |_| Answered::Done,
     Prewrite: kvrpcpb::PrewriteRequest => |_| Answered::Done,
     Commit: kvrpcpb::CommitRequest => |_| Answered::Done,

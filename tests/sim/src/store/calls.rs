@@ -40,7 +40,9 @@ impl Store {
             life.runtime.spawn(match method.access() {
                 // Transactions are not tracked, because a coordinator proposes many commands for
                 // one call.
-                Access::Write if method != Method::Together => writes.execute(mark, serve),
+                Access::Write if !matches!(method, Method::Together | Method::Units) => {
+                    writes.execute(mark, serve)
+                }
                 _ => serve,
             });
         }

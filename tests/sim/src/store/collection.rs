@@ -43,12 +43,13 @@ impl Store {
         self.host.options.lsm.compaction_filter = Some(self.collection.clone());
     }
 
-    /// Refreshes the cutoffs once history has been cleared, as `tinykv_store::raw::expiry::run` does in
+    /// Refreshes the cutoffs once records can be obsolete, as `tinykv_store::raw::expiry::run` does in
     /// a real process.
     pub(super) fn refresh_collection(&self, context: &mut Context) {
         let Some(life) = &self.life else { return };
         let (_, cleared) = life.reporting.cluster.history();
-        if cleared.is_point() && context.random.chance(REFRESH_ONE_IN) {
+        if (cleared.is_point() || context.units.is_some()) && context.random.chance(REFRESH_ONE_IN)
+        {
             let lsm = &life.platform.lsm;
             let _the_cutoffs_may_stay = self.collection.expiry.refresh(lsm);
             if context.random.chance(REVISIT_ONE_IN) {

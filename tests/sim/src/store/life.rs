@@ -28,11 +28,13 @@ use tinykv_store::process::services::Services;
 use tinykv_store::regions::RegionsContext;
 use tinykv_store::regions::load_split::watch::Thresholds;
 use tinykv_store::serve::Calls;
+use tinykv_store::units::UnitOptions;
 
 use super::super::envelope::{CLUSTER, starts};
 use super::super::event::{Caller, Context};
 use super::super::host::{Host, Running};
 use super::super::runtime::{Runtime, Syscalls, set_clocks};
+use super::super::units::UnitSettings;
 use super::super::watched::Watched;
 use super::link::Link;
 use super::platform::{Condition, SimPlatform};
@@ -74,7 +76,7 @@ impl Life {
         running: &Running<Watched<StoreMachine>>,
         env: &SimEnv,
         link: &Arc<Link>,
-        backups: &tinykv_backup::Place,
+        context: &Context,
     ) -> Life {
         let syscalls = Arc::new(Syscalls::default());
         let platform = Arc::new(SimPlatform {
@@ -87,7 +89,8 @@ impl Life {
             link: Arc::clone(link),
             condition: Mutex::default(),
             writes: Arc::default(),
-            backups: backups.clone(),
+            backups: context.backups.clone(),
+            has_slow_pool: context.units.is_some(),
         });
         let failure = Arc::new(Mutex::new(None));
         let noted = Arc::clone(&failure);
@@ -108,9 +111,12 @@ impl Life {
         let shares = Shares::of(MEMORY_BYTES);
         let memories = (&shares, Memory::new(&shares));
         let calls = Calls::new(platform.clone(), &reporting, Stop::new(), memories);
+        let options = context
+            .units
+            .map_or_else(UnitOptions::default, UnitSettings::options);
         Life {
             runtime: Runtime::new(syscalls),
-            services: Services::new(calls, &reporting),
+            services: Services::new(calls, &reporting, options),
             reporting,
             platform,
             failure,

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use tinykv_command::Reply as Applied;
 use tinykv_env::{Env, SimEnv};
 use tinykv_lsm::Lsm;
@@ -18,7 +19,9 @@ use tinykv_node::regions::directory::Directory;
 use tinykv_node::transport::Unreachable;
 use tinykv_process::identity::Starts;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
-use tinykv_proto::store::{RawLockingRequest, RawLockingResponse};
+use tinykv_proto::store::{
+    RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
+};
 use tinykv_proto::{metapb, pdpb, placement};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{
@@ -43,6 +46,10 @@ use super::writes::Writes;
 /// Timeout of a call to placement, after which the store switches to another member.
 const CALL_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// A slow pool delays one in this many results, by up to `POOL_DELAY_MS_MAX`.
+const POOL_DELAY_ONE_IN: u64 = 6;
+const POOL_DELAY_MS_MAX: u64 = 80;
+
 /// The simulator's implementation of the store's `Platform`.
 pub(super) struct SimPlatform {
     pub(super) syscalls: Arc<Syscalls<Watched<StoreMachine>>>,
@@ -55,6 +62,8 @@ pub(super) struct SimPlatform {
     pub(super) condition: Mutex<Condition>,
     pub(super) writes: Arc<Writes>,
     pub(super) backups: tinykv_backup::Place,
+    /// Whether some results of the pool arrive late, so that other requests overtake them.
+    pub(super) has_slow_pool: bool,
 }
 
 /// A process's periodically refreshed view of its connections and its disk.
@@ -176,6 +185,10 @@ impl Runtime for SimPlatform {
         work: Box<dyn FnOnce() + Send>,
     ) -> PlatformFuture<'_, Result<(), PoolClosed>> {
         work();
+        if self.has_slow_pool && self.env.random_u64().is_multiple_of(POOL_DELAY_ONE_IN) {
+            let delay = Duration::from_millis(self.env.random_u64() % POOL_DELAY_MS_MAX);
+            return Box::pin(self.syscalls.sleep(delay).map(Ok));
+        }
         Box::pin(std::future::ready(Ok(())))
     }
 }
@@ -455,7 +468,22 @@ impl ClusterCalls for SimPlatform {
         request: RawLockingRequest,
         deadline: Duration,
     ) -> PlatformFuture<'_, Option<RawLockingResponse>> {
-        Box::pin(self.errand(deadline, |done| Errand::Raw(key, Box::new(request), done)))
+        let limit = deadline.saturating_sub(self.env.now());
+        Box::pin(self.errand(deadline, move |done| {
+            Errand::Raw(key, Box::new(request), limit, done)
+        }))
+    }
+
+    fn fetch_pages(
+        &self,
+        key: Bytes,
+        request: RawUnitsRequest,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RawUnitsResponse>> {
+        let limit = deadline.saturating_sub(self.env.now());
+        Box::pin(self.errand(deadline, move |done| {
+            Errand::Pages(key, Box::new(request), limit, done)
+        }))
     }
 
     /// Does nothing, because the next failed call switches to another member.

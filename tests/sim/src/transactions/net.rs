@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use tinykv_client::Error;
 use tinykv_client::retry::{Access, Call, Failure, LookupFailure, Step, Target};
 use tinykv_client::routing::{Point, Route, Routes};
 use tinykv_client::wire::{self, Ask};
@@ -104,20 +105,20 @@ impl Net {
         self.state().is_closing = true;
     }
 
-    pub(super) fn is_closing(&self) -> bool {
+    pub(crate) fn is_closing(&self) -> bool {
         self.state().is_closing
     }
 
-    pub(super) fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.state().now
     }
 
     /// Returns a random number below `end`.
-    pub(super) fn below(&self, end: u64) -> u64 {
+    pub(crate) fn below(&self, end: u64) -> u64 {
         self.state().random.below(end)
     }
 
-    pub(super) fn chance(&self, one_in: u64) -> bool {
+    pub(crate) fn chance(&self, one_in: u64) -> bool {
         self.state().random.chance(one_in)
     }
 
@@ -131,12 +132,12 @@ impl Net {
         }
     }
 
-    pub(super) async fn sleep(&self, time: Duration) {
+    pub(crate) async fn sleep(&self, time: Duration) {
         self.ask(|done| Syscall::Sleep(time, done)).await;
     }
 
     /// Requests a new timestamp from placement, retrying until it gets one.
-    pub(super) async fn timestamp(&self) -> u64 {
+    pub(crate) async fn timestamp(&self) -> u64 {
         loop {
             tokio::select! {
                 biased;
@@ -190,17 +191,34 @@ impl Net {
     where
         R: Ask + Clone + Into<Asked>,
     {
+        let attempt = move |target| {
+            let (request, limit_ms) = (request.clone(), self.chance(8).then(|| 1 + self.below(4)));
+            async move { self.send(&target, request, limit_ms).await }
+        };
+        let retried = self.retry(Access::Read, key_view, key, DEADLINE, attempt);
+        retried.await.map_err(|_| GaveUp)
+    }
+
+    /// Makes attempts at the leader of a key's region, by the client's rules for retries.
+    pub(crate) async fn retry<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        access: Access,
+        key_view: KeyView,
+        key: Bytes,
+        limit: Duration,
+        attempt: impl Fn(Target) -> F,
+    ) -> Result<T, Error> {
         let view = usize::from(key_view == KeyView::Raw);
         let point = Point::At(key.clone());
         let seed = self.state().random.next_u64();
-        let mut call = Call::new(Access::Read, point, self.now(), DEADLINE, seed);
+        let mut call = Call::new(access, point, self.now(), limit, seed);
         loop {
             let (now, step) = {
                 let state = self.state();
                 (state.now, call.next(&state.routes[view], state.now))
             };
             match step {
-                Step::GiveUp(_) => return Err(GaveUp),
+                Step::GiveUp(error) => return Err(error),
                 Step::Wait { until } => self.sleep(until.saturating_sub(now)).await,
                 Step::Locate { .. } => {
                     let located = self.locate(key_view, &key).await;
@@ -210,14 +228,7 @@ impl Net {
                     let address = Ok(format!("store-{store}"));
                     call.on_store(&mut self.state().routes[view], store, address, now);
                 }
-                Step::Send(target) => match self
-                    .send(
-                        &target,
-                        request.clone(),
-                        self.chance(8).then(|| 1 + self.below(4)),
-                    )
-                    .await
-                {
+                Step::Send(target) => match attempt(target).await {
                     Ok(response) => {
                         call.on_success(&mut self.state().routes[view]);
                         return Ok(response);
@@ -318,6 +329,28 @@ impl Net {
             *is_duplicated = true;
             self.send_late(to, packet.clone());
         }
+        self.exchange::<R>(target, packet).await
+    }
+
+    /// Sends one attempt, which arrives at most once.
+    pub(crate) async fn send_once<R>(
+        &self,
+        target: &Target,
+        request: R,
+    ) -> Result<R::Response, Failure>
+    where
+        R: Ask + Into<Asked>,
+    {
+        let packet = request.into().packet(self.mark(), wire::context(target, 0));
+        self.exchange::<R>(target, packet).await
+    }
+
+    async fn exchange<R: Ask>(
+        &self,
+        target: &Target,
+        packet: Packet,
+    ) -> Result<R::Response, Failure> {
+        let to = StoreId(target.peer.store.0);
         let answer = tokio::select! {
             biased;
             answer = self.ask(|done| Syscall::Send(to, packet, done)) => answer?,
@@ -372,7 +405,7 @@ impl Net {
     }
 
     /// Spawns a task that runs concurrently with its caller.
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.state().syscalls.push(Syscall::Spawn(Box::pin(task)));
     }
 }

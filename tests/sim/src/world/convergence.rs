@@ -11,6 +11,7 @@ use tinykv_store::context::convert::region_to_proto;
 use super::super::event::SimEvent;
 use super::super::network::Weather;
 use super::super::transactions::Bank;
+use super::super::units::problem_of_records;
 use super::World;
 
 /// Time limit for a healed cluster to accept writes in every region, and for all replicas to agree.
@@ -49,12 +50,18 @@ impl World {
             let (host, context) = self.host_and_context(*at);
             host.set_leader_priority(context, LeaderPriority::Normal);
         }
+        // The clients of units read their keys themselves.
+        let keys = if self.clients.is_empty() {
+            &[]
+        } else {
+            &self.keys[..]
+        };
         self.healed = Some(Healed {
             until: self.context.now() + LIVENESS_LIMIT,
             // Write only every other key, so that the rest are compared as the faults left them.
-            unwritten: self.keys.iter().step_by(2).cloned().collect(),
-            unread: self.keys.clone(),
-            is_scanned: false,
+            unwritten: keys.iter().step_by(2).cloned().collect(),
+            unread: keys.to_vec(),
+            is_scanned: keys.is_empty(),
             is_whole: false,
         });
         for at in addresses {
@@ -210,7 +217,7 @@ impl World {
         None
     }
 
-    /// Describes a difference between the replicas of a group, if there is one.
+    /// Describes a difference between the replicas of a group, or a record that units left behind.
     fn difference(&self, group: GroupId) -> Option<String> {
         let Some(leader) = self.leader(group) else {
             return Some(format!("group {group} has no leader"));
@@ -240,7 +247,9 @@ impl World {
                 }
             }
         }
-        None
+        self.context
+            .units
+            .and_then(|_| problem_of_records(&wanted.pairs))
     }
 }
 

@@ -7,8 +7,11 @@
 use super::super::setup::Profile;
 use super::size::Size;
 
-/// Each focus gets one seed in this many.
+/// A focus gets one or two seeds in this many.
 const SEEDS_PER_FOCUS: u64 = 50;
+
+/// The gate runs this many seeds. Fewer of them have units, which take twice as long.
+const GATE_SEEDS: u64 = 2_000;
 
 /// The race on which a seed concentrates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +20,18 @@ pub(super) enum Focus {
     CommitAfterMerge,
     /// A store replays a split, gets a snapshot, and crashes again before it has flushed.
     SnapshotAfterSplit,
+    /// The coordinator of units loses its region, and races with the next leader and its sweeper.
+    DeposedCoordinator,
+}
+
+/// Returns whether the seed's clients send Redis's commands.
+pub(super) fn has_units(seed: u64, profile: Profile) -> bool {
+    match seed % (2 * SEEDS_PER_FOCUS) {
+        _ if !profile.has_everything() => false,
+        17 | 33 | 37 | 62 | 87 => true,
+        11 | 12 | 23 | 61 | 67 | 73 | 83 => seed >= GATE_SEEDS,
+        _ => false,
+    }
 }
 
 impl Focus {
@@ -24,6 +39,7 @@ impl Focus {
     pub(super) fn of(seed: u64, profile: Profile) -> Option<Focus> {
         match seed % SEEDS_PER_FOCUS {
             _ if !profile.has_everything() => None,
+            12 | 37 if has_units(seed, profile) => Some(Focus::DeposedCoordinator),
             20 => Some(Focus::CommitAfterMerge),
             40 => Some(Focus::SnapshotAfterSplit),
             _ => None,
@@ -36,6 +52,7 @@ impl Focus {
             // Timestamps need placement. With two regions, each merge involves the chased key.
             Focus::CommitAfterMerge => (1, 2),
             Focus::SnapshotAfterSplit => (0, 16),
+            Focus::DeposedCoordinator => (1, 5),
         };
         Size {
             stores: 3,
@@ -52,6 +69,14 @@ impl Focus {
         match self {
             Focus::CommitAfterMerge => &["split", "transfer_leader", "merge", "merge"],
             Focus::SnapshotAfterSplit => &["split", "split", "crash"],
+            Focus::DeposedCoordinator => &[
+                "transfer_leader",
+                "transfer_leader",
+                "transfer_leader",
+                "transfer_leader",
+                "split",
+                "merge",
+            ],
         }
     }
 }

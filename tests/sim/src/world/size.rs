@@ -28,6 +28,15 @@ pub(super) struct Size {
 }
 
 impl Size {
+    /// Adds placement, whose time units need, and starts with several regions.
+    pub(super) fn for_units(self) -> Size {
+        Size {
+            members: self.members.max(1),
+            first_regions: self.first_regions.min(3) + 1,
+            ..self
+        }
+    }
+
     /// Chooses a random size. Most clusters are small, because faults interact more often in them.
     /// Some seeds have many stores, and some have many regions.
     pub(super) fn draw(profile: Profile, random: &mut Prng) -> Size {

@@ -3,7 +3,7 @@
 use tinykv_keys::KeyView;
 use tinykv_machine::space;
 use tinykv_proto::pdpb;
-use tinykv_replica::Region;
+use tinykv_replica::{AdminAction, Region};
 
 use super::super::event::{SimEvent, client_address};
 use super::super::placement::{Question, located};
@@ -21,6 +21,9 @@ impl World {
             let syscalls = bank.run(now);
             for probe in bank.take_probes() {
                 self.context.report.probe(probe);
+            }
+            if let Some(application) = &bank.application {
+                application.report(&mut self.context);
             }
             if syscalls.is_empty() {
                 return;
@@ -40,6 +43,19 @@ impl World {
                     .into_iter()
                     .for_each(|errand| bank.run_errand(errand))
             });
+            self.maybe_depose_coordinator();
+        }
+    }
+
+    fn maybe_depose_coordinator(&mut self) {
+        let application = self.bank.as_ref().and_then(|it| it.application.as_ref());
+        if let Some(key) = application.and_then(|it| it.take_deposed())
+            && self.setup.allows("transfer_leader")
+            && let Some((region, _)) = self.omniscience(|it| space::bounds(it).contains_raw(&key))
+            && let Some(index) = self.leader(region.id)
+        {
+            let transfer = AdminAction::TransferLeader { to: None };
+            self.stores[index].admin(&mut self.context, region.id, transfer);
         }
     }
 

@@ -24,7 +24,8 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Writes to the same key are printed in order. Expirations and transactional keys are not shown."
+    after_help = "Writes to the same key are printed in order. Expirations and transactional keys are not shown. \
+A write to a Redis collection is shown as CHANGE, with its type instead of a value."
 )]
 pub(crate) struct Watch {
     /// Key, in the format of --format
@@ -179,10 +180,12 @@ fn print(
         key,
         value,
         end_key,
+        collection,
     }: &KeyChange,
     global: &Global,
 ) {
     let (event, last) = match (value, end_key) {
+        _ if !collection.is_empty() => ("CHANGE", collection.clone().into_bytes()),
         (Some(value), _) => ("PUT", value_text(global.format, value)),
         (None, Some(end)) => ("DELETE_RANGE", global.format.print(end)),
         (None, None) => ("DELETE", Vec::new()),
@@ -190,7 +193,11 @@ fn print(
     if !global.wants_json() {
         return output::bytes(&[event.into(), global.format.print(key), last].join(&b'\n'));
     }
-    let mut line = json!(WrittenRecord::new(key, value.as_deref(), None));
+    let value = value.as_deref().filter(|_| collection.is_empty());
+    let mut line = json!(WrittenRecord::new(key, value, None));
+    if !collection.is_empty() {
+        line["type"] = collection.as_str().into();
+    }
     line["event"] = event.to_lowercase().into();
     if let Some(end) = end_key {
         line["end_key"] = escaped(end).into();

@@ -19,7 +19,9 @@ use tinykv_node::pool::PoolClosed;
 use tinykv_node::regions::directory::Directory;
 use tinykv_node::transport::Unreachable;
 use tinykv_process::spawn::Tasks;
-use tinykv_proto::store::{RawLockingRequest, RawLockingResponse};
+use tinykv_proto::store::{
+    RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
+};
 use tinykv_proto::{metapb, pdpb, placement};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Command, GroupStatus, Outcome, Presence, RegionEpoch, StoreId};
@@ -241,6 +243,16 @@ impl ClusterCalls for NodePlatform {
     ) -> PlatformFuture<'_, Option<RawLockingResponse>> {
         let patience = deadline.saturating_sub(self.env.now());
         Box::pin(self.leaders.call_raw(key, request, patience))
+    }
+
+    fn fetch_pages(
+        &self,
+        key: Bytes,
+        request: RawUnitsRequest,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Option<RawUnitsResponse>> {
+        let patience = deadline.saturating_sub(self.env.now());
+        Box::pin(self.leaders.fetch_pages(key, request, patience))
     }
 
     fn forget_leader(&self) {

@@ -8,15 +8,13 @@ use tinykv_command::locking::{
 };
 use tinykv_command::steps::{StepList, StepsOutcome};
 use tinykv_command::value::PlacementTime;
-use tinykv_machine::apply::take_steps;
-use tinykv_machine::limits::ANSWER_BYTES_MAX;
+use tinykv_machine::apply::{take_steps, wrong_type};
+use tinykv_machine::limits::{ANSWER_BYTES_MAX, Refused};
 use tokio::sync::oneshot;
 
-use super::{FINISH_TIME_MAX, Participants, UNANSWERED};
+use super::{FINISH_TIME_MAX, Participants, UNANSWERED, fitting_locks};
+use crate::serve::Failed;
 use crate::serve::routing::RegionError;
-
-/// Maximum bytes of keys and intents in one prepare command, unless a single intent is larger.
-const PREPARE_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) const IN_DOUBT: RegionError = RegionError::Undetermined {
     reason: "the commit of the transaction was not confirmed",
@@ -39,7 +37,7 @@ pub(crate) async fn run(
     participants: Participants,
     transaction: StepList,
     now: PlacementTime,
-    tell: oneshot::Sender<Result<StepsOutcome, RegionError>>,
+    tell: oneshot::Sender<Result<StepsOutcome, Failed>>,
 ) {
     let mut coordinator = Coordinator {
         participants,
@@ -57,7 +55,7 @@ impl Coordinator {
         &mut self,
         transaction: StepList,
         mut now: PlacementTime,
-    ) -> Result<StepsOutcome, RegionError> {
+    ) -> Result<StepsOutcome, Failed> {
         let (mut values, mut bytes) = (BTreeMap::new(), 0);
         while !self.claims.is_empty() {
             let claims = self.claims.clone();
@@ -76,7 +74,7 @@ impl Coordinator {
                     found
                 }
                 Answer::TooLong => return Ok(StepsOutcome::TooLong),
-                _ => return Err(UNANSWERED),
+                _ => return Err(UNANSWERED.into()),
             };
             let mut locks = Vec::with_capacity(found.len());
             for (Claim { key, .. }, (serial, value)) in self.claims.drain(..found.len()).zip(found)
@@ -94,6 +92,9 @@ impl Coordinator {
                 return Ok(StepsOutcome::TooLong);
             }
         }
+        if let Some(kind) = wrong_type(&transaction, &values) {
+            return Err(Refused::WrongType(kind).into());
+        }
         let (transacted, writes) = take_steps(transaction, values, now);
         if let StepsOutcome::Done(_) = transacted {
             self.commit(&writes).await?;
@@ -109,6 +110,7 @@ impl Coordinator {
                 lock.intent = stored.clone().map_or(Intent::Delete, Intent::Put);
             }
         }
+        let prepare = |locks: &[Preparation]| Locking::Prepare(fitting_locks(locks));
         self.participants.serve(&self.locks, prepare).await?;
         if let Some(owner) = self.owner.as_ref().filter(|_| !writes.is_empty()) {
             // A missing record also leaves the outcome unknown: an earlier attempt may have
@@ -129,17 +131,4 @@ impl Coordinator {
         self.participants.deadline = self.participants.platform.now() + FINISH_TIME_MAX;
         let _left_to_the_sweeper = self.participants.end(&owner, self.status, &groups).await;
     }
-}
-
-/// Builds a prepare command for as many of the leading locks as fit.
-fn prepare(locks: &[Preparation]) -> Locking {
-    let mut bytes = 0;
-    let fitting = locks.iter().take_while(|lock| {
-        bytes += lock.key.len();
-        if let Intent::Put(stored) = &lock.intent {
-            bytes += stored.len();
-        }
-        bytes <= PREPARE_BYTES_MAX
-    });
-    Locking::Prepare(locks[..fitting.count().max(1)].to_vec())
 }

@@ -12,21 +12,23 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tinykv_command::Operation;
-use tinykv_command::locking::{Decision, Lock, Locking, Owner, Record, Serial, Status};
+use tinykv_command::locking::{Decision, Lock, Locking, Owner, Record, Serial};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::{Lsm, LsmError};
 use tinykv_machine::space;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::Region;
 
-use super::{FINISH_TIME_MAX, Participants};
+use super::{Coordinated, FINISH_TIME_MAX, Participants};
 use crate::context::StoreContext;
 use crate::context::background::{look, propose, published};
 use crate::context::platform::Platform;
+use crate::serve::routing::RegionError;
 
 /// Number of sweeps per lock lifetime.
 const SWEEPS_PER_LIFE: u32 = 4;
 
-/// Additional lifetime of a transaction per key, since each key may be in a different region.
+/// Additional lifetime of an open transaction per key, since each key may be in a different region.
 const LIFE_PER_KEY: Duration = Duration::from_millis(5);
 
 /// Maximum number of records, and of locks, that one sweep examines per region.
@@ -38,14 +40,14 @@ const ENDING_MAX: usize = 256;
 /// A transaction's record and locks in the regions that this store leads.
 #[derive(Default)]
 struct Remains {
-    /// All keys of the transaction, if its record is here.
-    all_keys: Vec<Bytes>,
+    /// The transaction's record, if it is here.
+    record: Option<Record>,
     /// The locked keys, grouped by region.
     locked: Vec<Vec<Bytes>>,
 }
 
 /// Sweeps periodically until the store stops.
-pub(crate) async fn run(context: StoreContext) {
+pub(crate) async fn run(context: StoreContext, coordinated: Coordinated) {
     let (platform, life) = (&context.platform, context.intervals.raw_lock_life);
     let mut first_seen = BTreeMap::<Owner, Duration>::new();
     let (mut tasks, mut ending) = (FuturesUnordered::new(), BTreeSet::new());
@@ -65,7 +67,9 @@ pub(crate) async fn run(context: StoreContext) {
         first_seen.retain(|owner, _| found.contains_key(owner));
         for (owner, remains) in found {
             let since = *first_seen.entry(owner.clone()).or_insert(now);
-            let is_old = now >= since + life + LIFE_PER_KEY * remains.all_keys.len() as u32;
+            let open = remains.record.as_ref().filter(|it| !it.is_committed);
+            let life = life + LIFE_PER_KEY * open.map_or(0, |it| it.keys.len() as u32);
+            let is_old = now >= since + life && !coordinated.lock().contains(&owner);
             if is_old && ending.len() < ENDING_MAX && ending.insert(owner.clone()) {
                 tasks.push(end(Arc::clone(platform), owner, remains));
             }
@@ -98,7 +102,7 @@ async fn sweep(context: &StoreContext) -> BTreeMap<Owner, Remains> {
         }
         for (owner, here) in found {
             let remains = all.entry(owner).or_default();
-            remains.all_keys.extend(here.all_keys);
+            remains.record = remains.record.take().or(here.record);
             remains.locked.extend(here.locked);
         }
     }
@@ -118,12 +122,12 @@ fn find(lsm: &Lsm, region: &Region) -> Result<BTreeMap<Owner, Remains>, LsmError
             count += 1;
             let key = Bytes::copy_from_slice(&iter.key()[1..]);
             if kind == Kind::RawRecord {
-                if let Ok(Record { serial, keys, .. }) = Record::decode(&iter.value()) {
+                if let Ok(record) = Record::decode(&iter.value()) {
                     let owner = Owner {
                         primary: key,
-                        serial,
+                        serial: record.serial,
                     };
-                    found.entry(owner).or_default().all_keys = keys;
+                    found.entry(owner).or_default().record = Some(record);
                 }
             } else if let Ok(lock) = Lock::decode(&iter.value()) {
                 let locked = &mut found.entry(lock.owner).or_default().locked;
@@ -152,21 +156,26 @@ async fn end(platform: Arc<dyn Platform>, owner: Owner, remains: Remains) -> Own
         own: None,
         platform,
     };
-    let Remains {
-        all_keys,
-        mut locked,
-    } = remains;
-    let _tried_again_by_the_next_sweep = match all_keys.is_empty() {
-        false => {
-            // The local keys form separate groups, so they do not wait for an earlier region that
-            // is down.
-            locked.push(all_keys);
-            participants.end(&owner, Status::Open, &locked).await
-        }
-        true => match participants.decide(&owner, Decision::Ask).await {
-            Ok(status) => participants.finish(&owner, status, &locked).await,
-            Err(error) => Err(error),
-        },
-    };
+    let _tried_again_by_the_next_sweep = resolve(&participants, &owner, remains).await;
     owner
+}
+
+async fn resolve(
+    participants: &Participants,
+    owner: &Owner,
+    remains: Remains,
+) -> Result<(), RegionError> {
+    let Remains { record, mut locked } = remains;
+    let Some(record) = record else {
+        let status = participants.decide(owner, Decision::Ask).await?;
+        return participants.finish(owner, status, &locked).await;
+    };
+    // The local keys form separate groups, so they do not wait for an earlier region that is down.
+    locked.push(record.keys);
+    let status = participants.decide(owner, Decision::RollBack).await?;
+    match record.is_committed || planted(Mutant::ForgottenByOldList) {
+        true => participants.end(owner, status, &locked).await,
+        // A commit since the sweep may have added keys, so the record stays until the next sweep.
+        false => participants.finish(owner, status, &locked).await,
+    }
 }

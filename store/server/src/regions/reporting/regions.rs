@@ -189,7 +189,7 @@ impl Reporter {
         heartbeat.approximate_size = contents.bytes;
         heartbeat.set_split_refusal(self.context.splitter.take_refusal(region.id));
         let lsm = self.context.platform.lsm();
-        let ranges = tinykv_machine::space::ranges(region).into_iter();
+        let ranges = tinykv_machine::space::sized_ranges(region).into_iter();
         let in_memory = ranges.map(|it| lsm.approximate_entries_in_memory(&it.start, &it.end));
         heartbeat.approximate_keys = contents.entries + in_memory.sum::<u64>();
         Some(heartbeat)

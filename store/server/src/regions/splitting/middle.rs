@@ -18,7 +18,7 @@ const SCAN_BYTES_MAX: u64 = 32 << 20;
 /// A region holds several kinds of data, each in its own engine range. The middle of the largest
 /// range is used. If others are large too, later splits divide them.
 pub fn key(lsm: &Lsm, region: &Region) -> Result<Option<RoutingKey>, LsmError> {
-    let ranges = space::ranges(region).into_iter();
+    let ranges = space::sized_ranges(region).into_iter();
     let mut ranges: Vec<(u64, KeyRange)> = ranges
         .map(|range| (lsm.approximate_size(&range.start, &range.end), range))
         .collect();
@@ -37,12 +37,13 @@ pub fn key(lsm: &Lsm, region: &Region) -> Result<Option<RoutingKey>, LsmError> {
     Ok(None)
 }
 
-/// Returns the boundary before an engine key, if the region can be split there.
+/// Returns the boundary before an engine key, if the region can be split there. For a page of the
+/// region's first key, returns the boundary after that collection.
 fn inside(region: &Region, engine_key: &[u8]) -> Option<RoutingKey> {
-    let boundary = engine::boundary_before(engine_key)?;
-    space::bounds(region)
-        .can_split_at(&boundary)
-        .then_some(boundary)
+    let after = engine::attached_key(engine_key)
+        .map(|key| RoutingKey::cut_before_raw(&[&key[..], &[0]].concat()));
+    let mut boundaries = engine::boundary_before(engine_key).into_iter().chain(after);
+    boundaries.find(|it| space::bounds(region).can_split_at(it))
 }
 
 /// Returns the middle of the data that a bounded scan reads from the start of a range.

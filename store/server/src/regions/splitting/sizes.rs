@@ -22,6 +22,8 @@ use crate::regions::RegionsContext;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of splits started in one scan.
 const SPLITS_MAX: usize = 4;
+/// Multiple of the split size from which a region is split even if Redis units cross its middle.
+const CROSSED_FACTOR_MAX: u64 = 4;
 
 /// The approximate on-disk contents of the regions led here, as last measured.
 #[derive(Debug, Default)]
@@ -88,7 +90,7 @@ impl Sizes {
 /// Estimates a region's contents in the tables. May read index blocks.
 pub fn measure(lsm: &Lsm, region: &Region) -> Contents {
     let mut sum = Contents::default();
-    for range in space::ranges(region) {
+    for range in space::sized_ranges(region) {
         let contents = lsm.approximate_contents(&range.start, &range.end);
         sum.bytes += contents.bytes;
         sum.entries += contents.entries;
@@ -144,20 +146,26 @@ async fn look(context: &RegionsContext, split_size: u64) {
         context.sizes.note(region, flushed, contents);
         if is_large {
             begun += 1;
-            begin(context, region.id, region.epoch, bytes);
+            let places = match bytes / split_size < CROSSED_FACTOR_MAX {
+                true => Places::UncrossedMiddle,
+                false => Places::Middle,
+            };
+            begin(context, region.id, region.epoch, places, bytes);
         }
     }
 }
 
-fn begin(context: &RegionsContext, group: GroupId, epoch: RegionEpoch, bytes: u64) {
+fn begin(context: &RegionsContext, group: GroupId, epoch: RegionEpoch, places: Places, bytes: u64) {
     let (splitter, sizes) = (Arc::clone(&context.splitter), Arc::clone(&context.sizes));
     let split = async move {
         tracing::debug!(%group, bytes, "the region is large");
-        let split = splitter.split(group, Some(epoch), Places::Middle, SplitReason::Size);
+        let split = splitter.split(group, Some(epoch), places, SplitReason::Size);
         match split.await {
             Ok(_) => {}
-            // Keep the measurement, because only more data can change this result.
-            Err(problem @ NotSplit::NoMiddle) => splitter.complain(group, &problem),
+            // Keep the measurement, so that the next attempt waits for more data.
+            Err(problem @ (NotSplit::NoMiddle | NotSplit::Crossed)) => {
+                splitter.complain(group, &problem)
+            }
             Err(problem) => {
                 splitter.complain(group, &problem);
                 sizes.forget(group);

@@ -1,0 +1,42 @@
+//! Redis commands that run on a leader. This is public only for TinyKV's own programs, which know the
+//! encoding of the requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_proto::store::RawUnitsRequest;
+
+use super::RawClient;
+use crate::error::Error;
+use crate::retry::{Access, Target};
+use crate::routing::{Point, Route};
+
+impl RawClient {
+    /// Sends an encoded request to the leader of `home`, and returns the encoded response. A write is
+    /// sent again only after it was definitely refused.
+    #[doc(hidden)]
+    pub async fn units(
+        &self,
+        home: Bytes,
+        request: Bytes,
+        access: Access,
+        patience: Duration,
+    ) -> Result<Bytes, Error> {
+        let request = |_: &Target| {
+            Ok(RawUnitsRequest {
+                context: None,
+                request: request.clone(),
+            })
+        };
+        let (point, deadline) = (Point::At(home), self.driver.now() + patience);
+        let called = self.driver.call_as(access, point, deadline, request);
+        Ok(called.await?.0.response)
+    }
+
+    /// Returns the route of a key's region, which may be outdated.
+    #[doc(hidden)]
+    pub async fn route_of(&self, key: Bytes) -> Result<Arc<Route>, Error> {
+        self.driver.locate(Point::At(key), self.deadline()).await
+    }
+}

@@ -1,0 +1,283 @@
+//! Runs Redis's commands, transactions and scripts (*units*) at the leader of their home key.
+//!
+//! Calls that may write wait in their region's `queue`. A `turn` evaluates all waiting calls against one
+//! snapshot (`batch`) and proposes their effects as one log entry. A call that only reads is a turn of
+//! its own. A call that needs another region, keeps meeting conflicts or is too long for a turn runs
+//! under locks instead (`locked`), and reads other stores' pages through `fetch`.
+//!
+//! `wait` serves blocked clients, and `garbage` removes the pages of deleted collections.
+
+mod batch;
+mod fetch;
+pub(crate) mod garbage;
+mod locked;
+mod queue;
+mod turn;
+mod wait;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_command::Operation;
+use tinykv_lua::Scripts;
+use tinykv_machine::limits::Refused;
+use tinykv_machine::probe;
+use tinykv_machine::space::Space;
+use tinykv_process::security::Session;
+use tinykv_proto::store::{RawUnitsRequest, RawUnitsResponse};
+use tinykv_types::call::{Call, Request, Response};
+use tinykv_types::unit::{Grants, Unit};
+use tinykv_types::workspace::PAGE_BYTES;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::raw::RawService;
+use crate::raw::keys::inside_region;
+use crate::regions::splitting::Splitter;
+use crate::serve::call::{self, Destination, Service};
+use crate::serve::routing::{RegionError, Target};
+use crate::serve::{Calls, Failed};
+use batch::{Outcome, Pace, Step};
+
+/// Number of conflicts and foreign locks after which a call takes locks itself, and so cannot starve.
+const SETBACKS_MAX: u32 = 3;
+
+/// The settings of a store's units.
+#[derive(Debug)]
+pub struct UnitOptions {
+    /// Whether Lua scripts may run on this store.
+    pub allows_scripts: bool,
+    /// The cache of scripts and interpreters.
+    pub scripts: Scripts,
+    /// The size at which a collection's page is split.
+    pub page_bytes: usize,
+    /// The size above which a key's pages are staged, and the size of a staged part.
+    pub stage_bytes: usize,
+}
+
+/// Executes units. Clones share their state.
+#[derive(Clone)]
+pub struct UnitService {
+    raw: RawService,
+    state: Arc<State>,
+}
+
+struct State {
+    options: UnitOptions,
+    queues: queue::Queues,
+    transactions: locked::Schedule,
+    /// Admits one [long](Pace::Long) evaluation at a time, which bounds their threads and memory.
+    long_runs: Arc<Semaphore>,
+    splitter: Arc<Splitter>,
+}
+
+impl Default for UnitOptions {
+    fn default() -> UnitOptions {
+        UnitOptions {
+            allows_scripts: true,
+            scripts: Scripts::default(),
+            page_bytes: PAGE_BYTES,
+            stage_bytes: 4 << 20,
+        }
+    }
+}
+
+impl call::Call for RawUnitsRequest {
+    type Service = UnitService;
+
+    fn is_long_poll(&self) -> bool {
+        Request::is_wait(&self.request)
+    }
+
+    async fn execute(
+        self,
+        units: &UnitService,
+        deadline: Duration,
+    ) -> Result<RawUnitsResponse, Failed> {
+        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        if to.space != Space::Plain {
+            return Err(Refused::NotServed("Redis commands on a keyspace").into());
+        }
+        let user = units.session().filter(|it| it.check_process().is_err());
+        let request = Request::decode(&self.request).map_err(|_| Refused::MalformedUnits)?;
+        let response = match request {
+            Request::Call(mut call) => {
+                if let Some(user) = user {
+                    call.grants = grants_of(user);
+                    call.id.nonce = own_nonce(user, call.id.nonce);
+                }
+                units.execute(to, Arc::new(call)).await?
+            }
+            _ if user.is_some() => {
+                return Err(Refused::NotServed("a store's request from a client").into());
+            }
+            Request::Wait(wait) => Box::pin(units.wait(&to, wait)).await?.encode(),
+            Request::Fetch(fetch) => Box::pin(units.fetch(&to, fetch)).await?.encode(),
+        };
+        Ok(RawUnitsResponse {
+            response,
+            ..RawUnitsResponse::default()
+        })
+    }
+}
+
+impl UnitService {
+    pub(crate) fn new(
+        raw: RawService,
+        splitter: Arc<Splitter>,
+        options: UnitOptions,
+    ) -> UnitService {
+        let state = Arc::new(State {
+            options,
+            queues: queue::Queues::default(),
+            transactions: locked::Schedule::default(),
+            long_runs: Arc::new(Semaphore::new(1)),
+            splitter,
+        });
+        UnitService { raw, state }
+    }
+
+    /// Executes one of the store's own calls.
+    pub(crate) async fn run(
+        &self,
+        target: Target,
+        call: Call,
+        deadline: Duration,
+    ) -> Result<Response, Failed> {
+        let to = Destination {
+            target,
+            space: Space::Plain,
+            deadline,
+        };
+        let response = Box::pin(self.execute(to, Arc::new(call))).await?;
+        Ok(Response::decode(&response).map_err(|_| Refused::MalformedUnits)?)
+    }
+
+    /// Executes a call, and returns its encoded response.
+    async fn execute(&self, to: Destination, call: Arc<Call>) -> Result<Bytes, Failed> {
+        self.check(&to, &call)?;
+        let only_reads = !call.may_write();
+        let (mut setbacks, mut pace, mut needs_locks) = (0, Pace::Quick, false);
+        let mut keys = Vec::new();
+        while self.shared.platform.now() < to.deadline {
+            let Outcome { step, touched } = if needs_locks {
+                self.run_locked(to, &call, &keys, pace).await?
+            } else if only_reads && (setbacks == 0 || pace == Pace::Long) {
+                let calls = Arc::from([Arc::clone(&call)]);
+                Box::pin(self.turn(&to, calls, pace)).await?.remove(0)
+            } else {
+                self.enqueue(to, &call).await?
+            };
+            keys.extend(touched);
+            match step {
+                Step::Answer(response) => return Ok(response),
+                Step::Unreadable(error) => return Err(error.into()),
+                Step::Later => {}
+                Step::Conflict => setbacks += 1,
+                Step::TooLong => {
+                    needs_locks |= !only_reads || pace == Pace::Long;
+                    pace = Pace::Long;
+                }
+                Step::NeedsLocks
+                    if call.may_move
+                        && let Some(first) = keys.first() =>
+                {
+                    return Ok(Response::Moved(first.clone()).encode());
+                }
+                Step::NeedsLocks => needs_locks = true,
+                Step::Blocked(_) if self.declares_other_region(&to, &call.units[0])? => {
+                    needs_locks = true
+                }
+                Step::Blocked(blocker) => {
+                    setbacks += 1;
+                    Box::pin(self.wait_for_release(&to, &blocker)).await?;
+                }
+            }
+            if setbacks >= SETBACKS_MAX && !needs_locks {
+                probe::hit("unit_locks_after_setbacks");
+                needs_locks = true;
+            }
+        }
+        Err(queue::NO_TURN.into())
+    }
+
+    fn check(&self, to: &Destination, call: &Call) -> Result<(), Failed> {
+        self.shared.cluster.require(Operation::EFFECTS_FROM)?;
+        to.space.check_key(&call.home)?;
+        if call.units.is_empty() {
+            return Err(Refused::MalformedUnits.into());
+        }
+        if !self.state.options.allows_scripts && call.units.iter().any(Unit::has_script) {
+            return Err(Refused::ScriptsOff.into());
+        }
+        match &self.check_here(&to.target)?.view().state {
+            Some(state) if !to.space.contains(&state.region, &call.home) => Ok(inside_region(
+                to.space,
+                &Arc::new(state.region.clone()),
+                [&call.home],
+            )?),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until an evaluation at this pace may start.
+    async fn admit(&self, pace: Pace) -> Option<OwnedSemaphorePermit> {
+        let long_runs = (pace == Pace::Long).then(|| Arc::clone(&self.state.long_runs))?;
+        long_runs.acquire_owned().await.ok()
+    }
+
+    fn declares_other_region(&self, to: &Destination, unit: &Unit) -> Result<bool, RegionError> {
+        Ok(!self.contains_all(to, unit.declared_keys())?)
+    }
+
+    /// Returns whether the region contains all these keys. Fails unless this store leads it.
+    fn contains_all(
+        &self,
+        to: &Destination,
+        mut keys: impl Iterator<Item: AsRef<[u8]>>,
+    ) -> Result<bool, RegionError> {
+        let view = self.check_here(&to.target)?.view();
+        let region = view.state.as_ref().map(|state| &state.region);
+        Ok(region.is_some_and(|it| keys.all(|key| to.space.contains(it, key.as_ref()))))
+    }
+}
+
+impl Service for UnitService {
+    fn calls(&self) -> &Calls {
+        &self.raw
+    }
+
+    fn on_behalf_of(&self, session: Option<Session>) -> UnitService {
+        UnitService {
+            raw: self.raw.on_behalf_of(session),
+            state: Arc::clone(&self.state),
+        }
+    }
+}
+
+impl Deref for UnitService {
+    type Target = Calls;
+
+    fn deref(&self) -> &Calls {
+        &self.raw
+    }
+}
+
+/// Returns a caller's grants. A caller that has just lost its login has none.
+fn grants_of(session: &Session) -> Option<Grants> {
+    let [readable, writable] = session.raw_prefixes().unwrap_or(Some(Default::default()))?;
+    let user = session.name().unwrap_or_default().to_owned();
+    Some(Grants {
+        user,
+        readable,
+        writable,
+    })
+}
+
+/// Replaces half of a nonce by a hash of the caller's name, so that a client cannot name the receipt of
+/// another's call and read its replies.
+fn own_nonce(session: &Session, nonce: u64) -> u64 {
+    xxh3_64(session.name().unwrap_or_default().as_bytes()) << 32 | nonce & u64::from(u32::MAX)
+}

@@ -1,0 +1,308 @@
+//! Evaluates several calls in one workspace, for one log entry or one transaction.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_command::effects::Receipt;
+use tinykv_command::limits::{ANSWER_BYTES_MAX, COMMAND_BYTES_MAX};
+use tinykv_command::locking::Blocker;
+use tinykv_command::value::PlacementTime;
+use tinykv_machine::probe;
+use tinykv_machine::raw::read::Unanswered;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_types::call::{CALL_LIFE_MS, Call, Response};
+use tinykv_types::source::Source;
+use tinykv_types::unit::{Budget, Ending, Limit, Stop, UnitResult};
+use tinykv_types::workspace::{Changes, Environment, Workspace};
+
+use super::UnitOptions;
+
+/// Size of the writes, replies and keys after which a batch starts no further unit.
+const BYTES_MAX: usize = 512 << 10;
+
+/// The room in a log entry that is kept for headers, the primary key and the receipts' home keys.
+const ENTRY_RESERVE_BYTES: usize = BYTES_MAX + (192 << 10);
+
+/// The resources that the units of a batch may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// About 2 ms, on a thread that serves connections.
+    Inline,
+    /// About 20 ms, while other calls wait.
+    Quick,
+    /// About a second, for one call alone. A unit that needs more fails.
+    Long,
+}
+
+/// The result of one attempt at a call.
+#[derive(Debug)]
+pub(super) struct Outcome {
+    pub(super) step: Step,
+    /// The keys that the call's units accessed.
+    pub(super) touched: Vec<Bytes>,
+}
+
+/// The next step of a call. After any but `Answer`, the attempt has changed nothing.
+#[derive(Debug)]
+pub(super) enum Step {
+    /// The call ends with this encoded response, once its batch is committed.
+    Answer(Bytes),
+    /// The call is tried again in the next batch.
+    Later,
+    /// The call's reads were outdated when its entry was applied.
+    Conflict,
+    /// The first unit exceeds the batch's pace.
+    TooLong,
+    /// The call needs keys of another region.
+    NeedsLocks,
+    /// A transaction has locked a key.
+    Blocked(Blocker),
+    /// The engine failed to read.
+    Unreadable(Unanswered),
+}
+
+/// The source of a batch.
+pub(super) trait Records: Source {
+    /// Returns the response in a call's receipt.
+    fn receipt(&mut self, call: &Call) -> Result<Option<Bytes>, Unanswered>;
+
+    /// Returns the reason for the last failed read. `None` means that the whole batch will be evaluated
+    /// again, so further units run only to find the records that they need.
+    fn take_obstacle(&mut self) -> Option<Step>;
+
+    /// Returns whether keys of other regions can be read.
+    fn spans_regions(&self) -> bool;
+}
+
+/// The result of a batch.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    /// The outcome of each call.
+    pub(super) outcomes: Vec<Outcome>,
+    pub(super) changes: Changes,
+    pub(super) receipts: Vec<Receipt>,
+    /// Whether the first unit has exceeded the largest budget. The batch then has no changes.
+    pub(super) is_runaway: bool,
+    /// The lowest and the highest key of each unit that ran.
+    pub(super) spans: Vec<[Bytes; 2]>,
+}
+
+/// A batch that is being evaluated.
+pub(super) struct Evaluation<'a> {
+    options: &'a UnitOptions,
+    records: &'a mut dyn Records,
+    workspace: Workspace,
+    now: PlacementTime,
+    pace: Pace,
+    /// The work spent so far.
+    work: u64,
+    /// The size of the replies and home keys so far.
+    bytes: usize,
+    batch: Batch,
+}
+
+impl Pace {
+    fn budget(self) -> Budget {
+        let (work, memory_bytes, written_bytes) = match self {
+            Pace::Inline => (2_000_000, 1 << 20, 1 << 20),
+            Pace::Quick => (20_000_000, 8 << 20, 4 << 20),
+            Pace::Long => (1_000_000_000, ANSWER_BYTES_MAX, ANSWER_BYTES_MAX),
+        };
+        Budget {
+            work,
+            memory_bytes,
+            written_bytes,
+        }
+    }
+}
+
+impl From<Step> for Outcome {
+    fn from(step: Step) -> Outcome {
+        Outcome {
+            step,
+            touched: Vec::new(),
+        }
+    }
+}
+
+impl Batch {
+    /// Takes the receipts for a log entry that has `used` other bytes. Responses that do not fit are
+    /// left out.
+    pub(super) fn take_receipts(&mut self, used: usize) -> Vec<Receipt> {
+        let mut room = (COMMAND_BYTES_MAX - ENTRY_RESERVE_BYTES).saturating_sub(used);
+        for receipt in &mut self.receipts {
+            match room.checked_sub(receipt.response.len()) {
+                Some(left) => room = left,
+                None => receipt.response = Bytes::new(),
+            }
+        }
+        std::mem::take(&mut self.receipts)
+    }
+}
+
+impl<'a> Evaluation<'a> {
+    pub(super) fn new(
+        options: &'a UnitOptions,
+        records: &'a mut dyn Records,
+        now: PlacementTime,
+        seed: u64,
+        pace: Pace,
+    ) -> Evaluation<'a> {
+        Evaluation {
+            options,
+            records,
+            workspace: Workspace::new(now, seed, options.page_bytes),
+            now,
+            pace,
+            work: 0,
+            bytes: 0,
+            batch: Batch::default(),
+        }
+    }
+
+    /// Evaluates as many of the calls as fit; at least the first.
+    pub(super) fn run(mut self, calls: &[Arc<Call>]) -> Batch {
+        // A second copy of a call waits for the receipt of the first.
+        let mut ids = BTreeSet::new();
+        for call in calls {
+            let mut touched = Vec::new();
+            let step = match self.is_full() || !ids.insert(call.id) {
+                true => Step::Later,
+                false => self.run_call(call, &mut touched),
+            };
+            self.batch.outcomes.push(Outcome { step, touched });
+        }
+        self.batch.changes = self.workspace.finish();
+        self.batch
+    }
+
+    fn is_full(&self) -> bool {
+        self.work >= self.pace.budget().work.min(Pace::Quick.budget().work)
+            || self.bytes + self.workspace.written_bytes() >= BYTES_MAX
+    }
+
+    fn run_call(&mut self, call: &Call, touched: &mut Vec<Bytes>) -> Step {
+        if let Some(step) = self.recall(call) {
+            return step;
+        }
+        if call.spans_regions && !self.records.spans_regions() {
+            return Step::NeedsLocks;
+        }
+        let (results, has_written) = match self.run_units(call, touched) {
+            Ok(ran) => ran,
+            Err(step) => return step,
+        };
+        let response = Response::Ran(results).encode();
+        // Without a receipt, a delayed first copy could still write after this one has found nothing.
+        let is_repeated = call.is_repeated && !planted(Mutant::RepeatWithoutReceipt);
+        // A runaway script may outlast its request, and the next copy should not run it again.
+        if has_written || is_repeated || (self.batch.is_runaway && call.may_write()) {
+            self.bytes += call.home.len() + size_of::<Receipt>();
+            self.batch.receipts.push(Receipt {
+                home: call.home.clone(),
+                call: call.id,
+                response: response.clone(),
+            });
+        }
+        Step::Answer(response)
+    }
+
+    /// Returns the step of a call that has expired or was executed before.
+    fn recall(&mut self, call: &Call) -> Option<Step> {
+        let deadline = call.id.deadline;
+        if deadline <= self.now || deadline > self.now.plus_ms(2 * CALL_LIFE_MS) {
+            return Some(Step::Answer(Response::WrongDeadline(self.now).encode()));
+        }
+        let may_have_receipt = call.may_write() && !planted(Mutant::ReceiptUnchecked);
+        let receipt = may_have_receipt.then(|| self.records.receipt(call))?;
+        Some(match receipt.transpose()? {
+            Err(error) => Step::Unreadable(error),
+            Ok(response) if response.is_empty() => Step::Answer(Response::ResultsLost.encode()),
+            Ok(response) => {
+                probe::hit("call_answered_from_receipt");
+                self.bytes += response.len();
+                Step::Answer(response)
+            }
+        })
+    }
+
+    /// Runs a call's leading units. Returns their results, and whether any of them wrote.
+    fn run_units(
+        &mut self,
+        call: &Call,
+        touched: &mut Vec<Bytes>,
+    ) -> Result<(Vec<UnitResult>, bool), Step> {
+        let user = call.grants.as_ref().map_or("", |grants| &grants.user);
+        let interpreter = self.options.scripts.runner(user, &call.scripts);
+        let (mut results, mut has_written) = (Vec::with_capacity(call.units.len()), false);
+        for unit in &call.units {
+            let environment = Environment {
+                source: self.records,
+                interpreter: &interpreter,
+                grants: call.grants.as_ref(),
+                budget: self.pace.budget(),
+            };
+            let run = self.workspace.run(unit, environment);
+            self.work = self.work.saturating_add(run.work);
+            if run.result.is_ok() {
+                has_written |= run.has_written;
+                let span = run.touched.iter().min().zip(run.touched.iter().max());
+                self.batch
+                    .spans
+                    .extend(span.map(|(low, high)| [low.clone(), high.clone()]));
+            }
+            touched.extend(run.touched);
+            self.batch.is_runaway = self.pace == Pace::Long
+                && results.is_empty()
+                && matches!(run.result, Err(Stop::Exceeded(_)));
+            let result = match run.result.or_else(|stop| self.on_stop(stop)) {
+                Ok(result) => result,
+                Err(step) if results.is_empty() => return Err(step),
+                Err(_) => break,
+            };
+            let messages = result
+                .messages
+                .iter()
+                .flat_map(|it| [&it.channel, &it.payload]);
+            self.bytes += messages
+                .chain(&result.replies)
+                .map(Bytes::len)
+                .sum::<usize>();
+            let is_blocked = matches!(result.ending, Ending::Blocked(_));
+            results.push(result);
+            if is_blocked || self.batch.is_runaway || self.is_full() {
+                break;
+            }
+        }
+        Ok((results, has_written))
+    }
+
+    /// Returns the result of a stopped unit if it is final, and otherwise the step that it needs.
+    fn on_stop(&mut self, stop: Stop) -> Result<UnitResult, Step> {
+        let answer = |response: Response| Err(Step::Answer(response.encode()));
+        let problem = match stop {
+            Stop::Unavailable => {
+                return self
+                    .records
+                    .take_obstacle()
+                    .map_or(Ok(UnitResult::default()), Err);
+            }
+            Stop::NeedsScript(id) => return answer(Response::NeedsScript(id)),
+            Stop::NeedsListing(search) => return answer(Response::NeedsListing(search)),
+            Stop::Exceeded(_) if self.pace != Pace::Long => return Err(Step::TooLong),
+            Stop::Exceeded(Limit::Work) => {
+                "the command or script exceeds its budget of about 1 s of work"
+            }
+            Stop::Exceeded(Limit::Memory) => {
+                "the command or script needs more than 64 MiB of memory"
+            }
+            Stop::Exceeded(Limit::Written) => "the command or script writes more than 64 MiB",
+            Stop::Damaged(_) => "a collection is damaged (see `tinykv-ctl check`)",
+        };
+        Ok(UnitResult {
+            ending: Ending::Failed(format!("ERR {problem}; nothing was changed")),
+            ..UnitResult::default()
+        })
+    }
+}

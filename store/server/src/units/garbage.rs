@@ -1,0 +1,204 @@
+//! Removes the pages of collections that were deleted, replaced or have expired.
+//!
+//! Such an operation touches only the head. The leader later walks over the region's generations, with one
+//! seek for each. A generation without a live head and without a lock never becomes live again, so the
+//! entry that removes it needs no check. A region is walked again only after it has changed, or when a
+//! head expires.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use tinykv_command::Operation;
+use tinykv_command::effects::{Garbage, Generation};
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_keys::engine::{self, Kind};
+use tinykv_lsm::{LsmError, OriginId, Snapshot};
+use tinykv_machine::{probe, space};
+use tinykv_mutants::{Mutant, planted};
+use tinykv_node::regions::directory::RegionEntry;
+use tinykv_raft::GroupId;
+use tinykv_replica::Region;
+
+use crate::context::StoreContext;
+use crate::context::background::{look, propose, published};
+use crate::raw::expiry::move_time;
+
+/// Number of live generations after which a round ends. Garbage does not count, so it cannot pile up.
+const LIVE_PER_ROUND_MAX: usize = 16 << 10;
+
+/// Maximum number of generations in one step.
+const STEP_GENERATIONS_MAX: usize = 1 << 10;
+
+/// Maximum size of the engine keys that one step removes.
+const STEP_BYTES_MAX: usize = 256 << 10;
+
+/// A generation with more pages is removed as a range. Many range deletes would fill a memtable.
+const SINGLE_PAGES_MAX: usize = 64;
+
+/// The state of a walk over a region.
+#[derive(Clone, Default)]
+struct Walk {
+    /// The region's applied index when the walk began.
+    applied: u64,
+    /// The engine key at which the walk continues, or `None` if it is complete.
+    resume: Option<Bytes>,
+    /// The earliest expiry of a head that was found alive.
+    expiry: Option<PlacementTime>,
+    /// The number of live generations found.
+    live: usize,
+}
+
+/// Sweeps the regions that this store leads until it stops.
+pub(crate) async fn run(context: StoreContext) {
+    let platform = &context.platform;
+    let (mut walks, mut last) = (BTreeMap::<GroupId, Walk>::new(), GroupId(0));
+    loop {
+        tokio::select! {
+            biased;
+            () = context.stop.requested() => return,
+            () = platform.sleep(context.intervals.collection) => {}
+        }
+        let mut led = platform.directory().all();
+        // Writing a page advances a region's time, so a region without a time has none.
+        led.retain(|entry| entry.view().leads && published(entry).time > PlacementTime(0));
+        led.sort_by_key(|entry| (entry.group() <= last, entry.group()));
+        let (mut before, mut budget) = (std::mem::take(&mut walks), LIVE_PER_ROUND_MAX);
+        for entry in led {
+            let mut walk = before.remove(&entry.group()).unwrap_or_default();
+            if budget > 0 {
+                last = entry.group();
+                let _retried_in_the_next_round =
+                    sweep(&context, &entry, &mut walk, &mut budget).await;
+            }
+            walks.insert(entry.group(), walk);
+        }
+    }
+}
+
+/// Starts a region's walk if one is due, and continues it. Returns `None` if a step fails.
+async fn sweep(
+    context: &StoreContext,
+    entry: &RegionEntry,
+    walk: &mut Walk,
+    budget: &mut usize,
+) -> Option<()> {
+    let platform = &context.platform;
+    if walk.resume.is_none() {
+        if walk
+            .expiry
+            .is_some_and(|at| at <= context.clock.at(platform.now()))
+        {
+            move_time(context, entry.group()).await;
+        }
+        let applied = platform.lsm().applied(OriginId(entry.group().0));
+        if applied != walk.applied {
+            *walk = Walk {
+                applied,
+                resume: Some(Bytes::new()),
+                ..Walk::default()
+            };
+        }
+    }
+    while walk.resume.is_some() && *budget > 0 && !context.stop.is_requested() {
+        // The epoch is read before the time, so the entry is refused if the time is of another range.
+        let region = entry.view().state.as_ref()?.region.clone();
+        let (time, mut next) = (published(entry).time, walk.clone());
+        let found = look(platform, &region, move |lsm, region| {
+            Ok((next.step(&lsm.snapshot(), region, time)?, next))
+        });
+        let (garbage, next) = found.await?;
+        if !garbage.is_empty() {
+            propose(context, &region, Operation::DropPages(garbage))
+                .await
+                .then_some(())?;
+            probe::hit("pages_swept");
+        }
+        *budget = budget.saturating_sub(next.live - walk.live);
+        *walk = next;
+    }
+    Some(())
+}
+
+impl Walk {
+    /// Advances over some generations, and returns those that are garbage at the region's `time`.
+    fn step(
+        &mut self,
+        snapshot: &Snapshot,
+        region: &Region,
+        time: PlacementTime,
+    ) -> Result<Vec<Garbage>, LsmError> {
+        let range = engine::region_range(Kind::Page, &space::bounds(region));
+        let Some((resume, range)) = self.resume.take().zip(range) else {
+            return Ok(Vec::new());
+        };
+        let mut iter = snapshot.iter(&range.start, &range.end)?;
+        iter.seek(resume.as_ref().max(&range.start))?;
+        let (mut garbage, mut bytes, mut count) = (Vec::new(), 0, 0);
+        while iter.valid() && count < STEP_GENERATIONS_MAX && bytes < STEP_BYTES_MAX {
+            count += 1;
+            let parsed = engine::attached_key(iter.key()).zip(engine::attached_numbers(iter.key()));
+            let Some((key, [generation, _])) = parsed.filter(|(_, [_, number])| *number < u64::MAX)
+            else {
+                iter.next()?;
+                continue;
+            };
+            let (end, generation) = (
+                engine::page(&key, generation, u64::MAX),
+                Generation(generation),
+            );
+            if self.is_live(snapshot, &key, generation, time)? {
+                self.live += 1;
+            } else {
+                let mut numbers = Vec::new();
+                while iter.valid() && iter.key() < &end[..] && numbers.len() <= SINGLE_PAGES_MAX {
+                    numbers.extend(engine::attached_numbers(iter.key()).map(|[_, it]| it));
+                    iter.next()?;
+                }
+                bytes += end.len() * numbers.len();
+                if numbers.len() > SINGLE_PAGES_MAX {
+                    numbers.clear();
+                }
+                garbage.push(Garbage {
+                    key: key.into(),
+                    generation,
+                    numbers,
+                });
+            }
+            if iter.valid() && iter.key() < &end[..] {
+                iter.seek(&end)?;
+            }
+        }
+        self.resume = iter.valid().then(|| Bytes::copy_from_slice(iter.key()));
+        Ok(garbage)
+    }
+
+    /// Returns whether a generation may still be read. The pages of an undecodable head are kept.
+    fn is_live(
+        &mut self,
+        snapshot: &Snapshot,
+        key: &[u8],
+        generation: Generation,
+        time: PlacementTime,
+    ) -> Result<bool, LsmError> {
+        if snapshot.get(&engine::raw_lock(key))?.is_some() && !planted(Mutant::SweepIgnoresLock) {
+            return Ok(true);
+        }
+        let head = match snapshot
+            .get(&engine::raw(key))?
+            .as_ref()
+            .map(StoredValue::decode)
+        {
+            None => return Ok(false),
+            Some(Err(_)) => return Ok(true),
+            Some(Ok(head)) => head,
+        };
+        let is_live = !head.expired_at(time)
+            && head
+                .collection
+                .is_some_and(|it| it.generation == generation);
+        if is_live {
+            self.expiry = self.expiry.into_iter().chain(head.ends_at()).min();
+        }
+        Ok(is_live)
+    }
+}

@@ -1,0 +1,167 @@
+//! Runs calls under locks, with this store as the coordinator.
+//!
+//! A transaction takes at least five Raft rounds, and a hot key admits one transaction at a time. The calls
+//! that wait for the same keys therefore share the next one (`schedule`). The coordinator locks the keys
+//! that are known, evaluates the calls, and repeats that while they find further keys or pages
+//! (`records`). `transaction` sends the commands of [`tinykv_command::locking`].
+
+mod records;
+mod schedule;
+mod transaction;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_keys::KEY_BYTES_MAX;
+use tinykv_machine::limits::Refused;
+use tinykv_machine::probe;
+use tinykv_types::call::Call;
+use tinykv_types::unit::Unit;
+
+use super::UnitService;
+use super::batch::{Batch, Evaluation, Outcome, Pace, Step};
+use super::queue::{Job, NO_TURN, fail, gather};
+use crate::raw::locks::KEYS_MAX;
+use crate::serve::Failed;
+use crate::serve::blocked::ANSWER_TIME;
+use crate::serve::call::Destination;
+use records::{LockedRecords, Misses};
+use schedule::Group;
+use transaction::{Abort, Transaction};
+
+pub(super) use schedule::Schedule;
+
+/// Time limit of a long transaction. It outlasts its request, whose repetition finds the receipt.
+const LONG_TIME_MAX: Duration = Duration::from_secs(40);
+
+impl UnitService {
+    /// Executes a call under locks. `touched` has the keys that earlier attempts accessed.
+    pub(super) async fn run_locked(
+        &self,
+        to: Destination,
+        call: &Arc<Call>,
+        touched: &[Bytes],
+        pace: Pace,
+    ) -> Result<Outcome, Failed> {
+        let declared = call.units.iter().flat_map(Unit::declared_keys);
+        let mut keys: BTreeSet<Bytes> = declared.chain(touched.iter().cloned()).collect();
+        if let Some(grants) = &call.grants {
+            keys.retain(|key| grants.readable.iter().any(|prefix| key.starts_with(prefix)));
+        }
+        let pace = if keys.len() > KEYS_MAX {
+            Pace::Long
+        } else {
+            pace
+        };
+        let (job, outcome) = Job::new(to, call);
+        self.start(self.state.transactions.push(job, keys, pace)?);
+        outcome.await
+    }
+
+    fn start(&self, groups: Vec<Group>) {
+        for group in groups {
+            let task = self.clone().coordinate(group);
+            self.shared
+                .platform
+                .spawn("unit coordinator", Box::pin(task));
+        }
+    }
+
+    async fn coordinate(self, mut group: Group) {
+        let mut transaction = Transaction::new(self.raw.clone());
+        let decided = self.decide(&mut transaction, &mut group).await;
+        let jobs = std::mem::take(&mut group.jobs);
+        match decided {
+            Ok(outcomes) => jobs
+                .into_iter()
+                .zip(outcomes)
+                .for_each(|(job, it)| job.end(Ok(it))),
+            Err(Abort::Failed(failed)) => fail(jobs, &failed),
+            Err(Abort::TooLarge) if group.pace == Pace::Long => {
+                fail(jobs, &Refused::UnitTooLarge.into());
+            }
+            Err(Abort::TooLarge) => jobs
+                .into_iter()
+                .for_each(|job| job.end(Ok(Step::TooLong.into()))),
+        }
+        transaction.release().await;
+        self.start(self.state.transactions.finish(&group));
+        transaction.forget().await;
+    }
+
+    /// Locks, evaluates and commits the calls of a group, and returns the outcome of each.
+    async fn decide(
+        &self,
+        transaction: &mut Transaction,
+        group: &mut Group,
+    ) -> Result<Vec<Outcome>, Abort> {
+        let (platform, pace) = (&self.shared.platform, group.pace);
+        let deadline = |to: Destination| match pace {
+            Pace::Long => platform.now() + LONG_TIME_MAX,
+            _ => to.deadline.saturating_sub(ANSWER_TIME),
+        };
+        self.shared.admission.wait_for_memory().await;
+        let (calls, to) = gather(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
+        transaction.set_deadline(deadline(to));
+        transaction.open(self.primary(&to, &calls[0].home)?).await?;
+        self.state.transactions.enlarge(group);
+        let (calls, to) = gather(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
+        transaction.set_deadline(deadline(to));
+        transaction.lock(&group.keys).await?;
+        // The seed stays the same, so that every evaluation makes the same random choices.
+        let seed = platform.env().random_u64();
+        loop {
+            let (mut batch, misses) = self
+                .evaluate_locked(transaction, &calls, seed, pace)
+                .await?;
+            // A script that names new keys until its budget ends fails at once. Locking them all
+            // would take far longer than the budget.
+            if misses.is_empty() || (batch.is_runaway && misses.keys.len() > KEYS_MAX) {
+                transaction
+                    .commit(&mut batch, self.state.options.stage_bytes)
+                    .await?;
+                return Ok(batch.outcomes);
+            }
+            if !transaction.lock_late(misses.keys).await? {
+                // The next transaction knows these keys from the start, and waits for them in order.
+                probe::hit("late_key_taken");
+                batch
+                    .outcomes
+                    .iter_mut()
+                    .for_each(|it| it.step = Step::Later);
+                return Ok(batch.outcomes);
+            }
+            transaction.fetch(misses.pages).await?;
+        }
+    }
+
+    /// Returns a key for the transaction's record: if possible an unused one beside the home key, so that
+    /// the record of the previous transaction is not in the way.
+    fn primary(&self, to: &Destination, home: &Bytes) -> Result<Bytes, Abort> {
+        let random = self.shared.platform.env().random_u64().to_be_bytes();
+        let beside = [&home[..], &[0], &random].concat();
+        let fits = self.contains_all(to, [&beside].into_iter())? && beside.len() <= KEY_BYTES_MAX;
+        Ok(if fits { beside.into() } else { home.clone() })
+    }
+
+    async fn evaluate_locked(
+        &self,
+        transaction: &Transaction,
+        calls: &Arc<[Arc<Call>]>,
+        seed: u64,
+        pace: Pace,
+    ) -> Result<(Batch, Misses), Abort> {
+        let _permit = self.admit(pace).await;
+        let platform = &self.shared.platform;
+        let (state, calls) = (Arc::clone(&self.state), Arc::clone(calls));
+        let mut records = LockedRecords::new(transaction.held(), platform.lsm().snapshot());
+        let evaluated = platform.on_pool(move || {
+            let now = records.time();
+            let batch = Evaluation::new(&state.options, &mut records, now, seed, pace).run(&calls);
+            (batch, records.into_misses())
+        });
+        evaluated.await.map_err(|_| NO_TURN.into())
+    }
+}

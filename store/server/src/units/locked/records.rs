@@ -1,0 +1,145 @@
+//! The records that a transaction has read under its locks.
+//!
+//! A key that is not locked yet is a *miss*. The evaluation continues with the local replica's value as a
+//! guess, to find further misses, and its result is discarded.
+//!
+//! Pages come from the local replica if that has the locked head, even as a follower: a head's revision
+//! determines all its pages. Otherwise they are fetched from the leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_command::effects::PageId;
+use tinykv_command::locking::Serial;
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_keys::engine;
+use tinykv_lsm::Snapshot;
+use tinykv_machine::raw::read::Unanswered;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_types::call::Call;
+use tinykv_types::source::{Need, Source, Unavailable};
+
+use crate::units::batch::{Records, Step};
+
+/// The locked keys of a transaction.
+#[derive(Clone, Default)]
+pub(super) struct Held {
+    /// The time at which the units run.
+    pub(super) time: PlacementTime,
+    pub(super) keys: BTreeMap<Bytes, HeldKey>,
+}
+
+/// A locked key.
+#[derive(Clone)]
+pub(super) struct HeldKey {
+    pub(super) serial: Serial,
+    pub(super) value: Option<StoredValue>,
+    /// The part of a string that `value` has.
+    pub(super) has: Need,
+    /// The fetched pages.
+    pub(super) pages: BTreeMap<PageId, Option<Bytes>>,
+    /// The number of fetches so far.
+    pub(super) fetches: u32,
+    /// The page number at which reading ahead continues.
+    pub(super) ahead: u64,
+}
+
+/// The records that an evaluation lacked.
+#[derive(Default)]
+pub(super) struct Misses {
+    pub(super) keys: BTreeMap<Bytes, Need>,
+    pub(super) pages: BTreeMap<Bytes, BTreeSet<PageId>>,
+}
+
+/// The source of one evaluation under locks.
+pub(super) struct LockedRecords {
+    held: Arc<Held>,
+    /// The local replicas, which may be outdated or missing.
+    snapshot: Snapshot,
+    /// Whether the snapshot has a key's locked head.
+    is_local: BTreeMap<Bytes, bool>,
+    misses: Misses,
+}
+
+impl Misses {
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.pages.is_empty()
+    }
+}
+
+impl LockedRecords {
+    pub(super) fn new(held: Arc<Held>, snapshot: Snapshot) -> LockedRecords {
+        LockedRecords {
+            held,
+            snapshot,
+            is_local: BTreeMap::new(),
+            misses: Misses::default(),
+        }
+    }
+
+    pub(super) fn time(&self) -> PlacementTime {
+        self.held.time
+    }
+
+    pub(super) fn into_misses(self) -> Misses {
+        self.misses
+    }
+}
+
+impl Source for LockedRecords {
+    fn value(&mut self, key: &Bytes, need: Need) -> Result<Option<StoredValue>, Unavailable> {
+        let suffices = |held: &&HeldKey| {
+            held.has >= need || held.value.as_ref().is_none_or(|it| it.collection.is_some())
+        };
+        let value = match self.held.keys.get(key).filter(suffices) {
+            Some(held) => held.value.clone(),
+            None => {
+                let missed = self.misses.keys.entry(key.clone()).or_insert(need);
+                *missed = need.max(*missed);
+                local_value(&self.snapshot, key)
+            }
+        };
+        Ok(value.filter(|value| !value.expired_at(self.held.time)))
+    }
+
+    fn page(&mut self, key: &Bytes, id: PageId) -> Result<Option<Bytes>, Unavailable> {
+        // If the local engine fails, the leader serves the page or reports the error.
+        let local = || self.snapshot.get(&id.engine_key(key)).ok().flatten();
+        let Some(held) = self.held.keys.get(key) else {
+            return Ok(local());
+        };
+        if let Some(page) = held.pages.get(&id) {
+            return Ok(page.clone());
+        }
+        let has_head =
+            || local_value(&self.snapshot, key) == held.value || planted(Mutant::StalePagesTrusted);
+        if *self.is_local.entry(key.clone()).or_insert_with(has_head)
+            && let Some(page) = local()
+        {
+            return Ok(Some(page));
+        }
+        self.misses.pages.entry(key.clone()).or_default().insert(id);
+        Err(Unavailable)
+    }
+}
+
+impl Records for LockedRecords {
+    /// The snapshot may lack a recent receipt. The commit then fails.
+    fn receipt(&mut self, call: &Call) -> Result<Option<Bytes>, Unanswered> {
+        Ok(self.snapshot.get(&call.id.engine_key(&call.home))?)
+    }
+
+    fn take_obstacle(&mut self) -> Option<Step> {
+        assert!(!self.misses.is_empty(), "only a miss fails a read");
+        None
+    }
+
+    fn spans_regions(&self) -> bool {
+        true
+    }
+}
+
+fn local_value(snapshot: &Snapshot, key: &[u8]) -> Option<StoredValue> {
+    StoredValue::decode(&snapshot.get(&engine::raw(key)).ok()??).ok()
+}

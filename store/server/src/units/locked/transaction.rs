@@ -1,0 +1,417 @@
+//! The locks of one transaction of units, from its record to their release.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use tinykv_command::effects::{KeyChange, PageChange, PageId};
+use tinykv_command::limits::ANSWER_BYTES_MAX;
+use tinykv_command::locking::{
+    Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Status,
+};
+use tinykv_command::value::PlacementTime;
+use tinykv_machine::probe;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_proto::store::RawUnitsRequest;
+use tinykv_types::call::{Fetch, Request, Response};
+use tinykv_types::source::Need;
+
+use super::records::{Held, HeldKey};
+use crate::raw::RawService;
+use crate::raw::locks::coordinator::IN_DOUBT;
+use crate::raw::locks::{
+    FINISH_TIME_MAX, LOCK_LOST, Participants, UNANSWERED, fitting, fitting_locks,
+};
+use crate::serve::Failed;
+use crate::serve::routing::RegionError;
+use crate::units::batch::Batch;
+
+/// Maximum size of the locked keys, which the record lists.
+const KEY_BYTES_MAX: usize = 8 << 20;
+
+/// Size of the records in memory up to which more are read than are known to be needed.
+const SPECULATIVE_BYTES_MAX: usize = ANSWER_BYTES_MAX * 3 / 4;
+
+/// Number of fetches of one key after which each reads twice as far ahead. A path through a tree needs
+/// fewer.
+const EXACT_FETCHES: u32 = 12;
+
+/// Maximum number of concurrent fetches.
+const FETCHES_AT_ONCE: usize = 8;
+
+/// Number of rounds of late keys that always advance the transaction's time.
+const TIMED_ROUNDS: u32 = 3;
+
+/// The reason a transaction ended without outcomes.
+pub(super) enum Abort {
+    Failed(Failed),
+    /// The keys or their values exceed the limits. Nothing was changed.
+    TooLarge,
+}
+
+/// A transaction that this store coordinates.
+pub(super) struct Transaction {
+    raw: RawService,
+    participants: Participants,
+    /// The identity, once the record is written.
+    owner: Option<Owner>,
+    /// `Over` until a commit is sent, `Open` while its outcome is unknown, and then the outcome.
+    status: Status,
+    held: Arc<Held>,
+    /// The keys that are or may be locked, ascending in each group. One command locked each group.
+    groups: Vec<Vec<Bytes>>,
+    /// The number of groups before the first late key.
+    early_groups: usize,
+    late_rounds: u32,
+    key_bytes: usize,
+    /// The size of the values and pages in `held`.
+    bytes: usize,
+}
+
+/// The behaviour at another transaction's lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Contention {
+    Wait,
+    Fail,
+}
+
+impl From<RegionError> for Abort {
+    fn from(error: RegionError) -> Abort {
+        Abort::Failed(error.into())
+    }
+}
+
+impl Transaction {
+    pub(super) fn new(raw: RawService) -> Transaction {
+        Transaction {
+            participants: Participants {
+                platform: Arc::clone(&raw.shared.platform),
+                own: Some(raw.clone()),
+                deadline: Duration::ZERO,
+            },
+            raw,
+            owner: None,
+            status: Status::Over,
+            held: Arc::default(),
+            groups: Vec::new(),
+            early_groups: 0,
+            late_rounds: 0,
+            key_bytes: 0,
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn set_deadline(&mut self, deadline: Duration) {
+        self.participants.deadline = deadline;
+    }
+
+    pub(super) fn held(&self) -> Arc<Held> {
+        Arc::clone(&self.held)
+    }
+
+    pub(super) async fn open(&mut self, primary: Bytes) -> Result<(), Abort> {
+        let nonce = self.participants.platform.env().random_u64();
+        let Answer::Locked { owner, time, .. } = self
+            .participants
+            .call(Locking::Open { nonce, primary })
+            .await?
+        else {
+            return Err(UNANSWERED.into());
+        };
+        self.raw.coordinated.lock().insert(owner.clone());
+        self.owner = Some(owner);
+        self.advance(time);
+        Ok(())
+    }
+
+    /// Locks the keys that are known from the start. The ascending order prevents deadlocks.
+    pub(super) async fn lock(&mut self, keys: &BTreeSet<Bytes>) -> Result<(), Abort> {
+        let keys = keys
+            .iter()
+            .map(|key| (key.clone(), Need::Metadata))
+            .collect();
+        self.acquire(keys, Contention::Wait).await?;
+        self.early_groups = self.groups.len();
+        Ok(())
+    }
+
+    /// Locks further keys without waiting. Returns false if another transaction holds one.
+    pub(super) async fn lock_late(&mut self, keys: BTreeMap<Bytes, Need>) -> Result<bool, Abort> {
+        self.late_rounds += u32::from(!keys.is_empty());
+        self.acquire(keys.into_iter().collect(), Contention::Fail)
+            .await
+    }
+
+    async fn acquire(
+        &mut self,
+        keys: Vec<(Bytes, Need)>,
+        contention: Contention,
+    ) -> Result<bool, Abort> {
+        let new = keys
+            .iter()
+            .filter(|(key, _)| !self.held.keys.contains_key(key));
+        self.key_bytes += new.map(|(key, _)| 4 + key.len()).sum::<usize>();
+        let (mut rest, mut waits, mut speculates) =
+            (&keys[..], contention == Contention::Wait, true);
+        while !rest.is_empty() {
+            self.check_size()?;
+            speculates &= self.bytes < SPECULATIVE_BYTES_MAX / 4;
+            let part = fitting(rest, |(key, _)| key.len());
+            let claim = |(key, need): &(Bytes, Need)| Claim {
+                key: key.clone(),
+                needs_payload: speculates || *need == Need::Payload,
+            };
+            let (owner, claims) = (self.owner(), part.iter().map(claim).collect());
+            let command = if waits {
+                Locking::Lock { owner, claims }
+            } else {
+                Locking::TryLock { owner, claims }
+            };
+            // Without an answer, all these keys may be locked.
+            self.groups
+                .push(part.iter().map(|(key, _)| key.clone()).collect());
+            let answer = self.participants.call(command).await?;
+            self.groups.pop();
+            match answer {
+                Answer::Locked { time, found, .. } if (1..=part.len()).contains(&found.len()) => {
+                    // A script that derives new keys from the time would otherwise miss for ever.
+                    if self.late_rounds <= TIMED_ROUNDS || found.iter().any(|it| it.1.is_some()) {
+                        self.advance(time);
+                    }
+                    // `Lock` yields to the region's waiting readers, which may be waiting for this
+                    // transaction. The next part of the same region is therefore tried first.
+                    waits = contention == Contention::Wait && found.len() < part.len();
+                    rest = &rest[found.len()..];
+                    self.groups.push(Vec::new());
+                    for ((key, need), (serial, value)) in part.iter().zip(found) {
+                        let has = if speculates { Need::Payload } else { *need };
+                        self.hold(
+                            key,
+                            HeldKey {
+                                serial,
+                                value,
+                                has,
+                                pages: BTreeMap::new(),
+                                fetches: 0,
+                                ahead: 0,
+                            },
+                        )?;
+                    }
+                }
+                Answer::LockLost if contention == Contention::Wait => waits = true,
+                Answer::LockLost => return Ok(false),
+                Answer::TooLong if speculates => speculates = false,
+                Answer::TooLong => return Err(Abort::TooLarge),
+                _ => return Err(UNANSWERED.into()),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Records a key that the latest command has locked or read again.
+    fn hold(&mut self, key: &Bytes, held: HeldKey) -> Result<(), RegionError> {
+        self.bytes += held.value.as_ref().map_or(0, |it| it.payload.len());
+        let serial = held.serial;
+        match Arc::make_mut(&mut self.held).keys.insert(key.clone(), held) {
+            Some(before) if before.serial != serial => return Err(LOCK_LOST),
+            Some(_) => {}
+            None => self
+                .groups
+                .last_mut()
+                .expect("each answer starts a group")
+                .push(key.clone()),
+        }
+        Ok(())
+    }
+
+    /// Fetches pages of locked keys from their leaders.
+    pub(super) async fn fetch(
+        &mut self,
+        pages: BTreeMap<Bytes, BTreeSet<PageId>>,
+    ) -> Result<(), Abort> {
+        let (platform, deadline) = (
+            Arc::clone(&self.participants.platform),
+            self.participants.deadline,
+        );
+        let room = SPECULATIVE_BYTES_MAX.saturating_sub(self.bytes) / pages.len().max(1);
+        let mut calls = Vec::new();
+        for (key, pages) in pages {
+            probe::hit("pages_fetched");
+            let (held, pages) = (&self.held.keys[&key], Vec::from_iter(pages));
+            let doublings = held.fetches.checked_sub(EXACT_FETCHES);
+            let fetch = Request::Fetch(Fetch {
+                key: key.clone(),
+                ahead_from: PageId {
+                    number: held.ahead,
+                    ..pages[0]
+                },
+                ahead_bytes: doublings.map_or(0, |it| room.min(4096 << it.min(12)) as u64),
+                pages,
+            });
+            let request = RawUnitsRequest {
+                context: None,
+                request: fetch.encode(),
+            };
+            let platform = &platform;
+            calls.push(async move {
+                (
+                    key.clone(),
+                    platform.fetch_pages(key, request, deadline).await,
+                )
+            });
+        }
+        let mut responses = stream::iter(calls).buffer_unordered(FETCHES_AT_ONCE);
+        while let Some((key, response)) = responses.next().await {
+            let Some(Ok(Response::Pages { pages, next })) =
+                response.map(|it| Response::decode(&it.response))
+            else {
+                return Err(UNANSWERED.into());
+            };
+            self.bytes += pages.iter().map(PageChange::encoded_len).sum::<usize>();
+            self.check_size()?;
+            let held = Arc::make_mut(&mut self.held)
+                .keys
+                .get_mut(&key)
+                .expect("only locked keys miss pages");
+            held.pages
+                .extend(pages.into_iter().map(|it| (it.id, it.contents)));
+            (held.fetches, held.ahead) = (held.fetches + 1, next);
+        }
+        Ok(())
+    }
+
+    /// Prepares the locks and commits the batch. A batch that writes nothing is prepared too, which
+    /// proves that it held all its locks at the same time.
+    pub(super) async fn commit(
+        &mut self,
+        batch: &mut Batch,
+        stage_bytes: usize,
+    ) -> Result<(), Abort> {
+        self.extend_deadline();
+        let mut intents = BTreeMap::new();
+        for (key, change) in std::mem::take(&mut batch.changes.keys) {
+            let intent = self.stage(&key, change, stage_bytes).await?;
+            intents.insert(key, intent);
+        }
+        let mut preparation = |key: &Bytes| Preparation {
+            key: key.clone(),
+            serial: self.held.keys[key].serial,
+            intent: intents.remove(key).unwrap_or(Intent::Keep),
+        };
+        let groups = self
+            .groups
+            .iter()
+            .map(|keys| keys.iter().map(&mut preparation).collect());
+        let locks: Vec<Vec<Preparation>> = groups.collect();
+        assert!(intents.is_empty(), "a key was written without its lock");
+        let time = self.held.time;
+        let prepare = |locks: &[Preparation]| Locking::PrepareAt(time, fitting_locks(locks));
+        self.participants.serve(&locks, prepare).await?;
+        let receipts = batch.take_receipts(self.key_bytes);
+        if receipts.is_empty() {
+            return Ok(());
+        }
+        let keys = match planted(Mutant::LateKeyUnrecorded) {
+            false => self.held.keys.keys().cloned().collect(),
+            true => self.groups[..self.early_groups].concat(),
+        };
+        self.status = Status::Open;
+        let commit = Locking::Commit {
+            owner: self.owner(),
+            keys,
+            receipts,
+        };
+        match self.participants.call(commit).await {
+            Ok(Answer::Status(Status::Committed)) => self.status = Status::Committed,
+            // Even after a refusal, another copy of the command may have been applied.
+            _ => return Err(IN_DOUBT.into()),
+        }
+        probe::hit("units_committed_under_locks");
+        Ok(())
+    }
+
+    /// Returns the intent of a change, after staging its pages if they are large.
+    async fn stage(
+        &self,
+        key: &Bytes,
+        mut change: KeyChange,
+        part_bytes: usize,
+    ) -> Result<Intent, RegionError> {
+        let (serial, mut staged) = (self.held.keys[key].serial, 0);
+        let is_large = change.encoded_len() > part_bytes;
+        while is_large && !change.pages.is_empty() {
+            probe::hit("pages_staged");
+            let mut bytes = 0;
+            let part = change.pages.iter().take_while(|page| {
+                bytes += page.encoded_len();
+                bytes <= part_bytes
+            });
+            let count = part.count().max(1);
+            let stage = Locking::Stage {
+                key: key.clone(),
+                serial,
+                index: staged,
+                pages: change.pages.drain(..count).collect(),
+            };
+            if self.participants.call(stage).await? != Answer::Served(1) {
+                return Err(LOCK_LOST);
+            }
+            staged += 1;
+        }
+        Ok(Intent::Change { change, staged })
+    }
+
+    /// Releases the locks. If that fails, the rest is left to the sweeper.
+    pub(super) async fn release(&mut self) {
+        let Some(owner) = self.owner.take() else {
+            return;
+        };
+        self.held = Arc::default();
+        self.extend_deadline();
+        if self.status == Status::Open {
+            let status = self.participants.decide(&owner, Decision::RollBack).await;
+            self.status = status.unwrap_or(Status::Open);
+        }
+        let finished = self
+            .participants
+            .finish(&owner, self.status, &self.groups)
+            .await;
+        self.raw.coordinated.lock().remove(&owner);
+        self.owner = finished.is_ok().then_some(owner);
+    }
+
+    /// Removes the record of a transaction whose locks are released.
+    pub(super) async fn forget(self) {
+        let decision = match self.status {
+            Status::Committed => Decision::Forget,
+            Status::Open | Status::Over => Decision::RollBack,
+        };
+        if let Some(owner) = &self.owner {
+            let _left_to_the_sweeper = self.participants.decide(owner, decision).await;
+        }
+    }
+
+    fn owner(&self) -> Owner {
+        self.owner.clone().expect("the record is written first")
+    }
+
+    fn advance(&mut self, time: PlacementTime) {
+        Arc::make_mut(&mut self.held).time = time.max(self.held.time);
+    }
+
+    fn extend_deadline(&mut self) {
+        let earliest = self.participants.platform.now() + FINISH_TIME_MAX;
+        self.set_deadline(earliest.max(self.participants.deadline));
+    }
+
+    fn check_size(&self) -> Result<(), Abort> {
+        match self.key_bytes > KEY_BYTES_MAX
+            || self.bytes > ANSWER_BYTES_MAX + SPECULATIVE_BYTES_MAX
+        {
+            true => Err(Abort::TooLarge),
+            false => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! A turn: calls that are evaluated against one snapshot of their region, and committed by one entry.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_command::effects::{Check, Effects, PageId, Verdict};
+use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_command::{Operation, Reply};
+use tinykv_machine::probe;
+use tinykv_machine::raw::read::{Depth, Unanswered, View};
+use tinykv_machine::space::Space;
+use tinykv_mutants::{Mutant, planted};
+use tinykv_node::regions::traffic::Traffic;
+use tinykv_node::regions::traffic::reservoir::Span;
+use tinykv_types::call::Call;
+use tinykv_types::source::{Need, Source, Unavailable};
+use tinykv_types::unit::Unit;
+
+use super::batch::{Batch, Evaluation, Outcome, Pace, Records, Step};
+use super::{UnitOptions, UnitService};
+use crate::raw::keys::time_unknown;
+use crate::serve::Failed;
+use crate::serve::call::Destination;
+use crate::serve::read::First;
+
+/// Maximum size of a turn's checks. Every replica looks their keys up on its shard.
+const CHECK_BYTES_MAX: usize = 1 << 20;
+
+/// An evaluated turn.
+struct Turn {
+    batch: Batch,
+    /// The time at which the units ran.
+    now: PlacementTime,
+    /// The entry that must be applied before the calls are answered, if any.
+    effects: Option<Box<Effects>>,
+}
+
+/// The records of one region in a snapshot.
+struct RegionRecords<'a> {
+    view: &'a View<'a>,
+    now: PlacementTime,
+    /// The keys that were read; a key may appear twice.
+    checks: Vec<Check>,
+    check_bytes: usize,
+    /// The latest expiry of a key that was treated as expired.
+    valid_from: Option<PlacementTime>,
+    /// Whether a record was not in memory, so that the turn has to run on the pool.
+    needs_disk: bool,
+    obstacle: Option<Step>,
+}
+
+impl UnitService {
+    /// Executes calls of one region, and returns the outcome of each.
+    pub(super) async fn turn(
+        &self,
+        to: &Destination,
+        calls: Arc<[Arc<Call>]>,
+        pace: Pace,
+    ) -> Result<Vec<Outcome>, Failed> {
+        let Turn {
+            batch,
+            now,
+            effects,
+        } = self.evaluate_turn(to, calls, pace).await?;
+        if let Some(span) = batch.spans.first() {
+            let spans = &self.state.splitter.unit_spans;
+            spans.note(to.target.region, span, self.shared.platform.now());
+        }
+        let mut outcomes = batch.outcomes;
+        let Some(effects) = effects else {
+            return Ok(outcomes);
+        };
+        let changed: Vec<Bytes> = effects.changes.iter().map(|(key, _)| key.clone()).collect();
+        let reply = self
+            .write(&to.target, Operation::Effects(effects), now, to.deadline)
+            .await;
+        if planted(Mutant::UnitAnsweredEarly) {
+            return Ok(outcomes);
+        }
+        let culprit = match reply? {
+            Reply::Effects(Verdict::Applied) => {
+                self.shared.blocked.key_waits.wake(&changed);
+                return Ok(outcomes);
+            }
+            Reply::Effects(Verdict::Changed(key)) => Some(key),
+            Reply::Effects(Verdict::Outdated) => None,
+            Reply::Blocked(blocked) => Some(blocked.0.engine_key.slice(1..)),
+            Reply::Unreadable(error) => return Err(Failed::Broken(error.to_string())),
+            _ => unreachable!("effects are answered by a verdict"),
+        };
+        probe::hit("effects_refused");
+        for Outcome { step, touched } in &mut outcomes {
+            if matches!(step, Step::Answer(_)) {
+                let is_involved = culprit.as_ref().is_none_or(|key| touched.contains(key));
+                *step = if is_involved {
+                    Step::Conflict
+                } else {
+                    Step::Later
+                };
+            }
+        }
+        Ok(outcomes)
+    }
+
+    async fn evaluate_turn(
+        &self,
+        to: &Destination,
+        calls: Arc<[Arc<Call>]>,
+        pace: Pace,
+    ) -> Result<Turn, Failed> {
+        if self.time() == PlacementTime(0) {
+            return Err(time_unknown());
+        }
+        let has_script = calls
+            .iter()
+            .any(|call| call.units.iter().any(Unit::has_script));
+        let first = if has_script || pace == Pace::Long {
+            First::Disk
+        } else {
+            First::Memory
+        };
+        let permit = Arc::new(self.admit(pace).await);
+        let (state, seed) = (
+            Arc::clone(&self.state),
+            self.shared.platform.env().random_u64(),
+        );
+        let work = move |view: &View<'_>| {
+            let _held_while_running = &permit;
+            evaluate(&state.options, view, &calls, seed, pace)
+        };
+        self.read(&to.target, to.deadline, first, |_| Ok(()), work, count)
+            .await
+    }
+}
+
+fn evaluate(
+    options: &UnitOptions,
+    view: &View<'_>,
+    calls: &[Arc<Call>],
+    seed: u64,
+    pace: Pace,
+) -> Result<Turn, Unanswered> {
+    let pace = if view.depth == Depth::Memory {
+        Pace::Inline
+    } else {
+        pace
+    };
+    let reached = view.region_time()?;
+    let now = reached.max(view.now);
+    let mut records = RegionRecords {
+        view,
+        now,
+        checks: Vec::new(),
+        check_bytes: 0,
+        valid_from: None,
+        needs_disk: false,
+        obstacle: None,
+    };
+    let mut batch = Evaluation::new(options, &mut records, now, seed, pace).run(calls);
+    let is_too_long = |outcome: &Outcome| matches!(outcome.step, Step::TooLong);
+    if records.needs_disk || (pace == Pace::Inline && batch.outcomes.iter().any(is_too_long)) {
+        return Err(Unanswered::NotCached);
+    }
+    // No later reader may see alive what this turn saw expired, so the region's time has to follow.
+    let moves_time = records.valid_from.max(batch.changes.valid_from) > Some(reached);
+    let effects = (moves_time || !batch.receipts.is_empty()).then(|| {
+        records.checks.sort_unstable();
+        records.checks.dedup();
+        let mut effects = Effects {
+            checks: records.checks,
+            changes: std::mem::take(&mut batch.changes.keys),
+            receipts: Vec::new(),
+            valid_until: batch.changes.valid_until,
+        };
+        effects.receipts = batch.take_receipts(effects.encoded_len());
+        Box::new(effects)
+    });
+    Ok(Turn {
+        batch,
+        now,
+        effects,
+    })
+}
+
+/// Records a turn in its region's traffic. A unit is sampled as one span, so that a split by load does
+/// not separate its keys.
+fn count(turn: &Turn, traffic: &Traffic) {
+    let Batch {
+        outcomes, spans, ..
+    } = &turn.batch;
+    if turn.effects.is_none() {
+        let bytes = outcomes.iter().map(|outcome| match &outcome.step {
+            Step::Answer(response) => response.len() as u64,
+            _ => 0,
+        });
+        traffic.on_read(spans.len() as u64, spans.len() as u64, bytes.sum());
+    }
+    if traffic.is_watched() {
+        let at = |key| Space::Plain.engine_key(key);
+        traffic.sample(
+            spans
+                .iter()
+                .map(|[low, high]| Span::range(&at(low), &at(high))),
+        );
+    }
+}
+
+impl RegionRecords<'_> {
+    fn stop(&mut self, step: Step) -> Unavailable {
+        self.obstacle = Some(step);
+        Unavailable
+    }
+
+    fn fail(&mut self, error: Unanswered) -> Unavailable {
+        self.needs_disk |= matches!(error, Unanswered::NotCached);
+        self.stop(match error {
+            Unanswered::Blocked(blocker) => Step::Blocked(blocker),
+            error => Step::Unreadable(error),
+        })
+    }
+}
+
+impl Source for RegionRecords<'_> {
+    fn value(&mut self, key: &Bytes, _: Need) -> Result<Option<StoredValue>, Unavailable> {
+        if !Space::Plain.contains(self.view.region, key) {
+            return Err(self.stop(Step::NeedsLocks));
+        }
+        // Only the call that crosses the limit counts as too long. The following ones wait for a turn.
+        if self.check_bytes > CHECK_BYTES_MAX {
+            return Err(self.stop(Step::Later));
+        }
+        self.check_bytes += key.len() + size_of::<Check>();
+        if self.check_bytes > CHECK_BYTES_MAX {
+            return Err(self.stop(Step::TooLong));
+        }
+        let stored = self
+            .view
+            .stored(Space::Plain, key)
+            .map_err(|it| self.fail(it))?;
+        let value = stored.as_ref().map(StoredValue::decode).transpose();
+        let mut value = value.map_err(|it| self.fail(it.into()))?;
+        if let Some(expired) = value.take_if(|value| value.expired_at(self.now)) {
+            self.valid_from = self.valid_from.max(expired.ends_at());
+        }
+        self.checks.push(Check {
+            key: key.clone(),
+            digest: value.as_ref().map(StoredValue::digest),
+        });
+        Ok(value)
+    }
+
+    fn page(&mut self, key: &Bytes, id: PageId) -> Result<Option<Bytes>, Unavailable> {
+        self.view
+            .lookup(&id.engine_key(key))
+            .map_err(|it| self.fail(it))
+    }
+}
+
+impl Records for RegionRecords<'_> {
+    fn receipt(&mut self, call: &Call) -> Result<Option<Bytes>, Unanswered> {
+        let found = self.view.lookup(&call.id.engine_key(&call.home));
+        self.needs_disk |= matches!(found, Err(Unanswered::NotCached));
+        found
+    }
+
+    fn take_obstacle(&mut self) -> Option<Step> {
+        Some(
+            self.obstacle
+                .take()
+                .expect("every failed read leaves its reason"),
+        )
+    }
+
+    fn spans_regions(&self) -> bool {
+        false
+    }
+}

@@ -1,0 +1,63 @@
+use super::*;
+
+/// Checks operations given as begin, end, commands and replies. `?` is an unknown outcome, and
+/// neighbours with the same times are one call.
+fn has_order(operations: &[(u64, u64, &str, &str)]) -> bool {
+    let split = |text: &str| text.split("; ").map(str::to_owned).collect();
+    let (mut history, mut previous) = (History::default(), None);
+    for &(begin, end, commands, replies) in operations {
+        history.record(Operation {
+            commands: split(commands),
+            replies: (replies != "?").then(|| split(replies)),
+            begin: Duration::from_secs(begin),
+            end: Duration::from_secs(end),
+            follows: previous.replace((begin, end)) == Some((begin, end)),
+        });
+    }
+    history.check().is_ok()
+}
+
+#[test]
+fn only_concurrent_calls_may_change_places() {
+    let push = (0, 2, "RPUSH a x", "1");
+    assert!(has_order(&[push, (1, 3, "LPOP a", "nil")]));
+    assert!(!has_order(&[push, (2, 3, "LPOP a", "nil")]));
+    assert!(!has_order(&[push, (0, 2, "LPOP a", "nil")]));
+}
+
+#[test]
+fn a_unit_is_seen_whole() {
+    let write = (0, 9, "INCR a; INCR b", "1; 1");
+    assert!(has_order(&[
+        write,
+        (1, 2, "GET a", "nil"),
+        (3, 4, "GET b", "1")
+    ]));
+    assert!(!has_order(&[
+        write,
+        (1, 2, "GET a", "1"),
+        (3, 4, "GET b", "nil")
+    ]));
+}
+
+#[test]
+fn an_unknown_unit_runs_at_most_once() {
+    let ends_at = |it| {
+        has_order(&[
+            (0, 1, "INCR a", "?"),
+            (2, 3, "GET a", "nil"),
+            (4, 5, "GET a", it),
+        ])
+    };
+    assert_eq!(["nil", "1", "2"].map(ends_at), [true, true, false]);
+}
+
+#[test]
+fn an_expired_field_does_not_return() {
+    let set = (0, 1, "HSET a f x; HPEXPIRE a 5 FIELDS 1 f", "1; 1");
+    let persist = |reply| (2, 9, "HPERSIST a FIELDS 1 f", reply);
+    let gone = (3, 4, "HMGET a f", "nil");
+    assert!(has_order(&[set, persist("-2"), gone]));
+    assert!(!has_order(&[set, persist("1"), gone]));
+    assert!(!has_order(&[set, gone, (5, 6, "HMGET a f", "x")]));
+}
