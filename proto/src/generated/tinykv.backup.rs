@@ -54,6 +54,7 @@ pub struct File {
     pub first_key: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "5")]
     pub last_key: ::prost::bytes::Bytes,
+    /// A collection counts in the file of its first chunk.
     #[prost(uint64, tag = "6")]
     pub keys: u64,
     /// Total size of keys and values, in bytes.
@@ -86,6 +87,9 @@ pub struct Pair {
     /// Milliseconds since 1970; 0: never.
     #[prost(uint64, tag = "3")]
     pub expires_at_ms: u64,
+    /// For a chunk, the number of elements in the key's earlier chunks.
+    #[prost(uint64, tag = "4")]
+    pub offset: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StartRequest {
@@ -183,7 +187,7 @@ pub struct RestoreFileRequest {
     pub prefix: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "5")]
     pub new_prefix: ::prost::bytes::Bytes,
-    /// The first key, with its new prefix.
+    /// The first key, with its new prefix. For `COLLECTIONS`, an encoded `Cursor`.
     #[prost(bytes = "bytes", tag = "6")]
     pub start_key: ::prost::bytes::Bytes,
     /// Whether to write the keys. If false, they are only compared.
@@ -199,11 +203,29 @@ pub struct RestoreFileResponse {
     pub region_error: ::core::option::Option<super::super::errorpb::Error>,
     #[prost(string, tag = "2")]
     pub error: ::prost::alloc::string::String,
-    /// The first key not yet processed; empty if none remain.
+    /// The first key not yet processed; empty if none remain. For `COLLECTIONS`, an encoded `Cursor`.
     #[prost(bytes = "bytes", tag = "3")]
     pub resume_key: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "4")]
     pub tally: ::core::option::Option<Tally>,
+}
+/// The position of a restore, which may be between two chunks of a collection.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Cursor {
+    /// The next key; empty at the end of a file. The other fields carry over to the next file.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// The offset of the next chunk.
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+    #[prost(enumeration = "Likeness", tag = "3")]
+    pub likeness: i32,
+    /// The number of the cluster's elements that no chunk has matched yet.
+    #[prost(uint64, tag = "4")]
+    pub unmatched: u64,
+    /// The time at which the cluster's elements were counted.
+    #[prost(uint64, tag = "5")]
+    pub counted_at_ms: u64,
 }
 /// Counts the pairs of a restore.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -291,13 +313,16 @@ pub struct CloneProcess {
     #[prost(string, tag = "5")]
     pub log: ::prost::alloc::string::String,
 }
-/// The kind of key. Keys of different families never collide.
+/// The kind of key. Only `RAW` and `COLLECTIONS` share their keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Family {
     Raw = 0,
     KeyspaceRaw = 1,
     Transactional = 2,
+    /// Raw keys that hold Redis's collections; from format 2. A value is a chunk of
+    /// `tinykv_types::portable`. The chunks of a key may continue in the next file.
+    Collections = 3,
 }
 impl Family {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -309,6 +334,7 @@ impl Family {
             Self::Raw => "RAW",
             Self::KeyspaceRaw => "KEYSPACE_RAW",
             Self::Transactional => "TRANSACTIONAL",
+            Self::Collections => "COLLECTIONS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -317,6 +343,38 @@ impl Family {
             "RAW" => Some(Self::Raw),
             "KEYSPACE_RAW" => Some(Self::KeyspaceRaw),
             "TRANSACTIONAL" => Some(Self::Transactional),
+            "COLLECTIONS" => Some(Self::Collections),
+            _ => None,
+        }
+    }
+}
+/// The result of comparing the chunks so far with a key of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Likeness {
+    /// The key is absent, or holds exactly some leading chunks, as after an interrupted restore.
+    Missing = 0,
+    Matching = 1,
+    Different = 2,
+}
+impl Likeness {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Missing => "MISSING",
+            Self::Matching => "MATCHING",
+            Self::Different => "DIFFERENT",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MISSING" => Some(Self::Missing),
+            "MATCHING" => Some(Self::Matching),
+            "DIFFERENT" => Some(Self::Different),
             _ => None,
         }
     }

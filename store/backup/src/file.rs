@@ -4,14 +4,16 @@
 use bytes::Bytes;
 use prost::Message;
 use ring::digest::{SHA256, digest};
-use tinykv_proto::backup::{Block, Blocks, Family, File, Pair};
+use tinykv_proto::backup::{Block, Blocks, Cursor, Family, File, Pair};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::Error;
 
 /// Maximum size of a block, unless it holds a single pair.
 const BLOCK_BYTES: usize = 1 << 20;
 
-/// Upper bound on a decompressed block. It exceeds the largest key plus the largest value.
-const BLOCK_BYTES_MAX: usize = 9 << 20;
+/// Upper bound on a decompressed block. It exceeds the largest key plus the largest chunk.
+const BLOCK_BYTES_MAX: usize = 17 << 20;
 
 /// The compressed size at which a file is full. A file is also full at eight times this size before
 /// compression.
@@ -24,27 +26,32 @@ pub struct Writer {
     contents: Vec<u8>,
     /// The current [`Block`], encoded but not yet compressed.
     block: Vec<u8>,
+    /// The offset of the last pair.
+    offset: u64,
 }
 
 impl Writer {
     /// Adds a pair.
     ///
     /// # Panics
-    /// Panics if the key is not greater than the previous one.
+    /// Panics unless key and offset follow those of the previous pair.
     pub fn add(&mut self, pair: Pair) {
-        assert!(self.file.last_key < pair.key, "keys ascend");
+        assert!(
+            (&self.file.last_key, self.offset) < (&pair.key, pair.offset),
+            "keys ascend"
+        );
         if self.block.len() + pair.encoded_len() > BLOCK_BYTES {
             self.end_block();
         }
         prost::encoding::message::encode(1, &pair, &mut self.block);
         let file = &mut self.file;
-        if file.keys == 0 {
+        if file.bytes == 0 {
             file.first_key = pair.key.clone();
         }
-        file.keys += 1;
+        file.keys += u64::from(pair.offset == 0);
         file.bytes += (pair.key.len() + pair.value.len()) as u64;
         file.checksum = file.checksum.wrapping_add(checksum(&pair.key, &pair.value));
-        file.last_key = pair.key;
+        (file.last_key, self.offset) = (pair.key, pair.offset);
     }
 
     /// Returns whether the file is full, so that the next pair belongs in a new one.
@@ -61,7 +68,7 @@ impl Writer {
             family: family.into(),
             ..self.file
         };
-        (file.keys > 0).then(|| (file, self.contents.into()))
+        (file.bytes > 0).then(|| (file, self.contents.into()))
     }
 
     fn end_block(&mut self) {
@@ -85,8 +92,28 @@ pub fn pairs(block: &[u8]) -> Option<Vec<Pair>> {
     let block = zstd::bulk::decompress(block, size.min(BLOCK_BYTES_MAX)).ok()?;
     let pairs = Block::decode(Bytes::from(block)).ok()?.pairs;
     pairs
-        .is_sorted_by(|one, next| one.key < next.key)
+        .is_sorted_by(|one, next| (&one.key, one.offset) < (&next.key, next.offset))
         .then_some(pairs)
+}
+
+/// Encodes a cursor as the `start_key` or `resume_key` of a restore.
+pub fn encode_cursor(family: Family, cursor: &Cursor) -> Bytes {
+    match family {
+        Family::Collections => cursor.encode_to_vec().into(),
+        _ => cursor.key.clone(),
+    }
+}
+
+/// The inverse of [`encode_cursor`].
+pub fn decode_cursor(family: Family, key: Bytes) -> Result<Cursor, Error> {
+    match family {
+        Family::Collections => Cursor::decode(key)
+            .map_err(|_| Error::Refused("the position of the restore is malformed".to_owned())),
+        _ => Ok(Cursor {
+            key,
+            ..Cursor::default()
+        }),
+    }
 }
 
 /// Returns the checksum of one pair.

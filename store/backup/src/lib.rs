@@ -4,7 +4,7 @@
 //! or file to each leader. For a [`Job`] the coordinator is a store, and for a [`Restore`] it is
 //! `tinykv-ctl`. The store side is in `store/server/src/service/backup`.
 //!
-//! # Format 1
+//! # Format
 //!
 //! | name | contents |
 //! | --- | --- |
@@ -17,7 +17,7 @@
 //! | `locks/…` | empty; a backup, a restore or a removal is in progress |
 //!
 //! Files contain only users' keys and values and no engine structures, so the engine's formats can
-//! change freely.
+//! change freely. A backup with collections has format 2, and any other has format 1.
 //!
 //! # Invariants
 //!

@@ -6,12 +6,13 @@ use bytes::Bytes;
 use prost::Message;
 use tinykv_client::Timestamp;
 use tinykv_keys::Bounds;
-use tinykv_proto::backup::{File, Manifest};
+use tinykv_proto::backup::{Family, File, Manifest};
 
 use crate::Error;
 use crate::file::sha256;
 
-const FORMAT: u32 = 1;
+/// The newest format, which adds collections.
+const FORMAT: u32 = 2;
 
 /// Returns the id of the backup at `timestamp`, such as `20261225T083420.123Z`. Ids sort by time.
 pub fn id(timestamp: u64) -> String {
@@ -31,8 +32,10 @@ pub fn files(manifest: &Manifest) -> impl Iterator<Item = &File> {
 
 pub(crate) fn encode(manifest: &Manifest) -> Bytes {
     let body = manifest.encode_to_vec();
+    let has_collections = files(manifest).any(|it| it.family() == Family::Collections);
+    let format = if has_collections { FORMAT } else { 1 };
     [
-        format!("tinykv backup {FORMAT} {}\n", sha256(&body)).into_bytes(),
+        format!("tinykv backup {format} {}\n", sha256(&body)).into_bytes(),
         body,
     ]
     .concat()
@@ -58,7 +61,7 @@ pub(crate) fn decode(stored: &Bytes, url: &str) -> Result<Manifest, Error> {
         .ok_or_else(damaged)?
         .split(' ');
     match words.next().and_then(|format| format.parse().ok()) {
-        Some(FORMAT) if words.next() == Some(&sha256(&body)) => {
+        Some(1..=FORMAT) if words.next() == Some(&sha256(&body)) => {
             Manifest::decode(body).map_err(|_| damaged())
         }
         Some(format) if format > FORMAT => Err(Error::Refused(format!(

@@ -9,13 +9,14 @@ use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tinykv_keys::{Bounds, RoutingKey};
 use tinykv_proto::backup::{
-    Family, File, Manifest, RestoreFileRequest, RestoreFileResponse, Tally,
+    Cursor, Family, File, Manifest, RestoreFileRequest, RestoreFileResponse, Tally,
 };
 use tinykv_proto::placement::add_operator_request::Action;
-use tinykv_proto::placement::{AddOperatorRequest, SplitAtKeys};
+use tinykv_proto::placement::{AddOperatorRequest, OverviewRequest, SplitAtKeys};
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, Patience, lengthy, no_leader, patiently};
+use crate::file::{decode_cursor, encode_cursor};
 use crate::{Error, Place, manifest};
 
 /// Regions are pre-split so that each receives about this many bytes of files.
@@ -23,6 +24,9 @@ const REGION_BYTES: u64 = 32 << 20;
 
 /// Maximum number of keys per split request, as limited by the placement driver.
 const SPLIT_KEYS_MAX: usize = 64;
+
+/// The first cluster version with collections.
+const COLLECTIONS_FROM: u32 = 6;
 
 /// The action of one pass over all files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,21 +70,46 @@ impl Restore<'_> {
         let files = self.files();
         patiently(|| self.place.check_files(&files)).await?;
         self.cluster.refresh().await?;
+        if files.iter().any(|it| it.family() == Family::Collections) {
+            self.check_cluster_version().await?;
+        }
         if pass != Pass::Compare {
             self.split().await?;
         }
         let total = Mutex::new(Tally::default());
-        let restore = async |file: &File| {
-            let (mut key, mut patience) = (self.first_key(file), Patience::default());
+        let on_step = |tally: Tally| {
+            let mut total = total.lock();
+            add(&mut total, &tally);
+            advanced(tally.bytes, total.keys);
+        };
+        let share_a_key =
+            |one: &&File, next: &&File| one.family == next.family && one.last_key == next.first_key;
+        let at_once = self.cluster.store_count() + 1;
+        stream::iter(files.chunk_by(share_a_key))
+            .map(Ok)
+            .try_for_each_concurrent(at_once, |files| self.run_in_order(files, pass, &on_step))
+            .await?;
+        Ok(total.into_inner())
+    }
+
+    /// Processes files one after the other, because a collection continues from each into the next.
+    async fn run_in_order(
+        &self,
+        files: &[&File],
+        pass: Pass,
+        on_step: &impl Fn(Tally),
+    ) -> Result<(), Error> {
+        let (mut cursor, mut patience) = (Cursor::default(), Patience::default());
+        for file in files {
+            cursor.key = self.first_key(file);
             loop {
-                match self.step(file, &key, pass).await {
+                match self.step(file, &cursor, pass).await {
                     Ok(answer) => {
-                        let (tally, mut total) = (answer.tally.unwrap_or_default(), total.lock());
-                        add(&mut total, &tally);
-                        advanced(tally.bytes, total.keys);
-                        (key, patience) = (answer.resume_key, Patience::default());
-                        if key.is_empty() {
-                            return Ok::<_, Error>(());
+                        on_step(answer.tally.unwrap_or_default());
+                        cursor = decode_cursor(file.family(), answer.resume_key)?;
+                        patience = Patience::default();
+                        if cursor.key.is_empty() {
+                            break;
                         }
                     }
                     Err(error) => {
@@ -89,26 +118,36 @@ impl Restore<'_> {
                     }
                 }
             }
-        };
-        let at_once = self.cluster.store_count() + 1;
-        stream::iter(self.files())
-            .map(Ok)
-            .try_for_each_concurrent(at_once, &restore)
-            .await?;
-        Ok(total.into_inner())
+        }
+        Ok(())
     }
 
-    /// Processes a file from `key` to the end of the region that contains `key`.
+    /// Checks that all stores know collections. An older store would restore them as strings.
+    async fn check_cluster_version(&self) -> Result<(), Error> {
+        let overview = self
+            .cluster
+            .link
+            .call_until_answered(OverviewRequest::default());
+        match overview.await?.cluster_version {
+            COLLECTIONS_FROM.. => Ok(()),
+            version => Err(Error::Refused(format!(
+                "the backup has Redis collections, which need cluster version {COLLECTIONS_FROM}, and this cluster \
+                 has {version}: upgrade it, then run `tinykv-ctl config set cluster_version {COLLECTIONS_FROM}`"
+            ))),
+        }
+    }
+
+    /// Processes a file from the cursor to the end of its region.
     async fn step(
         &self,
         file: &File,
-        key: &Bytes,
+        cursor: &Cursor,
         pass: Pass,
     ) -> Result<RestoreFileResponse, Error> {
         let regions = self.cluster.regions();
         let region = regions
             .iter()
-            .find(|it| contains(&it.bounds(), file.family(), key))
+            .find(|it| contains(&it.bounds(), file.family(), &cursor.key))
             .ok_or_else(no_leader)?;
         let request = RestoreFileRequest {
             context: region.context(),
@@ -116,7 +155,7 @@ impl Restore<'_> {
             file: Some(file.clone()),
             prefix: self.prefix.clone(),
             new_prefix: self.new_prefix.clone(),
-            start_key: key.clone(),
+            start_key: encode_cursor(file.family(), cursor),
             writes: pass != Pass::Compare,
             keeps_values: pass == Pass::Add,
         };
@@ -144,7 +183,9 @@ impl Restore<'_> {
             if bytes >= REGION_BYTES {
                 bytes = 0;
                 borders.insert(match file.family() {
-                    Family::Raw => RoutingKey::cut_before_raw(&self.first_key(file)),
+                    Family::Raw | Family::Collections => {
+                        RoutingKey::cut_before_raw(&self.first_key(file))
+                    }
                     _ => RoutingKey::of_encoded(&self.first_key(file)),
                 });
             }
@@ -184,7 +225,7 @@ impl Restore<'_> {
 /// Returns whether a range of routing keys contains `key` of the given family.
 pub fn contains(bounds: &Bounds<'_>, family: Family, key: &[u8]) -> bool {
     match family {
-        Family::Raw => bounds.contains_raw(key),
+        Family::Raw | Family::Collections => bounds.contains_raw(key),
         Family::KeyspaceRaw | Family::Transactional => bounds.contains_encoded(key),
     }
 }

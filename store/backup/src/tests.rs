@@ -18,7 +18,7 @@ proptest! {
         at: usize,
         flip in 1..=u8::MAX,
     ) {
-        let pair = |(key, (len, expires_at_ms))| Pair { key: Bytes::from(key), value: vec![7; len].into(), expires_at_ms };
+        let pair = |(key, (len, expires_at_ms))| Pair { key: Bytes::from(key), value: vec![7; len].into(), expires_at_ms, offset: 0 };
         let pairs: Vec<Pair> = pairs.into_iter().map(pair).collect();
         let mut writer = file::Writer::default();
         pairs.iter().for_each(|pair| writer.add(pair.clone()));

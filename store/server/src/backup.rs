@@ -3,11 +3,12 @@
 //! `source` takes a snapshot of one region, and `moment` takes one of all regions. `export` writes
 //! a snapshot's `pairs` to files. `restore` reads `batches` from a file, and either `compare`s them
 //! with the region or `ingest`s them. If a region refuses a table, `overwrite` writes the keys with
-//! ordinary writes.
+//! ordinary writes. Redis's `collections` are compared and written by units.
 
 mod add;
 mod batches;
 pub(crate) mod cloning;
+mod collections;
 mod compare;
 mod export;
 pub(crate) mod grpc;
@@ -28,6 +29,7 @@ use crate::raw::RawService;
 use crate::serve::call::Service;
 use crate::serve::routing::RegionError;
 use crate::serve::{Calls, Failed};
+use crate::units::UnitService;
 
 use moment::Moments;
 
@@ -36,14 +38,16 @@ use moment::Moments;
 pub struct BackupService {
     raw: RawService,
     mvcc: MvccService,
+    units: UnitService,
     moments: Arc<Moments>,
 }
 
 impl BackupService {
-    pub(crate) fn new(raw: RawService, mvcc: MvccService) -> BackupService {
+    pub(crate) fn new(raw: RawService, mvcc: MvccService, units: UnitService) -> BackupService {
         BackupService {
             raw,
             mvcc,
+            units,
             moments: Arc::default(),
         }
     }
@@ -57,6 +61,7 @@ impl Service for BackupService {
     fn on_behalf_of(&self, session: Option<Session>) -> BackupService {
         BackupService {
             raw: self.raw.on_behalf_of(session.clone()),
+            units: self.units.on_behalf_of(session.clone()),
             mvcc: self.mvcc.on_behalf_of(session),
             moments: Arc::clone(&self.moments),
         }

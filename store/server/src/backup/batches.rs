@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_backup::file;
-use tinykv_proto::backup::{File, Pair, RestoreFileRequest};
+use tinykv_proto::backup::{Cursor, File, Pair, RestoreFileRequest};
 
 use super::pairs::is_internal;
 
@@ -19,6 +19,8 @@ const PAIR_OVERHEAD: usize = 64;
 
 pub(super) struct Batches {
     request: Arc<RestoreFileRequest>,
+    /// The position of the first wanted pair.
+    start: Cursor,
     blocks: std::vec::IntoIter<Bytes>,
     /// The unread pairs of the current block.
     left: VecDeque<Pair>,
@@ -30,11 +32,13 @@ impl Batches {
     /// several.
     pub(super) fn new(
         request: Arc<RestoreFileRequest>,
+        start: Cursor,
         blocks: Vec<Bytes>,
         memtable_bytes: u64,
     ) -> Batches {
         Batches {
             request,
+            start,
             blocks: blocks.into_iter(),
             left: VecDeque::new(),
             bytes_max: BYTES_MAX.min(memtable_bytes as usize / 4),
@@ -56,14 +60,16 @@ impl Batches {
                 batch.extend(self.left.pop_front());
             }
             match self.blocks.next() {
-                Some(block) => self.left = wanted(&self.request, file::pairs(&block)?).into(),
+                Some(block) => {
+                    self.left = wanted(&self.request, &self.start, file::pairs(&block)?).into()
+                }
                 None => return Some(batch),
             }
         }
     }
 }
 
-fn wanted(request: &RestoreFileRequest, mut pairs: Vec<Pair>) -> Vec<Pair> {
+fn wanted(request: &RestoreFileRequest, start: &Cursor, mut pairs: Vec<Pair>) -> Vec<Pair> {
     let family = request.file.as_ref().map(File::family).unwrap_or_default();
     pairs.retain_mut(|pair| {
         let Some(rest) = pair.key.strip_prefix(&request.prefix[..]) else {
@@ -77,7 +83,7 @@ fn wanted(request: &RestoreFileRequest, mut pairs: Vec<Pair>) -> Vec<Pair> {
             }
             pair.key = [&request.new_prefix, rest].concat().into();
         }
-        pair.key >= request.start_key
+        (&pair.key, pair.offset) >= (&start.key, start.offset)
     });
     pairs
 }

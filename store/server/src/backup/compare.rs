@@ -41,7 +41,10 @@ impl BackupService {
                             .unwrap_or_default()
                             .0
                             .abs_diff(pair.expires_at_ms);
-                        match found.payload == pair.value && drift_ms <= EXPIRY_SLACK_MS {
+                        match found.collection.is_none()
+                            && found.payload == pair.value
+                            && drift_ms <= EXPIRY_SLACK_MS
+                        {
                             true => tally.equal += 1,
                             false => tally.different += 1,
                         }

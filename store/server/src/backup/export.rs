@@ -1,5 +1,6 @@
 //! Writes a region's backup files, throttled so that clients keep most of the CPU.
 
+use std::collections::VecDeque;
 use std::mem::take;
 use std::time::Duration;
 
@@ -77,7 +78,9 @@ impl BackupService {
         };
         let (mut written_bytes, mut pace, version) =
             (0, Pace::new(platform), Timestamp(request.timestamp));
-        for family in [Family::Raw, Family::KeyspaceRaw, Family::Transactional] {
+        let mut families =
+            VecDeque::from([Family::Raw, Family::KeyspaceRaw, Family::Transactional]);
+        while let Some(family) = families.pop_front() {
             let (source, start, end) =
                 (source.clone(), part.start_key.clone(), part.end_key.clone());
             let pairs = self.on_pool(move || {
@@ -107,6 +110,7 @@ impl BackupService {
                 }
             }
             part.stamp.take_if(|_| pairs.has_later);
+            families.extend(pairs.has_collections.then_some(Family::Collections));
         }
         Ok(ExportRegionResponse {
             part: Some(part),

@@ -45,6 +45,7 @@ impl BackupService {
             return Ok(false);
         }
         let reply = match family {
+            Family::Collections => unreachable!("collections are restored by units"),
             Family::Raw | Family::KeyspaceRaw => {
                 let expires = pairs.iter().any(|pair| pair.expires_at_ms > 0);
                 let (space, now) = (

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use tinykv_command::locking::{Intent, Lock, Record};
+use tinykv_command::locking::{Lock, Record};
 use tinykv_keys::KeyView;
-use tinykv_keys::engine::{self, Kind};
+use tinykv_keys::engine::Kind;
 use tinykv_lsm::Snapshot;
 use tinykv_machine::mvcc::KeyRange;
 use tinykv_machine::raw::read::View;
@@ -121,18 +121,15 @@ impl BackupService {
             .with_moment(id, |moment| moment.sources.get(&region).cloned())?
             .ok_or_else(gone)?;
         let complete = move || {
-            for (key, Lock { owner, intent, .. }) in source.records(Kind::RawLock, Lock::decode)? {
+            for (key, lock) in source.records(Kind::RawLock, Lock::decode)? {
                 source.stamp = None;
                 let is_committed = committed.contains(&RawTransaction {
-                    primary: owner.primary,
-                    serial: owner.serial.0,
+                    primary: lock.owner.primary,
+                    serial: lock.owner.serial.0,
                 });
-                let stored = match intent {
-                    Intent::Put(stored) if is_committed => Some(stored),
-                    Intent::Delete if is_committed => None,
-                    _ => continue,
-                };
-                source.pending.insert(engine::raw(&key).into(), stored);
+                if is_committed {
+                    source.finish_lock(&key, lock.serial, lock.intent)?;
+                }
             }
             Ok(source)
         };

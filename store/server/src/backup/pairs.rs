@@ -15,8 +15,10 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::backup::{Family, Pair};
 use tinykv_transaction::record::Newest;
 use tinykv_transaction::{Reader, Timestamp};
+use tinykv_types::portable;
 
 use super::source::Source;
+use crate::serve::Failed;
 
 /// Bytes read in one turn on a pool thread.
 const TURN_BYTES: usize = 1 << 20;
@@ -34,6 +36,10 @@ pub(super) struct Pairs {
     /// Whether `stored` is positioned at a record.
     has_stored: bool,
     pending: VecDeque<Record>,
+    /// The key and head of the collection that is being read, and the offset of its next chunk.
+    collection: Option<(Bytes, StoredValue, u64)>,
+    /// Whether a collection was skipped because it belongs to another family.
+    pub(super) has_collections: bool,
     /// Whether a version was skipped because it is newer than the backup's timestamp.
     pub(super) has_later: bool,
 }
@@ -47,7 +53,7 @@ impl Pairs {
         version: Timestamp,
     ) -> Result<Option<Pairs>, Unanswered> {
         let kind = match family {
-            Family::Raw => Kind::Raw,
+            Family::Raw | Family::Collections => Kind::Raw,
             Family::KeyspaceRaw => Kind::KeyspaceRaw,
             Family::Transactional => Kind::Newest,
         };
@@ -70,31 +76,55 @@ impl Pairs {
                 .into_iter()
                 .filter(|(key, _)| range.contains(key))
                 .collect(),
+            collection: None,
+            has_collections: false,
             has_later: false,
             source,
         }))
     }
 
     pub(super) fn is_over(&self) -> bool {
-        !self.has_stored && self.pending.is_empty()
+        !self.has_stored && self.pending.is_empty() && self.collection.is_none()
     }
 
     /// Adds the next pairs to a file, up to the limit of one turn.
-    pub(super) fn turn(&mut self, writer: &mut Writer) -> Result<(), Unanswered> {
+    pub(super) fn turn(&mut self, writer: &mut Writer) -> Result<(), Failed> {
         let mut bytes = 0;
-        while bytes < TURN_BYTES
-            && !writer.is_full()
-            && let Some((key, record)) = self.next_record()?
-        {
-            bytes += key.len();
-            if let Some(record) = record
-                && let Some(pair) = self.pair(key.slice(1..), record)?
+        while bytes < TURN_BYTES && !writer.is_full() && !self.is_over() {
+            let mut pair = self.next_chunk()?;
+            if pair.is_none()
+                && let Some((key, Some(record))) = self.next_record()?
             {
+                bytes += key.len();
+                pair = self.pair(key.slice(1..), record)?;
+            }
+            if let Some(pair) = pair {
                 bytes += pair.value.len();
                 writer.add(pair);
             }
         }
         Ok(())
+    }
+
+    fn next_chunk(&mut self) -> Result<Option<Pair>, Failed> {
+        let Some((key, head, offset)) = self.collection.take() else {
+            return Ok(None);
+        };
+        let chunk = portable::read(&head, offset, |id| self.source.get(&id.engine_key(&key)))?;
+        let chunk = chunk.ok_or_else(|| {
+            tinykv_backup::Error::Refused(format!(
+                "the collection `{}` is damaged: see `tinykv-ctl check`",
+                key.escape_ascii()
+            ))
+        })?;
+        let pair = Pair {
+            key: key.clone(),
+            value: chunk.encode(),
+            expires_at_ms: head.ends_at().unwrap_or_default().0,
+            offset,
+        };
+        self.collection = (!chunk.is_last).then(|| (key, head, chunk.end()));
+        Ok(Some(pair))
     }
 
     fn next_record(&mut self) -> Result<Option<Record>, Unanswered> {
@@ -128,10 +158,17 @@ impl Pairs {
                 !value.expired_at(self.region_time),
                 value.expires_at.unwrap_or_default().0,
             );
-            return Ok(is_live.then_some(Pair {
+            if self.family == Family::Collections {
+                self.collection =
+                    (is_live && value.collection.is_some()).then_some((key, value, 0));
+                return Ok(None);
+            }
+            self.has_collections |= value.collection.is_some();
+            return Ok((is_live && value.collection.is_none()).then_some(Pair {
                 key,
                 value: value.payload,
                 expires_at_ms,
+                offset: 0,
             }));
         }
         let newest = Newest::decode(&record).map_err(ValueError::from)?;
@@ -146,7 +183,7 @@ impl Pairs {
                 Shown::Value(value, _) => Some(Pair {
                     key,
                     value,
-                    expires_at_ms: 0,
+                    ..Pair::default()
                 }),
                 Shown::Nothing | Shown::Locked(_) => None,
             },

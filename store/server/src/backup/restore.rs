@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tinykv_backup::{add, contains, file};
 use tinykv_command::value::PlacementTime;
 use tinykv_machine::limits::{self, Refused};
 use tinykv_machine::space::{self, Space};
-use tinykv_proto::backup::{Family, Pair, RestoreFileRequest, RestoreFileResponse, Tally};
+use tinykv_proto::backup::{Cursor, Family, Pair, RestoreFileRequest, RestoreFileResponse, Tally};
 use tinykv_transaction::command::Action;
 
 use super::BackupService;
@@ -32,17 +31,16 @@ pub(super) enum Existing {
 }
 
 /// The progress of a call, kept even if the call fails.
-#[derive(Default)]
 struct Progress {
-    /// The totals for the pairs before `resume_key`.
+    /// The totals for the pairs before `cursor`.
     tally: Tally,
-    resume_key: Bytes,
+    cursor: Cursor,
 }
 
 impl Progress {
     fn pass(&mut self, pairs: &[Pair], tally: &Tally) {
         add(&mut self.tally, tally);
-        self.resume_key = [&pairs[pairs.len() - 1].key[..], &[0]].concat().into();
+        self.cursor.key = [&pairs[pairs.len() - 1].key[..], &[0]].concat().into();
     }
 }
 
@@ -56,14 +54,18 @@ impl Call for RestoreFileRequest {
         calls: &BackupService,
         deadline: Duration,
     ) -> Result<RestoreFileResponse, Failed> {
-        let mut progress = Progress::default();
+        let family = self.file.as_ref().map(|it| it.family()).unwrap_or_default();
+        let mut progress = Progress {
+            tally: Tally::default(),
+            cursor: file::decode_cursor(family, self.start_key.clone())?,
+        };
         match Box::pin(calls.restore(Arc::new(self), deadline, &mut progress)).await {
             // Report the progress instead. The caller gets the error again when it resumes.
-            Err(Failed::Region(_)) if progress.tally.keys > 0 => {}
+            Err(Failed::Region(_)) if progress.tally.bytes > 0 => {}
             outcome => outcome?,
         }
         Ok(RestoreFileResponse {
-            resume_key: progress.resume_key,
+            resume_key: file::encode_cursor(family, &progress.cursor),
             tally: Some(progress.tally),
             ..RestoreFileResponse::default()
         })
@@ -93,7 +95,7 @@ impl BackupService {
         to.space = match family {
             Family::Transactional => self.mvcc.check_cluster_version().map(|()| Space::Plain)?,
             _ if self.time() == PlacementTime(0) => return Err(time_unknown()),
-            Family::Raw => Space::Plain,
+            Family::Raw | Family::Collections => Space::Plain,
             Family::KeyspaceRaw => Space::Keyspace,
         };
         let contents = place.read_file(&described).await?;
@@ -104,43 +106,65 @@ impl BackupService {
         };
         let (until, bounds) = (self.deadline(CALL_TIME), space::bounds(&state.region));
         let memtable_bytes = self.shared.platform.lsm().options().memtable_bytes_max;
-        let mut batches = Batches::new(Arc::clone(&request), blocks, memtable_bytes);
+        let mut batches = Batches::new(
+            Arc::clone(&request),
+            progress.cursor.clone(),
+            blocks,
+            memtable_bytes,
+        );
         loop {
             let batch;
             (batch, batches) = self.on_pool(move || Ok((batches.read(), batches))).await?;
             let mut batch = batch.ok_or_else(|| place.damaged(&described))?;
-            progress.resume_key = batch.first().map(|it| it.key.clone()).unwrap_or_default();
+            progress.cursor.key = batch.first().map(|it| it.key.clone()).unwrap_or_default();
             let inside = batch.partition_point(|pair| contains(&bounds, family, &pair.key));
-            if inside == 0 || progress.tally.keys > 0 && self.shared.platform.now() > until {
+            if inside == 0 || progress.tally.bytes > 0 && self.shared.platform.now() > until {
                 return Ok(());
             }
             let outside = batch.drain(inside..).next();
             check(family, to.space, &batch)?;
-            match request.writes {
-                true => {
-                    let existing = match request.keeps_values {
-                        true => Existing::Kept,
-                        false => Existing::Replaced,
-                    };
-                    self.write_batch(&to, family, existing, batch.into(), progress)
-                        .await?
-                }
-                false => {
-                    for part in batch.chunks(KEYS_MAX) {
-                        progress.pass(
-                            part,
-                            &self
-                                .compare_pairs(&self.briefly(&to), family, part.into())
-                                .await?,
-                        );
-                    }
-                }
-            }
+            self.restore_batch(&to, &request, family, batch, progress)
+                .await?;
             if let Some(outside) = outside {
-                progress.resume_key = outside.key;
+                progress.cursor.key = outside.key;
                 return Ok(());
             }
         }
+    }
+
+    async fn restore_batch(
+        &self,
+        to: &Destination,
+        request: &RestoreFileRequest,
+        family: Family,
+        batch: Vec<Pair>,
+        progress: &mut Progress,
+    ) -> Result<(), Failed> {
+        if family == Family::Collections {
+            let mut left = &batch[..];
+            while !left.is_empty() {
+                let (done, tally, cursor) = self
+                    .restore_chunks(&self.briefly(to), request, left, &progress.cursor)
+                    .await?;
+                add(&mut progress.tally, &tally);
+                (left, progress.cursor) = (&left[done..], cursor);
+            }
+        } else if request.writes {
+            let existing = match request.keeps_values {
+                true => Existing::Kept,
+                false => Existing::Replaced,
+            };
+            self.write_batch(to, family, existing, batch.into(), progress)
+                .await?;
+        } else {
+            for part in batch.chunks(KEYS_MAX) {
+                let tally = self
+                    .compare_pairs(&self.briefly(to), family, part.into())
+                    .await?;
+                progress.pass(part, &tally);
+            }
+        }
+        Ok(())
     }
 
     async fn write_batch(
@@ -192,7 +216,7 @@ impl BackupService {
 
     /// Retries a write while the store is busy, so that the caller need not have the file
     /// downloaded again.
-    async fn until_admitted<T, F: Future<Output = Result<T, Failed>>>(
+    pub(super) async fn until_admitted<T, F: Future<Output = Result<T, Failed>>>(
         &self,
         to: &Destination,
         write: impl Fn() -> F,
@@ -213,7 +237,9 @@ impl BackupService {
 
 fn check(family: Family, space: Space, pairs: &[Pair]) -> Result<(), Refused> {
     pairs.iter().try_for_each(|pair| {
-        limits::check_value(&pair.value)?;
+        if family != Family::Collections {
+            limits::check_value(&pair.value)?;
+        }
         match family {
             Family::Transactional => check_keys(space, [&pair.key]),
             _ => space.check_key(&pair.key),

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::effects::PageChange;
+use tinykv_command::locking::{Intent, Serial};
 use tinykv_command::value::{PlacementTime, ValueError};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::{OriginId, Snapshot};
@@ -55,6 +57,41 @@ impl Source {
             depth: Depth::Disk,
             may_have_locks: false,
         }
+    }
+
+    /// Returns a record as it will be after the pending writes.
+    pub(super) fn get(&self, engine_key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
+        match self.pending.get(engine_key) {
+            Some(pending) => Ok(pending.clone()),
+            None => Ok(self.snapshot.get(engine_key)?),
+        }
+    }
+
+    /// Adds the pending writes of a raw key's committed lock, in the order in which they would be applied.
+    pub(super) fn finish_lock(
+        &mut self,
+        key: &[u8],
+        serial: Serial,
+        intent: Intent,
+    ) -> Result<(), Unanswered> {
+        let record = |page: PageChange| (page.id.engine_key(key), page.contents);
+        let stored = match intent {
+            Intent::Keep => return Ok(()),
+            Intent::Put(stored) => Some(stored),
+            Intent::Delete => None,
+            Intent::Change { change, staged } => {
+                for index in (0..staged).rev() {
+                    let part = self.get(&serial.staged_page(index).engine_key(key))?;
+                    let pages = PageChange::decode_all(&part.unwrap_or_default());
+                    self.pending
+                        .extend(pages.map_err(ValueError::from)?.into_iter().map(record));
+                }
+                self.pending.extend(change.pages.into_iter().map(record));
+                change.stored
+            }
+        };
+        self.pending.insert(engine::raw(key).into(), stored);
+        Ok(())
     }
 
     /// Returns all records of one kind, with their user keys.

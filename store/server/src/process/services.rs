@@ -37,7 +37,7 @@ impl Services {
         let (raw, mvcc) = (RawService::new(calls.clone()), MvccService::new(calls));
         let units = UnitService::new(raw.clone(), Arc::clone(&context.splitter), options);
         Services {
-            backup: BackupService::new(raw.clone(), mvcc.clone()),
+            backup: BackupService::new(raw.clone(), mvcc.clone(), units.clone()),
             raw,
             mvcc,
             units,
