@@ -2,6 +2,7 @@
 
 mod juicefs;
 mod oracle;
+mod pubsub;
 mod redis;
 #[cfg(feature = "go")]
 mod redis_go;
@@ -10,6 +11,7 @@ mod redis_python;
 mod redis_rust;
 mod resp;
 mod resp_load;
+mod resp_units;
 #[cfg(feature = "tikv-client")]
 mod tikv_changes;
 #[cfg(feature = "tikv-client")]

@@ -7,11 +7,13 @@ mod direct;
 mod grants;
 mod guide;
 mod redis;
+mod redis_types;
 mod rotation;
 mod rpcs;
 mod strangers;
 #[cfg(feature = "tikv-client")]
 mod tikv_rust;
+mod units;
 
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};

@@ -1,14 +1,18 @@
 //! Authenticates connections and authorizes their calls. Calls are executed with the store's own
-//! permissions, so this is their only access check.
+//! permissions, so this is their only access check. A unit also carries its caller's grants, which the
+//! leader checks for the keys that it does not declare.
 
 use bytes::Bytes;
 use tinykv_access::Family::Raw;
 use tinykv_access::Level::{Read, Write};
-use tinykv_access::Login;
+use tinykv_access::{Level, Login};
 use tinykv_process::security::{Denial, Session};
+use tinykv_types::commands;
+use tinykv_types::unit::Grants;
 
-use crate::command::{Access, Call};
-use crate::glob;
+use crate::command::{Access, Call, ChannelQuery, Command, Item, Work};
+use crate::keyspace::Keyspace;
+use crate::pubsub::Kind;
 use crate::reply::Reply;
 
 /// The user assumed for a password that is sent without a user name.
@@ -43,15 +47,21 @@ pub(super) fn login(claim: &[Bytes]) -> Option<Login> {
 
 /// Rejects a call for which the caller lacks a grant.
 pub(super) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
-    let all_like = |level, pattern: &[u8]| {
-        let prefix = glob::prefix(pattern);
-        caller.check_range(level, Raw, &prefix, &glob::behind(&prefix))
-    };
+    let all_like =
+        |level, keyspace, pattern: Option<&Bytes>| check_pattern(level, keyspace, pattern, caller);
     match call {
         _ if caller.guard().is_open() => Ok(()),
-        Call::Scan(page) => all_like(Read, page.pattern.as_deref().unwrap_or(b"*")),
-        Call::Keys(pattern) => all_like(Read, pattern),
-        Call::Count | Call::CountBehind(_) | Call::RandomKey => all_like(Read, b"*"),
+        Call::Job(job) => check_work(&job.work, caller),
+        Call::Scan(page) => all_like(Read, page.keyspace, page.pattern.as_ref()),
+        Call::Keys(keyspace, pattern) => all_like(Read, *keyspace, Some(pattern)),
+        Call::Count(keyspace) | Call::RandomKey(keyspace) => all_like(Read, *keyspace, None),
+        Call::CountBehind(_) => all_like(Read, Keyspace::All, None),
+        Call::Flush(keyspace) => all_like(Write, *keyspace, None),
+        Call::Script(_) | Call::Channels(ChannelQuery::Patterns) => Ok(()),
+        Call::Channels(ChannelQuery::Names(_, pattern)) => {
+            all_like(Read, Keyspace::All, pattern.as_ref())
+        }
+        Call::Channels(ChannelQuery::Subscribers(_, names)) => caller.check_keys(Read, Raw, names),
         Call::Watch { keys, .. } => caller.check_keys(Read, Raw, keys),
         Call::Execute { queue, watched } => {
             if let Some(watched) = watched {
@@ -77,9 +87,81 @@ pub(super) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
         call => match call.access() {
             Access::Read(keys) => caller.check_keys(Read, Raw, keys),
             Access::Write(keys) => caller.check_keys(Write, Raw, keys),
-            Access::Everything => all_like(Write, b"*"),
+            Access::Everything => all_like(Write, Keyspace::All, None),
         },
     }
+}
+
+fn check_work(work: &Work, caller: &Session) -> Result<(), Denial> {
+    match work {
+        Work::Command(command) | Work::Blocking(command) => check_command(command, caller),
+        Work::Watch { keys, .. } => caller.check_keys(Read, Raw, keys),
+        Work::Publish(message) => caller.check_keys(Write, Raw, [&message.channel]),
+        Work::Transaction(transaction) => {
+            let watched = transaction
+                .watched
+                .iter()
+                .flat_map(|it| it.checks().unwrap_or_default());
+            caller.check_keys(Read, Raw, watched.map(|check| check.key))?;
+            transaction.items.iter().try_for_each(|item| match item {
+                Item::Command(command) => check_command(command, caller),
+                Item::Action(_) => item.call().map_or(Ok(()), |call| check(call, caller)),
+            })
+        }
+    }
+}
+
+/// Rejects a command if the caller lacks a grant for a key or channel that it declares.
+pub(super) fn check_command(command: &Command, caller: &Session) -> Result<(), Denial> {
+    let (words, database) = (&command.words, command.database);
+    if command.is(&["publish", "spublish"]) {
+        return caller.check_keys(Write, Raw, &words[1..2]);
+    }
+    if command.is(&["keys", "dbsize", "randomkey"]) {
+        return check_pattern(Read, Keyspace::Database(database), words.get(1), caller);
+    }
+    commands::declared_keys(words, database).try_for_each(|(key, is_written)| {
+        let level = if is_written || command.is(&["evalsha"]) {
+            Write
+        } else {
+            Read
+        };
+        caller.check_keys(level, Raw, [key])
+    })
+}
+
+/// Rejects a subscription that could receive a channel that the caller may not read.
+pub(super) fn check_subscription(
+    kind: Kind,
+    names: &[Bytes],
+    caller: &Session,
+) -> Result<(), Denial> {
+    match kind {
+        Kind::Channel | Kind::Shard => caller.check_keys(Read, Raw, names),
+        Kind::Pattern => names
+            .iter()
+            .try_for_each(|it| check_pattern(Read, Keyspace::All, Some(it), caller)),
+    }
+}
+
+/// Checks the whole range of the keys that can match a pattern, or of all keys without one.
+fn check_pattern(
+    level: Level,
+    keyspace: Keyspace,
+    pattern: Option<&Bytes>,
+    caller: &Session,
+) -> Result<(), Denial> {
+    let range = keyspace.range(pattern.map_or(&b"*"[..], |it| it));
+    caller.check_range(level, Raw, &range.start, &range.end)
+}
+
+/// Returns the caller's current grants, or `None` if it is unrestricted.
+pub(super) fn grants(caller: &Session) -> Result<Option<Grants>, Denial> {
+    Ok(caller.raw_prefixes()?.map(|[readable, writable]| Grants {
+        user: caller.name().unwrap_or_default().to_owned(),
+        readable,
+        writable,
+    }))
 }
 
 /// Converts a denial into an error with the code that Redis clients expect.

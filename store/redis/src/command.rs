@@ -1,75 +1,49 @@
 //! Plans commands: turns a command's words into either an immediate reply or a call.
 //!
 //! This module does no I/O. It validates names, argument counts, options and numbers in the same
-//! order as Redis and with the same error messages. The remaining work is a [`Call`], which for
-//! most commands maps to a single client call.
+//! order as Redis and with the same error messages. The remaining work is a [`Call`].
+//!
+//! A command is looked up among the `direct` ones, then in this store's `table`, and then among those
+//! that leaders execute as units. Below cluster version 6, `legacy` plans it instead.
 
+mod call;
+mod job;
+mod session;
+
+mod direct;
+mod missing;
+mod table;
+
+mod channels;
 mod commands;
 mod connection;
-mod expiry;
 mod keys;
-mod missing;
 mod scripting;
 mod server;
-mod steps;
-mod strings;
-mod table;
 mod transaction;
-mod updates;
 
-use std::sync::Arc;
-use std::time::Duration;
+pub(super) mod legacy;
 
 use bytes::Bytes;
-use tinykv_client::PutOptions;
-use tinykv_command::steps::{Step, StepList};
+use tinykv_types::number;
 
-use super::lcs::Wanted;
-use super::number;
+use super::pubsub::Kind;
 use super::reply::{Protocol, Reply};
-use super::scripts::Scripts;
 
+pub(super) use call::{About, Access, Call, Page, Unit};
+pub(super) use channels::{ChannelQuery, SUBSCRIBE};
+pub(super) use direct::{command_of, raw_key};
+pub(super) use job::{Command, Item, Job, Transaction, Work, memory_of};
 pub(super) use server::{Facts, Sections};
-pub(super) use steps::{Form, part};
+pub(super) use session::{Mode, Session, Shared};
 pub(super) use table::UNKNOWN;
-pub(super) use transaction::{Queue, Queued, Watched};
+pub(super) use transaction::Watched;
 
-/// Maximum length in bytes of a connection name, and of the text that an error echoes from an
-/// unknown command.
+/// Maximum length in bytes of the text that an error echoes from a command.
 const TOLD_BYTES_MAX: usize = 128;
 
-/// The state that a connection's commands have set.
-#[derive(Debug, Default)]
-pub(super) struct Session {
-    /// The connection id, unique within this process.
-    pub(super) id: u64,
-    /// The connection's name; empty until the client sets one.
-    pub(super) name: Bytes,
-    /// The authenticated user.
-    pub(super) user: Option<String>,
-    /// The most recently requested protocol version.
-    pub(super) protocol: Protocol,
-    /// The commands queued since `MULTI`, until `EXEC` or `DISCARD`.
-    pub(super) queue: Option<Queue>,
-    /// The keys watched since the last transaction, if any.
-    pub(super) watched: Option<Watched>,
-    /// Whether the last `SELECT` named a nonexistent database.
-    pub(super) is_lost: bool,
-    /// The store's script cache, shared by all connections.
-    pub(super) scripts: Arc<Scripts>,
-    /// The clock used to convert Unix times.
-    pub(super) clock: crate::Clock,
-}
-
-impl Session {
-    /// Marks the open transaction, if any, as failed after a rejected command, so that `EXEC`
-    /// discards it.
-    pub(super) fn spoil(&mut self) {
-        if let Some(queue) = &mut self.queue {
-            queue.spoil();
-        }
-    }
-}
+/// A command's action, or its error.
+type Plan = Result<Action, Reply>;
 
 /// The action that a command requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +56,12 @@ pub(super) enum Action {
     Info(Sections),
     /// Reports the current time.
     Time,
+    /// Reports the number of followers that have every acknowledged write.
+    Replicas,
+    /// Subscribes to channels or patterns.
+    Subscribe(Kind, Vec<Bytes>),
+    /// Ends these subscriptions, or all of a kind if none is named.
+    Unsubscribe(Kind, Vec<Bytes>),
     /// Sends a reply and closes the connection.
     Quit(Reply),
     /// Closes the connection without a reply.
@@ -90,232 +70,25 @@ pub(super) enum Action {
     Call(Call),
 }
 
-/// A request to the stores. The lengths of its keys and values are already validated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Call {
-    /// Reads a value.
-    Get(Bytes),
-    /// Reads several values, in the given order.
-    GetMany(Vec<Bytes>),
-    /// Reads the length of a value.
-    Length(Bytes),
-    /// Reads the type of a value.
-    Kind(Bytes),
-    /// Counts the keys that exist. A key listed twice counts twice.
-    Exists(Vec<Bytes>),
-    /// Stores a value.
-    Set {
-        key: Bytes,
-        value: Bytes,
-        /// The write condition and the time to live.
-        options: PutOptions,
-        /// Whether the reply is 1 or 0, rather than `OK` or null.
-        counted: bool,
-    },
-    /// Stores several values.
-    SetMany(Vec<(Bytes, Bytes)>),
-    /// Removes keys and counts those that existed.
-    Remove(Vec<Bytes>),
-    /// Adds to an integer value.
-    Increment {
-        key: Bytes,
-        /// The amount to add.
-        delta: i64,
-    },
-    /// Appends to a value.
-    Append {
-        key: Bytes,
-        /// The bytes to append.
-        value: Bytes,
-    },
-    /// Sets a key's time to live.
-    Expire {
-        key: Bytes,
-        /// The time to live, measured from now.
-        ttl: Duration,
-    },
-    /// Removes a key's expiry.
-    Persist(Bytes),
-    /// Reads a key's remaining time to live.
-    TimeLeft {
-        key: Bytes,
-        /// The unit of the reply.
-        unit: Unit,
-    },
-    /// Reads a page of keys and returns the next cursor.
-    Scan(Page),
-    /// Counts all keys.
-    Count,
-    /// Appends the keyspace section of `INFO` to this text.
-    CountBehind(String),
-    /// Lists all keys that match a pattern.
-    Keys(Bytes),
-    /// Picks a random key.
-    RandomKey,
-    /// Removes all keys.
-    Flush,
-    /// Reads a byte range of a value. Negative offsets count from the end.
-    Part {
-        key: Bytes,
-        /// The offset of the first byte.
-        start: i64,
-        /// The offset of the last byte, inclusive.
-        end: i64,
-    },
-    /// Computes the longest common subsequence of two values.
-    CommonSubsequence {
-        keys: [Bytes; 2],
-        /// The parts of the result to return.
-        wanted: Wanted,
-    },
-    /// Reports a property of a value as Redis would, for `OBJECT` and `MEMORY USAGE`.
-    About {
-        key: Bytes,
-        /// The property to report.
-        about: About,
-    },
-    /// Executes steps atomically.
-    Transact {
-        transaction: StepList,
-        /// The form of the reply.
-        form: Form,
-    },
-    /// Records the current values of keys, for `WATCH`.
-    Watch {
-        keys: Vec<Bytes>,
-        /// The shared set in which the values are recorded.
-        watched: Watched,
-    },
-    /// Executes the queued commands.
-    Execute {
-        queue: Queue,
-        /// The watched keys, which must be unchanged for the commands to run.
-        watched: Option<Watched>,
-    },
-}
-
-/// A request for one page of a `SCAN`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Page {
-    /// The cursor from the previous reply, or 0 to start a scan.
-    pub(super) cursor: u64,
-    /// The pattern that keys must match.
-    pub(super) pattern: Option<Bytes>,
-    /// Number of keys to examine.
-    pub(super) count: u64,
-    /// Whether the `TYPE` filter can match any key.
-    pub(super) any: bool,
-}
-
-/// A property of a value that `OBJECT` or `MEMORY` reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum About {
-    /// The name of the value's encoding.
-    Encoding,
-    /// The reference count.
-    References,
-    /// Seconds since the last access.
-    IdleTime,
-    /// The access frequency.
-    Frequency,
-    /// Memory usage in bytes.
-    Memory,
-}
-
-/// The unit of a time in a command or reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unit {
-    Seconds,
-    Milliseconds,
-}
-
-/// The keys that a call accesses, used to order the calls of a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Access {
-    /// Reads these keys.
-    Read(Vec<Bytes>),
-    /// Writes these keys.
-    Write(Vec<Bytes>),
-    /// May access any key.
-    Everything,
-}
-
-impl Access {
-    /// Returns whether the reply may be as large as the stored data.
-    pub(super) fn reads(&self) -> bool {
-        !matches!(self, Access::Write(_))
-    }
-}
-
-impl Call {
-    /// Creates a transaction with a single step.
-    pub(super) fn one(step: Step, form: Form) -> Call {
-        let transaction = StepList::one(step);
-        Call::Transact { transaction, form }
-    }
-
-    /// Returns the keys of a call that only looks up values or expiries, and `None` for any other.
-    pub(super) fn point_reads(&self) -> Option<&[Bytes]> {
-        match self {
-            Call::Get(key)
-            | Call::Length(key)
-            | Call::Kind(key)
-            | Call::Part { key, .. }
-            | Call::About { key, .. }
-            | Call::TimeLeft { key, .. } => Some(std::slice::from_ref(key)),
-            Call::GetMany(keys) | Call::Exists(keys) => Some(keys),
-            _ => None,
-        }
-    }
-
-    /// Returns the keys that the call accesses.
-    pub(super) fn access(&self) -> Access {
-        match self {
-            Call::Get(key)
-            | Call::Length(key)
-            | Call::Kind(key)
-            | Call::Part { key, .. }
-            | Call::About { key, .. }
-            | Call::TimeLeft { key, .. } => Access::Read(vec![key.clone()]),
-            Call::CommonSubsequence { keys, .. } => Access::Read(keys.to_vec()),
-            Call::Transact { transaction, .. } => {
-                let keys = transaction.keys().cloned().collect();
-                match transaction.only_reads() {
-                    true => Access::Read(keys),
-                    false => Access::Write(keys),
-                }
-            }
-            Call::GetMany(keys) | Call::Exists(keys) => Access::Read(keys.clone()),
-            Call::Set { key, .. }
-            | Call::Increment { key, .. }
-            | Call::Append { key, .. }
-            | Call::Expire { key, .. }
-            | Call::Persist(key) => Access::Write(vec![key.clone()]),
-            Call::SetMany(pairs) => {
-                Access::Write(pairs.iter().map(|(key, _)| key.clone()).collect())
-            }
-            Call::Remove(keys) => Access::Write(keys.clone()),
-            Call::Scan(_)
-            | Call::Count
-            | Call::CountBehind(_)
-            | Call::Keys(_)
-            | Call::RandomKey
-            | Call::Flush
-            | Call::Watch { .. }
-            | Call::Execute {
-                watched: Some(_), ..
-            } => Access::Everything,
-            Call::Execute { queue, .. } => Access::Write(queue.keys().cloned().collect()),
-        }
-    }
-}
-
 /// Returns a command's canonical name from the table, or [`UNKNOWN`].
 pub(super) fn name(words: &[Bytes]) -> &'static str {
     words
         .first()
-        .and_then(|name| table::find(name))
-        .map_or(UNKNOWN, |spec| spec.name)
+        .and_then(|name| commands::find(name))
+        .map_or(UNKNOWN, |it| it.name)
+}
+
+/// Returns whether a command changes the connection's user, protocol or subscriptions.
+pub(super) fn changes_connection(name: &[u8]) -> bool {
+    const NAMES: [[&str; 3]; 3] = [["auth", "hello", "reset"], SUBSCRIBE, channels::UNSUBSCRIBE];
+    name.len() > "get".len() && is_among(name, NAMES.as_flattened())
+}
+
+/// Returns whether a word is one of `names`, ignoring case.
+pub(super) fn is_among(word: &[u8], names: &[&str]) -> bool {
+    names
+        .iter()
+        .any(|name| name.as_bytes().eq_ignore_ascii_case(word))
 }
 
 /// Plans a command. Returns its name for the metrics ([`UNKNOWN`] if it is not in the table) and
@@ -329,31 +102,80 @@ pub(super) fn plan(words: &[Bytes], session: &mut Session) -> (&'static str, Act
     if name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:") {
         return (UNKNOWN, Action::Drop);
     }
-    let Some(spec) = table::find(name) else {
-        session.spoil();
-        return (UNKNOWN, Action::Answer(unknown(name, arguments)));
-    };
-    if !spec.takes(words.len()) {
-        session.spoil();
-        let refusal = match spec.name {
-            "exec" => transaction::abort(session, wrong_arity(spec.name)),
-            name => wrong_arity(name),
-        };
-        return (spec.name, Action::Answer(refusal));
+    let is_legacy = session.mode == Mode::Legacy;
+    let is_ordinary =
+        !(is_legacy || session.is_lost || session.backlog.is_some() || session.is_listening());
+    if is_ordinary && let Some((name, call)) = direct::plan(words, session.database) {
+        return (name, Action::Call(call));
     }
-    if session.is_lost && !connection::LEADS_BACK.contains(&spec.name) {
+    let (name, planned) = if is_legacy && let Some(spec) = legacy::find(name) {
+        (spec.name, legacy::plan(spec, words, session))
+    } else if !is_legacy && let Some(spec) = table::find(name) {
+        (spec.name, plan_own(spec, words, session))
+    } else if !is_legacy && let Some(spec) = tinykv_types::commands::find(name) {
+        let command = Command::new(words.to_vec(), session.database);
+        let admitted = admit(
+            spec.name,
+            spec.check_arity(words).map_err(Reply::Error),
+            session,
+        );
+        (
+            spec.name,
+            admitted.and_then(|()| submit(Ok(command), words, session)),
+        )
+    } else {
         session.spoil();
-        return (spec.name, Action::Answer(connection::lost(spec.name)));
+        (UNKNOWN, Err(unknown(name, arguments)))
+    };
+    (name, planned.unwrap_or_else(Action::Answer))
+}
+
+/// Plans a command of this store's table.
+fn plan_own(spec: &table::Spec, words: &[Bytes], session: &mut Session) -> Plan {
+    admit(spec.name, spec.check_arity(words), session)?;
+    // Scripts are queued by `submit`.
+    let is_queued = !transaction::IMMEDIATE.contains(&spec.name) && !spec.name.starts_with("eval");
+    match session.backlog.is_some() && is_queued {
+        true => transaction::queue_own(spec, words, session),
+        false => spec.run(words, session),
     }
-    let arguments = Arguments {
-        name: spec.name,
-        words: arguments,
+}
+
+/// Refuses a command that is malformed or not allowed in the connection's state, and fails the open
+/// transaction.
+fn admit(name: &str, arity: Result<(), Reply>, session: &mut Session) -> Result<(), Reply> {
+    let admitted = match arity {
+        Err(refusal) if name == "exec" => Err(transaction::abort(session, refusal)),
+        Err(refusal) => Err(refusal),
+        Ok(()) if session.is_lost && !connection::LEADS_BACK.contains(&name) => {
+            Err(connection::lost(name))
+        }
+        Ok(()) => channels::check_listening(name, session),
     };
-    let action = match session.queue.is_some() && !transaction::IMMEDIATE.contains(&spec.name) {
-        true => transaction::queue(spec, &arguments, session),
-        false => (spec.plan)(&arguments, session),
+    admitted.inspect_err(|_| session.spoil())
+}
+
+/// Queues a command for a leader, or makes it a job. `words` is the command as the client sent it.
+fn submit(command: Result<Command, Reply>, words: &[Bytes], session: &mut Session) -> Plan {
+    if session.backlog.is_some() {
+        let refused = |reply| Item::Action(Box::new(Action::Answer(reply)));
+        return transaction::queue(command.map_or_else(refused, Item::Command), words, session);
+    }
+    let may_block = tinykv_types::commands::find(&words[0]).is_some_and(|spec| {
+        spec.flags.contains(&"blocking")
+            && (spec.group != "stream" || words.iter().any(|word| is_among(word, &["block"])))
+    });
+    let work = if may_block {
+        Work::Blocking(command?)
+    } else {
+        Work::Command(command?)
     };
-    (spec.name, action.unwrap_or_else(Action::Answer))
+    let legacy = legacy::for_command(words, session);
+    Ok(Job {
+        legacy,
+        ..Job::new(work, words)
+    }
+    .into())
 }
 
 /// A command's arguments, whose number has been checked against its arity.
@@ -447,7 +269,14 @@ fn unknown(name: &[u8], arguments: &[Bytes]) -> Reply {
     if let Some(what) = missing::needs(name) {
         let name = told(name);
         return Reply::error(format!(
-            "unknown command '{name}': there are no {what} here, only strings"
+            "unknown command '{name}': TinyKV does not support {what}"
+        ));
+    }
+    if commands::find(name).is_some() {
+        return Reply::error(format!(
+            "unknown command '{}': this needs {}",
+            told(name),
+            legacy::UPGRADE
         ));
     }
     let mut beginning = String::new();

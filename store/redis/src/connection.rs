@@ -8,10 +8,12 @@
 
 mod commands;
 mod read_ahead;
+mod subscriptions;
 
 use std::future::poll_fn;
 use std::io;
 use std::mem::MaybeUninit;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -24,21 +26,25 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tinykv_process::process::Stop;
 use tinykv_process::security::{self, Accepted, Denial, STRANGER_TIME_MAX};
 use tinykv_tls::Stream;
+use tinykv_types::unit::Grants;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::RespServer;
-use super::command::{Call, Queue, Session};
+use super::command::{Call, Job, Session, Work};
+use super::jobs::{Link, Runner};
 use super::limits::{
     CALLS_PER_CONNECTION_MAX, COMMANDS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX,
     CONNECTION_BYTES_MIN, LAST_BYTES_MAX, LAST_BYTES_TIME_MAX, READ_AHEAD_BYTES_MAX,
     ROOM_LOOK_INTERVAL, ROOM_WAIT_MAX,
 };
 use super::pipeline::{Number, Pipeline};
+use super::pubsub::Subscriber;
 use super::reply::{Protocol, Reply};
 use super::splitter::Splitter;
-use commands::PendingLogin;
+use super::units::Attachments;
+use commands::Deferred;
 use read_ahead::{Input, ReadAhead};
 
 /// Size of the read buffer.
@@ -52,20 +58,50 @@ const WRITE_BYTES_AT_FIRST: usize = 4 << 10;
 const READS_PER_BUDGET_UNIT: usize = 4;
 
 /// The calls of a connection that are in flight.
-type Calls<'a> = FuturesUnordered<BoxFuture<'a, (Number, Reply)>>;
+type Calls<'a> = FuturesUnordered<BoxFuture<'a, (Number, Finished)>>;
+
+/// The result of a call.
+enum Finished {
+    Call(Reply),
+    /// See [`Runner::run`].
+    Jobs(Vec<Reply>),
+}
 
 /// Serves a connection until either side closes it.
-pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop: Stop) {
-    let mut connection = Connection::new(&server, &accepted.session);
+pub(super) async fn serve(
+    server: Arc<RespServer>,
+    accepted: Accepted,
+    address: SocketAddr,
+    stop: Stop,
+) {
+    let (link, certified) = (Link::default(), accepted.session.clone());
+    let mut calls = Calls::new();
+    exchange(
+        Connection::new(&server, &certified, &link, address),
+        accepted,
+        &mut calls,
+        stop,
+    )
+    .await;
+    // A unit in flight may commit, and its messages must then be published.
+    link.closing.request();
+    while calls.next().await.is_some() {}
+}
+
+async fn exchange<'a>(
+    mut connection: Connection<'a>,
+    mut accepted: Accepted,
+    calls: &mut Calls<'a>,
+    stop: Stop,
+) {
     let stream = &mut accepted.stream;
     let mut patience = pin!(sleep(STRANGER_TIME_MAX));
-    let mut verdict = None;
-    let mut calls = Calls::new();
+    let (mut verdict, mut greeting) = (None, None);
     let mut stopped = pin!(stop.requested());
     let mut stopping = false;
     loop {
         connection.catch_up();
-        connection.advance(&mut calls);
+        connection.advance(calls);
         for _ in 0..std::mem::take(&mut connection.reads_at_once) / READS_PER_BUDGET_UNIT {
             consume_budget().await;
         }
@@ -76,12 +112,14 @@ pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop:
         let looks = connection.waits_for_room(input);
         let wake_at = decide_at.or_else(|| looks.then(|| Instant::now() + ROOM_LOOK_INTERVAL));
         verdict = verdict.or_else(|| connection.check_login());
+        greeting = greeting.or_else(|| connection.greet_stores());
         let is_stranger = connection.stranger_bytes.is_some();
         tokio::select! {
             Some(caller) = OptionFuture::from(verdict.as_mut()) => {
                 verdict = None;
                 connection.on_login(caller);
             }
+            Some(()) = OptionFuture::from(greeting.as_mut()) => greeting = None,
             () = &mut patience, if is_stranger => {
                 connection.caller.refused("connect", Denial::Stranger);
                 return;
@@ -91,10 +129,11 @@ pub(super) async fn serve(server: Arc<RespServer>, mut accepted: Accepted, stop:
                     return;
                 }
             }
-            Some((number, reply)) = calls.next() => connection.pipeline.end(number, reply),
+            Some((number, finished)) = calls.next() => connection.end(number, finished),
             () = &mut stopped, if !stopping => {
                 stopping = true;
                 connection.reading = false;
+                connection.link.closing.request();
             }
             Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => {}
         }
@@ -131,7 +170,17 @@ struct Connection<'a> {
     /// does not need to.
     stranger_bytes: Option<usize>,
     /// The login whose secret is being verified. Reading pauses until it completes.
-    login: Option<PendingLogin>,
+    login: Option<Deferred>,
+    /// The command that waits for all earlier replies. Parsing pauses until it has run.
+    held: Option<Deferred>,
+    link: &'a Link,
+    /// Whether a blocking command is running.
+    is_blocked: bool,
+    subscriber: Subscriber,
+    /// The grants against which the subscriptions were last checked.
+    checked_grants: Option<Grants>,
+    /// Whether the caller has lost the grant for a subscription.
+    is_revoked: bool,
     /// Whether the TLS layer has flushed everything written to it.
     is_flushed: bool,
     ahead: ReadAhead,
@@ -152,21 +201,33 @@ struct Connection<'a> {
 }
 
 impl<'a> Connection<'a> {
-    fn new(server: &'a RespServer, certified: &'a security::Session) -> Connection<'a> {
+    fn new(
+        server: &'a RespServer,
+        certified: &'a security::Session,
+        link: &'a Link,
+        address: SocketAddr,
+    ) -> Connection<'a> {
         server.figures.on_open();
+        let session = Session {
+            id: server.next_id(),
+            user: certified.name().map(str::to_owned),
+            shared: Arc::clone(&server.shared),
+            ..Session::default()
+        };
+        server.shared.clients.add(&session, address);
         Connection {
             server,
-            session: Session {
-                id: server.next_id(),
-                user: certified.name().map(str::to_owned),
-                scripts: Arc::clone(&server.scripts),
-                clock: server.clock.clone(),
-                ..Session::default()
-            },
+            session,
             certified,
             caller: certified.clone(),
             stranger_bytes: certified.check_known().err().map(|_| 0),
             login: None,
+            held: None,
+            link,
+            is_blocked: false,
+            subscriber: server.stores.hub.subscriber(),
+            checked_grants: None,
+            is_revoked: false,
             is_flushed: true,
             ahead: ReadAhead::default(),
             splitter: Splitter::default(),
@@ -183,20 +244,54 @@ impl<'a> Connection<'a> {
     /// Starts calls, takes those that have finished and encodes their replies, until all remaining
     /// calls have to wait.
     fn advance(&mut self, calls: &mut Calls<'a>) {
-        let server = self.server;
         loop {
             self.encode();
             while let Some((number, call)) = self.begin() {
-                calls.push(async move { (number, server.perform(call).await) }.boxed());
+                calls.push(self.start(number, call));
             }
             let running = self.pipeline.running();
             // This registers no waker. The caller polls the calls again before it waits.
-            while let Some(Some((number, reply))) = calls.next().now_or_never() {
-                self.pipeline.end(number, reply);
+            while let Some(Some((number, finished))) = calls.next().now_or_never() {
+                self.end(number, finished);
             }
             if self.pipeline.running() == running {
                 return;
             }
+        }
+    }
+
+    /// Returns the future of a call. The caller and the protocol are those of its command, because
+    /// commands that change them are held.
+    fn start(&mut self, number: Number, call: Call) -> BoxFuture<'a, (Number, Finished)> {
+        let (server, protocol) = (self.server, self.session.protocol);
+        let Call::Job(first) = call else {
+            return async move { (number, Finished::Call(server.perform(call, protocol).await)) }
+                .boxed();
+        };
+        self.is_blocked = matches!(first.work, Work::Blocking(_));
+        let jobs = Job::batch(first, self.pipeline.waiting());
+        let runner = Runner {
+            server,
+            link: self.link,
+            caller: self.caller.clone(),
+            protocol,
+            attachments: Attachments::default(),
+        };
+        runner
+            .run(jobs)
+            .map(move |replies| (number, Finished::Jobs(replies)))
+            .boxed()
+    }
+
+    fn end(&mut self, number: Number, finished: Finished) {
+        self.is_blocked = false;
+        match finished {
+            Finished::Call(reply) => self.pipeline.end(number, reply),
+            Finished::Jobs(replies) if replies.is_empty() => {
+                self.reading = false;
+                self.pipeline.abandon(number);
+            }
+            Finished::Jobs(replies) => self.pipeline.end_batch(number, replies),
         }
     }
 
@@ -220,12 +315,17 @@ impl<'a> Connection<'a> {
 
     /// Encodes the replies that are ready to be sent.
     fn encode(&mut self) {
-        while self.out.len() < CONNECTION_BYTES_MAX {
+        self.drain_pushes();
+        while self.out.len() < CONNECTION_BYTES_MAX && self.subscriber.may_reply() {
             let Some(answer) = self.pipeline.next_answer() else {
                 break;
             };
-            if let Reply::Error(text) = &answer.reply {
-                self.server.figures.on_error(text);
+            match &answer.reply {
+                Reply::Error(text) | Reply::Refused(text) => self.server.figures.on_error(text),
+                Reply::Encoded(bytes) if bytes.starts_with(b"-") => {
+                    self.server.figures.on_error("ERR")
+                }
+                _ => {}
             }
             if self.out.capacity() == 0 {
                 let expected = answer.reply.size() + self.pipeline.bytes();
@@ -247,10 +347,15 @@ impl<'a> Connection<'a> {
         !self.out.is_empty() || !self.is_flushed
     }
 
+    /// Returns whether a parsed command keeps further ones from being parsed.
+    fn is_paused(&self) -> bool {
+        self.login.is_some() || self.held.is_some()
+    }
+
     /// Returns whether the per-connection limits allow another command.
     fn takes_more(&self) -> bool {
         self.reading
-            && self.login.is_none()
+            && !self.is_paused()
             && self.pipeline.len() < COMMANDS_PER_CONNECTION_MAX
             && self.pipeline.bytes() + self.out.len() < CONNECTION_BYTES_MAX
     }
@@ -275,7 +380,7 @@ impl<'a> Connection<'a> {
             && !self.has_output()
             && self.pipeline.running() == 0
             && self.reading
-            && self.login.is_none();
+            && !self.is_paused();
         if !waits {
             self.waits_since = None;
             return false;
@@ -296,7 +401,7 @@ impl<'a> Connection<'a> {
         input: Option<Input>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        let (mut stream, mut progress) = (Pin::new(stream), Poll::Pending);
+        let (mut stream, mut progress) = (Pin::new(stream), self.poll_pushes(context)?.map(Ok));
         while !self.out.is_empty()
             && let Poll::Ready(written) = stream.as_mut().poll_write(context, &self.out)?
         {
@@ -338,7 +443,7 @@ impl<'a> Connection<'a> {
 
     /// Updates the server's total with this connection's memory usage.
     fn count(&mut self) {
-        let queued = self.session.queue.as_ref().map_or(0, Queue::bytes);
+        let queued = self.session.bytes() + self.held.as_ref().map_or(0, Deferred::bytes);
         let unsplit = self.ahead.bytes() + self.splitter.held();
         let holds = unsplit + self.pipeline.bytes() + self.out.capacity() + queued;
         if holds == self.counted {
@@ -356,6 +461,7 @@ impl Drop for Connection<'_> {
     fn drop(&mut self) {
         self.server.recount(self.counted, 0);
         self.server.turn.lock().end(self.session.id);
+        self.server.shared.clients.remove(self.session.id);
         self.server.figures.on_close();
     }
 }

@@ -19,6 +19,8 @@ pub(super) struct Figures {
     accepted: Counter,
     /// Number of connections rejected because of the connection limit.
     refused: Counter,
+    /// Number of connections that wait in a blocking command.
+    blocked: Gauge,
     commands: Family<Named, Counter>,
     /// The sum of `commands`.
     commands_total: AtomicU64,
@@ -36,6 +38,15 @@ struct Named {
 struct Kind {
     /// The error's category, derived from its first word.
     kind: &'static str,
+}
+
+/// Counts a connection as blocked until it is dropped.
+pub(super) struct BlockedGuard<'a>(&'a Gauge);
+
+impl Drop for BlockedGuard<'_> {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
 }
 
 impl Figures {
@@ -77,6 +88,11 @@ impl Figures {
         self.refused.inc();
     }
 
+    pub(super) fn on_block(&self) -> BlockedGuard<'_> {
+        self.blocked.inc();
+        BlockedGuard(&self.blocked)
+    }
+
     pub(super) fn on_command(&self, command: &'static str) {
         self.commands.get_or_create(&Named { command }).inc();
         self.commands_total.fetch_add(1, Ordering::Relaxed);
@@ -97,6 +113,7 @@ impl Figures {
     /// Copies the counters that `INFO` reports into `facts`.
     pub(super) fn tell(&self, facts: &mut Facts) {
         facts.connections = u64::try_from(self.connections.get()).unwrap_or(0);
+        facts.blocked = u64::try_from(self.blocked.get()).unwrap_or(0);
         facts.connections_total = self.accepted.get();
         facts.connections_refused = self.refused.get();
         facts.commands_total = self.commands_total.load(Ordering::Relaxed);

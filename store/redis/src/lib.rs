@@ -6,64 +6,66 @@
 //! `redis-cli` sets. A point read that this store can answer without waiting bypasses the client,
 //! through [`LocalReads`].
 //!
+//! From cluster version 6 on, all commands on keys but plain reads and puts are [`units`], which the
+//! leaders execute.
+//!
 //! # Modules, from the wire inward
 //!
-//! * `splitter`, `inline`, `number`: parse bytes into commands, with size limits and no I/O.
-//! * `command`, `glob`: turn a command's words into a reply or a call. No I/O.
+//! * `splitter`, `inline`: parse bytes into commands, with size limits and no I/O.
+//! * `command`: turns a command's words into a reply or a call. No I/O.
 //! * `access`: handles logins and checks the grants that a call needs.
 //! * `pipeline`: decides which commands of a connection run concurrently, and orders the replies.
 //!   No I/O.
-//! * `scripts`: recognizes the scripts that clients send.
 //! * `local`: answers point reads from this store's own regions while they are parsed.
-//! * `perform`, `look`, `scan`, `cursors`, `lcs`: execute calls through the client.
-//! * `transact`, `parts`: submit transactions to the leaders, atomically or region by region.
+//! * `perform`, `look`, `keyspace`, `scan`, `cursors`, `internal`: execute calls through the client.
+//! * `jobs`, [`units`], `library`: execute units, blocking commands and scripts.
+//! * [`pubsub`]: delivers messages to the subscribers of all stores.
+//! * `legacy`: executes commands on strings without units.
 //! * `reply`, `refusal`: replies and errors, in RESP2 or, after `HELLO 3`, RESP3.
-//! * `limits`, `turn`, `connection`, `figures` and [`RespServer`]: manage the sockets.
+//! * `limits`, `turn`, `connection`, `clients`, `figures` and [`RespServer`]: manage the sockets.
 //!
 //! # Guarantees
 //!
 //! * Replies mean the same as in the other interfaces. Success means that the write is durable on a
 //!   majority, `-UNDETERMINED` that its outcome is unknown, and `-PARTIAL` that only some keys were
 //!   written. Any other error means that nothing was changed. The connection stays usable after
-//!   each of them. The server never resends a command on a client's behalf.
+//!   each of them. The server resends only units, which still run once.
 //! * Single commands are linearizable. Unlike in Redis, `MSET`, `MGET`, `DEL` and `EXISTS` are
 //!   atomic only within each region, and their error reports how much was applied. `EXEC`,
-//!   `MSETNX`, `RENAME` and `COPY` are atomic: they use one log entry, or locks if the keys span
+//!   scripts and other units are atomic: they use one log entry, or locks if the keys span
 //!   several regions. Each `SCAN` reply is a snapshot, and every key that exists throughout the
 //!   scan is returned exactly once.
 //! * Replies are sent in command order, and each is the same as if the connection's commands had
-//!   run sequentially. Pipelined commands on different keys run concurrently, so another connection
-//!   may observe the later one first.
+//!   run sequentially. Pipelined plain reads and puts of different keys run concurrently, so another
+//!   connection may observe the later one first. Nothing overtakes a unit or is overtaken by one.
 //! * Memory is allocated only for bytes received, never for an announced length. See `limits` for
 //!   the behavior at each limit.
-//!
-//! # Not supported
-//!
-//! Data types other than strings, scripts other than lock scripts, publish and subscribe, multiple
-//! databases, and the Redis Cluster protocol, which is not needed.
 
 mod splitter;
 
 mod inline;
-mod number;
 
 mod access;
 mod clock;
 mod command;
-mod glob;
 
 mod pipeline;
 
-mod scripts;
+pub mod pubsub;
+
+mod jobs;
+mod library;
+pub mod units;
 
 mod cursors;
-mod lcs;
+mod internal;
+mod keyspace;
 mod local;
 mod look;
-mod parts;
 mod perform;
 mod scan;
-mod transact;
+
+mod legacy;
 
 mod refusal;
 mod reply;
@@ -71,6 +73,7 @@ mod reply;
 mod limits;
 mod turn;
 
+mod clients;
 mod connection;
 mod figures;
 
@@ -79,39 +82,55 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tinykv_client::RawClient;
+use tinykv_command::Operation;
 use tinykv_env::Env;
 use tinykv_process::accept::{Acceptor, listen};
 use tinykv_process::descriptors;
 use tinykv_process::failure::Failure;
 use tinykv_process::memory::Memory;
 use tinykv_process::process::Stop;
-use tinykv_process::security::Guard;
+use tinykv_process::security::{Guard, Session};
 use tinykv_process::spawn::Tasks;
+use tinykv_types::unit::Unit;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use command::{Call, Facts};
+use command::{Action, Call, Facts, Mode, Shared};
 use cursors::Cursors;
 use figures::Figures;
-use limits::{CALLS_MAX, CONNECTIONS_MAX};
+use library::Library;
+use limits::{
+    CALLS_MAX, CONNECTIONS_MAX, MESSAGE_SLACK_BYTES, ROOM_LOOK_INTERVAL, VERSION_WAIT_MAX,
+    WAITS_MAX,
+};
 use perform::Stores;
-use reply::Reply;
-use scripts::Scripts;
+use pubsub::Kind;
+use reply::{Protocol, Reply};
 use turn::Turn;
+use units::{Attachments, Sender};
 
-pub use clock::{Clock, Times};
+pub use clock::Clock;
+pub use legacy::Multi;
 pub use local::{LocalReads, WouldWait};
-pub use transact::Multi;
 
 /// The TCP keepalive time for idle client connections.
 const KEEPALIVE: Duration = Duration::from_secs(300);
+
+/// A store's knowledge of its cluster's settings.
+pub trait ClusterSettings: std::fmt::Debug + Send + Sync {
+    /// Returns the cluster version in force, or `None` if the store has never learned it.
+    fn version(&self) -> Option<u32>;
+
+    /// Returns the number of replicas of a region, if it is known.
+    fn replicas(&self) -> Option<u32>;
+}
 
 /// The dependencies and settings that a server receives from its process.
 #[derive(Debug)]
@@ -120,6 +139,8 @@ pub struct ServerParts {
     pub client: RawClient,
     /// The shortcut for reads of the regions that this store leads.
     pub local: Arc<dyn LocalReads>,
+    /// The access to the subscribers of all stores.
+    pub hub: pubsub::Hub,
     /// Id of the store.
     pub store: u64,
     /// Id of the store's cluster.
@@ -135,6 +156,12 @@ pub struct ServerParts {
     pub memory: Memory,
     /// Whether `FLUSHALL` and `FLUSHDB` are allowed.
     pub allows_flush: bool,
+    /// Whether scripts are allowed.
+    pub allows_scripts: bool,
+    /// Maximum size of a request to a store.
+    pub message_bytes_max: usize,
+    /// The source of the cluster version.
+    pub settings: Arc<dyn ClusterSettings>,
     /// The execution mode of `EXEC`.
     pub multi: Multi,
 }
@@ -186,17 +213,20 @@ pub struct RespServer {
     stores: Stores,
     /// See [`ServerParts::local`].
     local: Arc<dyn LocalReads>,
-    /// The cache of scripts that clients have sent.
-    scripts: Arc<Scripts>,
-    clock: Clock,
+    shared: Arc<Shared>,
+    settings: Arc<dyn ClusterSettings>,
     env: Arc<dyn Env>,
     memory: Memory,
+    /// See [`Facts::memory_peak_bytes`].
+    memory_peak: AtomicU64,
     store: u64,
     cluster: u64,
     port: u16,
     started: Instant,
     /// Limits the number of calls in flight.
     calls: Semaphore,
+    /// Limits the number of wait requests in flight.
+    waits: Semaphore,
     /// Limits the number of open connections.
     connections: Arc<Semaphore>,
     /// Number of connections so far, used to allocate their ids.
@@ -215,7 +245,30 @@ impl RespServer {
     /// Creates a server for the connections that `listener` will accept.
     pub fn new(listener: &Listener, parts: ServerParts) -> RespServer {
         let connections_max = CONNECTIONS_MAX.min(descriptors::shares().resp);
+        let sender = Sender::of_store(
+            parts.client.clone(),
+            Arc::clone(&parts.env),
+            parts.clock.clone(),
+            parts.message_bytes_max,
+        );
+        let shared = Arc::new(Shared {
+            clock: parts.clock,
+            refuses_scripts: !parts.allows_scripts,
+            transaction_bytes_max: sender
+                .message_bytes_max()
+                .saturating_sub(MESSAGE_SLACK_BYTES),
+            ..Shared::default()
+        });
+        let library = Library::new(parts.client.clone());
+        let (flush, legacy) = (library.flusher(), Arc::clone(&shared));
+        parts.hub.on_flush_scripts(move || {
+            flush();
+            legacy.scripts.clear();
+        });
         let stores = Stores {
+            sender,
+            library,
+            hub: parts.hub,
             client: parts.client,
             env: Arc::clone(&parts.env),
             cursors: Mutex::new(Cursors::new(parts.env.random_u64())),
@@ -226,15 +279,17 @@ impl RespServer {
         RespServer {
             stores,
             local: parts.local,
-            scripts: Arc::default(),
-            clock: parts.clock,
+            shared,
+            settings: parts.settings,
             env: parts.env,
             memory: parts.memory,
+            memory_peak: AtomicU64::new(0),
             store: parts.store,
             cluster: parts.cluster,
             port: listener.address.port(),
             started: Instant::now(),
             calls: Semaphore::new(CALLS_MAX),
+            waits: Semaphore::new(WAITS_MAX),
             connections: Arc::new(Semaphore::new(connections_max)),
             connected: AtomicU64::new(0),
             bytes: AtomicUsize::new(0),
@@ -263,20 +318,27 @@ impl RespServer {
             guard,
             ..
         } = listener;
+        // A new store would otherwise refuse its first clients because of its cluster version.
+        while self.settings.version().is_none()
+            && self.started.elapsed() < VERSION_WAIT_MAX
+            && !stop.is_requested()
+        {
+            sleep(ROOM_LOOK_INTERVAL).await;
+        }
         let mut handshakes = FuturesUnordered::new();
         loop {
             tokio::select! {
                 stream = acceptor.next(|| {}), if handshakes.len() < guard.handshakes_max() => {
-                    if let Some(permit) = self.admit(&stream) {
+                    if let (Some(permit), Ok(address)) = (self.admit(&stream), stream.peer_addr()) {
                         let accepted = Arc::clone(&guard).accept(stream);
-                        handshakes.push(async move { (accepted.await, permit) });
+                        handshakes.push(async move { (accepted.await, address, permit) });
                     }
                 }
-                Some((accepted, permit)) = handshakes.next() => {
+                Some((accepted, address, permit)) = handshakes.next() => {
                     let Some(accepted) = accepted else { continue };
                     let (server, stop) = (Arc::clone(&self), stop.clone());
                     tasks.spawn("resp connection", async move {
-                        connection::serve(server, accepted, stop).await;
+                        connection::serve(server, accepted, address, stop).await;
                         drop(permit);
                     });
                 }
@@ -296,11 +358,70 @@ impl RespServer {
     }
 
     /// Executes a call, waiting first if too many calls are in flight.
-    async fn perform(&self, call: Call) -> Reply {
-        let permit = self.calls.acquire().await;
-        let reply = perform::perform(&self.stores, call).await;
-        drop(permit);
-        reply
+    async fn perform(&self, call: Call, protocol: Protocol) -> Reply {
+        let _permit = self.calls.acquire().await;
+        if call.point_reads().is_none() {
+            return perform::perform(&self.stores, call).await;
+        }
+        // A unit finds the type without transferring the value.
+        if matches!(call, Call::Kind(_))
+            && self.mode() == Mode::Units
+            && let Some(reply) = self.read_as_unit(&call, protocol).boxed().await
+        {
+            return reply;
+        }
+        match perform::read(&self.stores.client, &call).await {
+            Err(refusal @ Reply::Refused(_)) if self.mode() != Mode::Legacy => self
+                .read_as_unit(&call, protocol)
+                .boxed()
+                .await
+                .unwrap_or(refusal),
+            Ok(reply) | Err(reply) => reply,
+        }
+    }
+
+    /// Executes an authorized point read whose keys may hold collections.
+    async fn read_as_unit(&self, call: &Call, protocol: Protocol) -> Option<Reply> {
+        let command = command::command_of(call)?;
+        let unit = Unit {
+            commands: vec![command.words],
+            database: command.database,
+            protocol,
+            ..Unit::default()
+        };
+        let sent = self
+            .stores
+            .sender
+            .run_one(unit, &Attachments::default())
+            .await;
+        Some(jobs::only_reply(sent).map_or_else(|error| error, Reply::Encoded))
+    }
+
+    fn mode(&self) -> Mode {
+        match self.settings.version() >= Some(Operation::EFFECTS_FROM) {
+            false => Mode::Legacy,
+            true if self.shared.clock.placement().is_none() => Mode::TimeUnknown,
+            true => Mode::Units,
+        }
+    }
+
+    /// Turns an action that reports on this store into a reply or a call.
+    fn resolve(&self, action: Action, caller: &Session) -> Action {
+        match action {
+            Action::Info(sections) => {
+                let text = self.facts().text(&sections);
+                let may_count = access::check(&Call::CountBehind(String::new()), caller).is_ok();
+                match sections.have("keyspace") && may_count {
+                    true => Action::Call(Call::CountBehind(text)),
+                    false => Action::Answer(Reply::Text(text)),
+                }
+            }
+            Action::Time => Action::Answer(self.time()),
+            Action::Replicas => Action::Answer(Reply::count(
+                self.settings.replicas().map_or(0, |all| all / 2).into(),
+            )),
+            other => other,
+        }
     }
 
     fn next_id(&self) -> u64 {
@@ -310,6 +431,15 @@ impl RespServer {
     /// Returns whether the total memory of all connections is below the limit.
     fn has_room(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) < self.bytes_max
+    }
+
+    /// Returns whether the limit is exceeded by more than a large transaction needs. Open transactions keep
+    /// their memory after their turn, so pausing them would not bound it.
+    fn is_overdrawn(&self) -> bool {
+        self.bytes
+            .load(Ordering::Relaxed)
+            .saturating_sub(self.bytes_max)
+            > 3 * self.shared.transaction_bytes_max
     }
 
     /// Adjusts the total for a connection whose memory usage changed from `before` to `now` bytes.
@@ -331,12 +461,17 @@ impl RespServer {
     }
 
     fn facts(&self) -> Facts {
+        let memory_bytes = self.memory.resident();
+        let peak = self.memory_peak.fetch_max(memory_bytes, Ordering::Relaxed);
         let mut facts = Facts {
             store: self.store,
             cluster: self.cluster,
             port: self.port,
             uptime_seconds: self.started.elapsed().as_secs(),
-            memory_bytes: self.memory.resident(),
+            memory_bytes,
+            memory_peak_bytes: peak.max(memory_bytes),
+            channels: self.stores.hub.local_count(Kind::Channel),
+            patterns: self.stores.hub.local_count(Kind::Pattern),
             multi: self.stores.multi,
             ..Facts::default()
         };

@@ -16,6 +16,16 @@ pub(super) const CALLS_PER_CONNECTION_MAX: usize = 64;
 /// Maximum number of concurrent calls across all connections.
 pub(super) const CALLS_MAX: usize = 4_096;
 
+/// Maximum number of concurrent wait requests of blocked commands. It is half the streams of a connection
+/// between stores. Further commands poll their keys.
+pub(super) const WAITS_MAX: usize = 2_048;
+
+/// The part of a message that a transaction leaves for watched keys and grants.
+pub(super) const MESSAGE_SLACK_BYTES: usize = 1 << 20;
+
+/// Maximum time that a new store delays its first connections to learn the cluster version.
+pub(super) const VERSION_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// Maximum bytes of commands and replies per connection. At the limit, reading pauses and no
 /// further call starts. The replies to in-flight reads are estimated from earlier ones. A single
 /// command or reply may exceed the limit.

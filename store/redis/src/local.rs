@@ -30,7 +30,7 @@ pub trait LocalReads: fmt::Debug + Send + Sync {
 }
 
 /// The error of a read that needs an ordinary call, for example because another store leads the
-/// region, the key is locked or its block is on the disk.
+/// region, the key is locked or holds a collection, or its block is on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the read cannot be answered at once")]
 pub struct WouldWait;
@@ -42,7 +42,7 @@ pub(super) fn answer(local: &dyn LocalReads, call: &Call) -> Result<Reply, Would
         Call::Length(key) => perform::length(local.get(key)?),
         Call::Part { key, start, end } => look::substring(local.get(key)?, *start, *end),
         Call::About { key, about } => look::property(key, local.get(key)?, *about),
-        Call::Kind(key) => perform::kind(local.expiry(key)?),
+        Call::Kind(key) => perform::kind(local.get(key)?),
         Call::TimeLeft { key, unit } => perform::time_left(local.expiry(key)?, *unit),
         Call::Exists(keys) if keys.len() == 1 => {
             Reply::flag(local.expiry(&keys[0])? != Expiry::NotFound)

@@ -1,14 +1,18 @@
-//! Executes the calls that search or count keys, or that derive a result from a value.
+//! Executes the calls on all keys or channels, and derives replies from a value.
 
 use bytes::Bytes;
-use tinykv_client::{Direction, RawClient, Scan};
+use tinykv_client::{Error, RawClient, Scan};
+use tinykv_keys::Database;
+use tinykv_types::number;
 use tokio::time::{Instant, timeout};
 
-use super::command::{About, Call, part};
+use super::command::{About, Call, ChannelQuery};
+use super::keyspace::Keyspace;
 use super::limits::{ANSWER_BYTES_MAX, COUNT_AGE_MAX, COUNT_TIME_MAX};
-use super::perform::{Outcome, Stores, get, refused};
+use super::perform::{Outcome, Stores, refused, value};
+use super::pubsub::{Hub, Refusal};
 use super::reply::Reply;
-use super::{glob, lcs, number, scan};
+use super::{legacy, refusal, scan};
 
 /// The overhead in bytes assumed for each key-value pair.
 const PAIR_COST_BYTES: usize = 32;
@@ -17,32 +21,59 @@ pub(super) async fn perform(stores: &Stores, call: Call) -> Outcome {
     let client = &stores.client;
     match call {
         Call::Scan(page) => scan::page(stores, page).await,
-        Call::Count => {
-            let count = client.count(Bytes::new(), Bytes::new()).await;
-            count.map(Reply::count).map_err(refused)
-        }
+        Call::Count(keyspace) => keyspace
+            .count(client)
+            .await
+            .map(Reply::count)
+            .map_err(refused),
         Call::CountBehind(text) => Ok(keyspace(stores, text).await),
-        Call::Keys(pattern) => keys(client, &pattern).await,
-        Call::RandomKey => random_key(client, stores.env.random_u64()).await,
-        Call::Flush if !stores.allows_flush => Err(Reply::error(
+        Call::Keys(keyspace, pattern) => {
+            let keys = keyspace.matching(client, &pattern, ANSWER_BYTES_MAX).await;
+            keys.map_err(refusal::of_unit)?.map(bulks).ok_or_else(|| {
+                Reply::error(format!(
+                    "the answer would take more than {ANSWER_BYTES_MAX} bytes; use SCAN"
+                ))
+            })
+        }
+        Call::RandomKey(keyspace) => keyspace
+            .random(client, stores.env.as_ref())
+            .await
+            .map(value)
+            .map_err(refused),
+        Call::Flush(_) if !stores.allows_flush => Err(Reply::error(
             "removing all keys is not allowed; start the store with --resp-flush on",
         )),
-        Call::Flush => match client.delete_range(Bytes::new(), Bytes::new()).await {
-            Ok(()) => Ok(Reply::Simple("OK")),
-            Err(error) => Err(refused(error.error)),
-        },
-        Call::Part { key, start, end } => Ok(substring(get(client, key).await?, start, end)),
-        Call::About { key, about } => Ok(property(&key, get(client, key.clone()).await?, about)),
-        Call::CommonSubsequence {
-            keys: [left, right],
-            wanted,
-        } => {
-            let left = get(client, left).await?.unwrap_or_default();
-            let right = get(client, right).await?.unwrap_or_default();
-            Ok(lcs::answer(&left, &right, wanted))
-        }
-        other => unreachable!("{other:?} is carried out elsewhere"),
+        Call::Flush(keyspace) => keyspace
+            .flush(client)
+            .await
+            .map(|()| Reply::Simple("OK"))
+            .map_err(refused),
+        Call::Script(call) => stores.library.perform(call, &stores.hub).await,
+        Call::Channels(query) => channels(&stores.hub, query)
+            .await
+            .map_err(|it| Reply::error(it.to_string())),
+        other => legacy::perform(stores, other).await,
     }
+}
+
+async fn channels(hub: &Hub, query: ChannelQuery) -> Result<Reply, Refusal> {
+    Ok(match query {
+        ChannelQuery::Names(kind, pattern) => bulks(hub.channels(kind, pattern).await?),
+        ChannelQuery::Subscribers(kind, names) => {
+            let counts = hub.subscriber_counts(kind, names.clone()).await?;
+            let pairs = names.into_iter().zip(counts);
+            Reply::Array(
+                pairs
+                    .flat_map(|(name, count)| [Reply::Bulk(name), Reply::count(count)])
+                    .collect(),
+            )
+        }
+        ChannelQuery::Patterns => Reply::count(hub.pattern_count().await?),
+    })
+}
+
+pub(super) fn bulks(names: Vec<Bytes>) -> Reply {
+    Reply::Array(names.into_iter().map(Reply::Bulk).collect())
 }
 
 /// The cached key count for `INFO`.
@@ -50,8 +81,8 @@ pub(super) async fn perform(stores: &Stores, call: Call) -> Outcome {
 pub(super) struct Counted {
     /// The time at which the last count started.
     at: Option<Instant>,
-    /// The number of keys, or `None` if counting failed or timed out.
-    keys: Option<u64>,
+    /// The lines of the section, or `None` if counting failed or timed out.
+    keys: Option<String>,
 }
 
 /// Appends the keyspace section to `text` if the keys can be counted quickly. The count is cached,
@@ -63,83 +94,60 @@ async fn keyspace(stores: &Stores, text: String) -> Reply {
         if !is_fresh {
             counted.at = Some(Instant::now());
         }
-        is_fresh.then_some(counted.keys)
+        is_fresh.then(|| counted.keys.clone())
     };
     let keys = match known {
         Some(keys) => keys,
         None => {
-            let count = stores.client.count(Bytes::new(), Bytes::new());
+            let count = count_databases(&stores.client);
             let keys = timeout(COUNT_TIME_MAX, count).await;
             let keys = keys.ok().and_then(Result::ok);
-            stores.counted.lock().keys = keys;
+            stores.counted.lock().keys.clone_from(&keys);
             keys
         }
     };
-    let keys = match keys {
-        None => return Reply::Text(text),
-        Some(0) => String::new(),
-        Some(keys) => format!("db0:keys={keys},expires=0,avg_ttl=0\r\n"),
+    let Some(keys) = keys else {
+        return Reply::Text(text);
     };
     let between = if text.is_empty() { "" } else { "\r\n" };
     Reply::Text(format!("{text}{between}# Keyspace\r\n{keys}"))
 }
 
-async fn keys(client: &RawClient, pattern: &Bytes) -> Outcome {
-    let mut found = client.scan(Scan {
+/// Returns a line for each database that has keys.
+async fn count_databases(client: &RawClient) -> Result<String, Error> {
+    let mut others = client.scan(Scan {
         keys_only: true,
-        ..Scan::prefix(glob::prefix(pattern))
+        limit: Some(1),
+        ..Scan::prefix(Database::RESERVED)
     });
-    let (mut keys, mut bytes) = (Vec::new(), 0);
-    while let Some((key, _)) = found.next().await.map_err(refused)? {
-        if glob::matches(pattern, &key) {
-            bytes += key.len() + PAIR_COST_BYTES;
-            keys.push(Reply::Bulk(key));
-        }
-        if bytes > ANSWER_BYTES_MAX {
-            return Err(Reply::error(format!(
-                "the answer would take more than {ANSWER_BYTES_MAX} bytes; use SCAN"
-            )));
+    let used = others
+        .next()
+        .await?
+        .map_or(1, |_| i64::from(Database::COUNT));
+    let mut lines = String::new();
+    for database in (0..used).filter_map(Database::new) {
+        let keys = Keyspace::Database(database).count(client).await?;
+        if keys > 0 {
+            lines.push_str(&format!("db{database}:keys={keys},expires=0,avg_ttl=0\r\n"));
         }
     }
-    Ok(Reply::Array(keys))
+    Ok(lines)
 }
 
-/// Returns the first key at or after a random point between the lowest and highest keys.
-async fn random_key(client: &RawClient, random: u64) -> Outcome {
-    let first = async |lower: Bytes, direction| {
-        let mut found = client.scan(Scan {
-            lower,
-            direction,
-            keys_only: true,
-            limit: Some(1),
-            ..Scan::default()
-        });
-        Ok(found.next().await.map_err(refused)?.map(|(key, _)| key))
+/// Returns the bytes of `value` from `start` to `end`, inclusive. Negative offsets count from the
+/// end.
+pub(crate) fn part(value: &Bytes, start: i64, end: i64) -> Bytes {
+    let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
+    let place = |at: i64| match at {
+        ..0 => length.saturating_add(at).max(0),
+        _ => at,
     };
-    let lowest = first(Bytes::new(), Direction::Forward).await?;
-    let highest = first(Bytes::new(), Direction::Reverse).await?;
-    let (Some(lowest), Some(highest)) = (lowest, highest) else {
-        return Ok(Reply::Null);
-    };
-    let chosen = first(between(&lowest, &highest, random), Direction::Forward).await?;
-    Ok(Reply::Bulk(chosen.unwrap_or(highest)))
-}
-
-/// Returns a random point between two keys: their common prefix followed by eight interpolated
-/// bytes.
-fn between(lowest: &[u8], highest: &[u8], random: u64) -> Bytes {
-    let common = lowest.iter().zip(highest).take_while(|(a, b)| a == b);
-    let common = common.count();
-    let number = |key: &[u8]| {
-        let mut bytes = [0; 8];
-        for (byte, from) in bytes.iter_mut().zip(&key[common..]) {
-            *byte = *from;
-        }
-        u64::from_be_bytes(bytes)
-    };
-    let (low, high) = (number(lowest), number(highest));
-    let point = low + random % (high - low).saturating_add(1);
-    Bytes::from([&lowest[..common], &point.to_be_bytes()].concat())
+    let is_inverted = start < 0 && end < 0 && start > end;
+    let (start, end) = (place(start), place(end).min(length - 1));
+    match (usize::try_from(start), usize::try_from(end)) {
+        (Ok(start), Ok(end)) if start <= end && !is_inverted => value.slice(start..=end),
+        _ => Bytes::new(),
+    }
 }
 
 /// Returns the reply to `GETRANGE`.
@@ -166,30 +174,5 @@ pub(super) fn property(key: &[u8], found: Option<Bytes>, about: About) -> Reply 
              some time to adjust.",
         ),
         About::Memory => Reply::count((key.len() + value.len() + PAIR_COST_BYTES) as u64),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_random_point_lies_between_the_keys() {
-        for (lowest, highest) in [
-            ("a", "b"),
-            ("key1", "key2"),
-            ("k", "k"),
-            ("k", "kk"),
-            ("", "z"),
-        ] {
-            for random in [0, 1, 12_345_678_901, u64::MAX] {
-                let point = between(lowest.as_bytes(), highest.as_bytes(), random);
-                let highest = [highest.as_bytes(), &[0; 8]].concat();
-                assert!(
-                    lowest.as_bytes() <= &point[..] && point <= highest,
-                    "{point:?}"
-                );
-            }
-        }
     }
 }

@@ -3,20 +3,23 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::stream::{self, StreamExt};
 use parking_lot::Mutex;
-use tinykv_client::{Condition, Error, Expired, Expiry, PutOptions, RawClient};
+use tinykv_client::{Condition, Error, Expiry, PutOptions, RawClient};
 use tinykv_env::Env;
 
 use super::command::{Call, Unit};
 use super::cursors::Cursors;
+use super::library::Library;
 use super::limits::ANSWER_BYTES_MAX;
 use super::look::Counted;
+use super::pubsub::Hub;
 use super::reply::Reply;
-use super::{Multi, look, refusal, transact};
+use super::units::Sender;
+use super::{Multi, look, refusal};
 
 /// Number of keys read per batch for one reply, so that an oversized reply is detected early.
 pub(super) const KEYS_AT_ONCE: usize = 64;
@@ -32,6 +35,9 @@ pub(super) type Outcome = Result<Reply, Reply>;
 pub(super) struct Stores {
     /// The client for the whole cluster.
     pub(super) client: RawClient,
+    pub(super) sender: Sender,
+    pub(super) library: Library,
+    pub(super) hub: Hub,
     /// The source of randomness for `RANDOMKEY`.
     pub(super) env: Arc<dyn Env>,
     /// The cursors of unfinished scans.
@@ -48,11 +54,7 @@ pub(super) struct Stores {
 pub(super) async fn perform(stores: &Stores, call: Call) -> Reply {
     let client = &stores.client;
     let outcome = match call {
-        Call::Get(key) => get(client, key).await.map(value),
-        Call::GetMany(keys) => get_many(client, keys).await,
-        Call::Length(key) => get(client, key).await.map(length),
-        Call::Kind(key) => expiry(client, key).await.map(kind),
-        Call::Exists(keys) => exists(client, keys).await,
+        _ if call.point_reads().is_some() => read(client, &call).await,
         Call::Set {
             key,
             value,
@@ -63,37 +65,32 @@ pub(super) async fn perform(stores: &Stores, call: Call) -> Reply {
             Ok(()) => Ok(Reply::Simple("OK")),
             Err(error) => Err(refusal::of_batch(&error)),
         },
-        Call::Remove(keys) => match client.remove(keys).await {
-            Ok(count) => Ok(Reply::count(count)),
-            Err(error) => Err(refusal::of_batch(&error)),
-        },
-        Call::Increment { key, delta } => {
-            let sum = client.increment(key, delta).await;
-            sum.map(Reply::Integer).map_err(refused)
-        }
-        Call::Append { key, value } => {
-            let length = client.append(key, value).await;
-            length.map(Reply::count).map_err(refused)
-        }
-        Call::Expire { key, ttl } => expire(client, key, Some(ttl)).await,
-        Call::Persist(key) => expire(client, key, None).await,
-        Call::TimeLeft { key, unit } => expiry(client, key).await.map(|it| time_left(it, unit)),
-        Call::Transact { transaction, form } => transact::one(client, transaction, form).await,
-        Call::Watch { keys, watched } => transact::watch(client, keys, &watched).await,
-        Call::Execute { queue, watched } => {
-            transact::execute(client, queue, watched, stores.multi).await
-        }
-        other => look::perform(stores, other).await,
+        other => look::perform(stores, other).boxed().await,
     };
     outcome.unwrap_or_else(|error| error)
 }
 
-pub(super) async fn get(client: &RawClient, key: Bytes) -> Result<Option<Bytes>, Reply> {
-    client.get(key).await.map_err(refused)
+/// Executes a [point read](Call::point_reads) as raw calls, which refuse to return a collection.
+pub(super) async fn read(client: &RawClient, call: &Call) -> Outcome {
+    Ok(match call {
+        Call::Get(key) => value(get(client, key.clone()).await?),
+        Call::GetMany(keys) => get_many(client, keys).await?,
+        Call::Length(key) => length(get(client, key.clone()).await?),
+        Call::Kind(key) => kind(get(client, key.clone()).await?),
+        Call::Exists(keys) => exists(client, keys).await?,
+        Call::TimeLeft { key, unit } => {
+            time_left(client.expiry(key.clone()).await.map_err(refused)?, *unit)
+        }
+        Call::Part { key, start, end } => {
+            look::substring(get(client, key.clone()).await?, *start, *end)
+        }
+        Call::About { key, about } => look::property(key, get(client, key.clone()).await?, *about),
+        other => unreachable!("{other:?} is no point read"),
+    })
 }
 
-async fn expiry(client: &RawClient, key: Bytes) -> Result<Expiry, Reply> {
-    client.expiry(key).await.map_err(refused)
+pub(super) async fn get(client: &RawClient, key: Bytes) -> Result<Option<Bytes>, Reply> {
+    client.get(key).await.map_err(refused)
 }
 
 /// Returns the reply to `GET`.
@@ -101,7 +98,7 @@ pub(super) fn value(found: Option<Bytes>) -> Reply {
     found.map_or(Reply::Null, Reply::Bulk)
 }
 
-async fn get_many(client: &RawClient, keys: Vec<Bytes>) -> Outcome {
+async fn get_many(client: &RawClient, keys: &[Bytes]) -> Outcome {
     let mut values = Vec::with_capacity(keys.len());
     let mut bytes = 0;
     for keys in keys.chunks(KEYS_AT_ONCE) {
@@ -127,17 +124,14 @@ pub(super) fn length(found: Option<Bytes>) -> Reply {
 }
 
 /// Returns the reply to `TYPE`.
-pub(super) fn kind(expiry: Expiry) -> Reply {
-    Reply::Simple(match expiry {
-        Expiry::NotFound => "none",
-        Expiry::Never | Expiry::In(_) => "string",
-    })
+pub(super) fn kind(string: Option<Bytes>) -> Reply {
+    Reply::Simple(string.map_or("none", |_| "string"))
 }
 
 /// Counts the keys that exist. Reads their expiries, which show existence without transferring the
 /// values.
-async fn exists(client: &RawClient, keys: Vec<Bytes>) -> Outcome {
-    let questions: Vec<_> = keys.into_iter().map(|key| client.expiry(key)).collect();
+async fn exists(client: &RawClient, keys: &[Bytes]) -> Outcome {
+    let questions: Vec<_> = keys.iter().cloned().map(|key| client.expiry(key)).collect();
     let mut answers = stream::iter(questions).buffer_unordered(QUESTIONS_AT_ONCE);
     let mut count = 0;
     while let Some(expiry) = answers.next().await {
@@ -166,15 +160,6 @@ async fn set(
         (true, false) => Reply::Simple("OK"),
         (false, false) => Reply::Null,
     })
-}
-
-async fn expire(client: &RawClient, key: Bytes, ttl: Option<Duration>) -> Outcome {
-    Ok(Reply::flag(
-        match client.expire(key, ttl).await.map_err(refused)? {
-            Expired::NotFound => false,
-            Expired::Changed { had_expiry } => ttl.is_some() || had_expiry,
-        },
-    ))
 }
 
 /// Returns the reply to `TTL` or `PTTL`.

@@ -2,8 +2,8 @@
 //!
 //! A client need not wait for a reply before it sends the next command. Commands run concurrently
 //! if they access different keys or only read the same ones. If two commands access the same key
-//! and one of them writes it, the later waits for the earlier. A command over the whole key space
-//! waits for all earlier commands and blocks all later ones. Every reply is therefore the same as
+//! and one of them writes it, the later waits for the earlier. A job, or a command over the whole key
+//! space, waits for all earlier commands and blocks all later ones. Every reply is therefore the same as
 //! in sequential execution, and replies are sent in command order.
 
 use std::collections::{HashMap, VecDeque};
@@ -200,6 +200,39 @@ impl Pipeline {
                 self.ready.push_back(waiting);
             }
         }
+    }
+
+    /// Returns the calls that have not started, in order.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &Call> {
+        self.entries.iter().filter_map(|entry| match &entry.state {
+            State::Waiting(call) => Some(call),
+            State::Running(_) | State::Done(_) => None,
+        })
+    }
+
+    /// Records the replies of a running job and of the [waiting](Pipeline::waiting) calls that were
+    /// executed with it.
+    pub(super) fn end_batch(&mut self, mut number: Number, replies: Vec<Reply>) {
+        for reply in replies {
+            while matches!(self.entry(number).state, State::Done(_)) {
+                number.0 += 1;
+            }
+            if matches!(self.entry(number).state, State::Waiting(_)) {
+                self.begin_if(|_, ready| ready == number);
+            }
+            self.end(number, reply);
+        }
+    }
+
+    /// Drops a running job and all later commands.
+    pub(super) fn abandon(&mut self, number: Number) {
+        self.entries.truncate((number.0 - self.first) as usize);
+        *self = Pipeline {
+            bytes: self.entries.iter().map(|entry| entry.size).sum(),
+            entries: std::mem::take(&mut self.entries),
+            first: self.first,
+            ..Pipeline::default()
+        };
     }
 
     /// Removes and returns the next reply, if it is ready.

@@ -6,9 +6,10 @@
 //! those, `TRYAGAIN` means that the stores could not serve the call in time but may later, and many
 //! clients retry it. Redis's own message is used wherever it has one.
 
-use tinykv_client::{BatchError, Conflict, Error, Reason};
+use tinykv_client::{BatchError, Conflict, Error, Reason, StepsError};
 
 use super::reply::Reply;
+use super::units::SendError;
 
 /// Maximum length in bytes of the attempt log in an error reply.
 const STORY_BYTES_MAX: usize = 1_024;
@@ -16,23 +17,47 @@ const STORY_BYTES_MAX: usize = 1_024;
 /// Converts the error of a single-key call or of a multi-key read.
 pub(super) fn of(error: &Error) -> Reply {
     match error {
-        Error::Undetermined { .. } => undetermined(&error.to_string()),
-        Error::DefinitelyNot { reason, .. } => match reason {
-            Reason::Conflict(conflict) => of_conflict(*conflict),
-            Reason::Invalid(_)
-            | Reason::BadRequest { .. }
-            | Reason::Refused { .. }
-            | Reason::DiskFull { .. } => Reply::error(told(&error.to_string())),
-            Reason::Busy { .. }
-            | Reason::NoLeader
-            | Reason::RegionNotFound { .. }
-            | Reason::NotNow { .. }
-            | Reason::Unknown { .. }
-            | Reason::PlacementUnreachable { .. }
-            | Reason::PlacementNoLeader { .. }
-            | Reason::StoreUnreachable { .. }
-            | Reason::NoTime { .. } => try_again(&error.to_string()),
-        },
+        Error::DefinitelyNot {
+            reason: Reason::Conflict(conflict),
+            ..
+        } => of_conflict(*conflict),
+        Error::DefinitelyNot {
+            reason: Reason::Refused { .. },
+            ..
+        } => Reply::Refused(format!("ERR {}", told(&error.to_string()))),
+        _ => of_unit(error.clone().into()),
+    }
+}
+
+/// Converts the error of a unit.
+pub(super) fn of_unit(error: SendError) -> Reply {
+    match error {
+        SendError::Undetermined(story) => undetermined(&story),
+        SendError::Unavailable(story) => try_again(&story),
+        SendError::Refused(story) => Reply::error(told(&story)),
+    }
+}
+
+/// Converts the error of a command's later part. `done` describes the earlier parts.
+pub(super) fn partial(done: &str, error: Reply) -> Reply {
+    match error {
+        Reply::Error(text) => Reply::Error(format!("PARTIAL {done}, and the rest failed: {text}")),
+        other => other,
+    }
+}
+
+/// Converts the error of a step list.
+pub(super) fn of_steps(error: StepsError) -> Reply {
+    match error {
+        StepsError::Call(error) => of(&error),
+        StepsError::Apart(keys) => {
+            let [one, other] = keys.map(|key| key.escape_ascii().to_string());
+            Reply::Error(format!(
+                "CROSSSLOT nothing was done: '{one}' and '{other}' are in different regions, \
+                 which needs cluster version 4: run `tinykv-ctl config set cluster_version 4`, or \
+                 give the keys a common prefix with a tag in braces"
+            ))
+        }
     }
 }
 
@@ -115,7 +140,7 @@ mod tests {
 
     fn text(reply: Reply) -> String {
         match reply {
-            Reply::Error(text) => text,
+            Reply::Error(text) | Reply::Refused(text) => text,
             other => panic!("no error: {other:?}"),
         }
     }

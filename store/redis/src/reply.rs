@@ -1,9 +1,13 @@
 //! Replies and their encoding in RESP2 and RESP3.
 
+use std::fmt::Write;
+
 use bytes::{Bytes, BytesMut};
 use redis_protocol::resp2::types::BytesFrame as Resp2;
 use redis_protocol::resp3::types::{BytesFrame as Resp3, VerbatimStringFormat};
 use redis_protocol::{resp2, resp3};
+
+pub(super) use tinykv_types::reply::Protocol;
 
 /// The reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,6 +16,10 @@ pub(super) enum Reply {
     Simple(&'static str),
     /// An uppercase error code followed by a message, such as `ERR syntax error`.
     Error(String),
+    /// Like `Error`, for a raw call that a store refused. Its key may hold a collection.
+    Refused(String),
+    /// A reply that a leader has encoded. It is never part of a map.
+    Encoded(Bytes),
     /// A signed integer.
     Integer(i64),
     /// A binary-safe string.
@@ -28,23 +36,11 @@ pub(super) enum Reply {
     Map(Vec<(&'static str, Reply)>),
 }
 
-/// The protocol version of a connection.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Protocol {
-    /// The initial version of every connection.
-    #[default]
-    Resp2,
-    /// The version selected by `HELLO 3`.
-    Resp3,
-}
-
-impl Protocol {
-    /// Returns the version number used in `HELLO`.
-    pub(super) fn number(self) -> i64 {
-        match self {
-            Protocol::Resp2 => 2,
-            Protocol::Resp3 => 3,
-        }
+/// Returns the version number used in `HELLO`.
+pub(super) fn version_of(protocol: Protocol) -> i64 {
+    match protocol {
+        Protocol::Resp2 => 2,
+        Protocol::Resp3 => 3,
     }
 }
 
@@ -80,8 +76,8 @@ impl Reply {
         FRAME
             + match self {
                 Reply::Simple(_) | Reply::Integer(_) | Reply::Null | Reply::NullArray => 0,
-                Reply::Error(text) | Reply::Text(text) => text.len(),
-                Reply::Bulk(bytes) => bytes.len(),
+                Reply::Error(text) | Reply::Refused(text) | Reply::Text(text) => text.len(),
+                Reply::Bulk(bytes) | Reply::Encoded(bytes) => bytes.len(),
                 Reply::Array(replies) => replies.iter().map(Reply::size).sum(),
                 Reply::Map(pairs) => pairs.iter().map(|(name, it)| name.len() + it.size()).sum(),
             }
@@ -89,20 +85,28 @@ impl Reply {
 
     /// Appends the reply's wire encoding to `out`.
     pub(super) fn encode(self, protocol: Protocol, out: &mut BytesMut) {
-        if (&self, protocol) == (&Reply::NullArray, Protocol::Resp2) {
-            return out.extend_from_slice(b"*-1\r\n");
-        }
-        let encoded = match protocol {
-            Protocol::Resp2 => resp2::encode::extend_encode(out, &self.resp2(), false),
-            Protocol::Resp3 => resp3::encode::complete::extend_encode(out, &self.resp3(), false),
+        let encoded = match (self, protocol) {
+            (Reply::NullArray, Protocol::Resp2) => return out.extend_from_slice(b"*-1\r\n"),
+            (Reply::Encoded(bytes), _) => return out.extend_from_slice(&bytes),
+            (Reply::Array(replies), _) => {
+                write!(out, "*{}\r\n", replies.len()).expect("the buffer grows");
+                return replies
+                    .into_iter()
+                    .for_each(|reply| reply.encode(protocol, out));
+            }
+            (reply, Protocol::Resp2) => resp2::encode::extend_encode(out, &reply.resp2(), false),
+            (reply, Protocol::Resp3) => {
+                resp3::encode::complete::extend_encode(out, &reply.resp3(), false)
+            }
         };
         encoded.expect("the buffer is extended first, and nothing else can fail");
     }
 
     fn resp2(self) -> Resp2 {
         match self {
+            Reply::Encoded(_) => unreachable!("a map holds no encoded reply"),
             Reply::Simple(word) => Resp2::SimpleString(Bytes::from_static(word.as_bytes())),
-            Reply::Error(text) => Resp2::Error(one_line(text).into()),
+            Reply::Error(text) | Reply::Refused(text) => Resp2::Error(one_line(text).into()),
             Reply::Integer(number) => Resp2::Integer(number),
             Reply::Bulk(bytes) => Resp2::BulkString(bytes),
             Reply::Text(text) => Resp2::BulkString(Bytes::from(text)),
@@ -120,11 +124,12 @@ impl Reply {
     fn resp3(self) -> Resp3 {
         let attributes = None;
         match self {
+            Reply::Encoded(_) => unreachable!("a map holds no encoded reply"),
             Reply::Simple(word) => Resp3::SimpleString {
                 data: Bytes::from_static(word.as_bytes()),
                 attributes,
             },
-            Reply::Error(text) => Resp3::SimpleError {
+            Reply::Error(text) | Reply::Refused(text) => Resp3::SimpleError {
                 data: one_line(text).into(),
                 attributes,
             },

@@ -6,16 +6,17 @@
 //! version, a cursor is valid only on its own store.
 
 use bytes::Bytes;
-use tinykv_client::Scan;
-use tinykv_client::Scope;
-use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
-use tinykv_keys::{INTERNAL_KEYSPACE, KeyspaceMode, prefixed_key};
+use tinykv_client::Direction;
+use tinykv_command::steps::{Change, NextExpiry, When};
+use tinykv_keys::Database;
+use tinykv_types::unit::Unit;
 
 use super::command::Page;
-use super::glob;
+use super::jobs::only_reply;
+use super::keyspace::{Keyspace, matches};
 use super::perform::{Outcome, Stores, refused};
 use super::reply::Reply;
-use super::transact::steps_refused;
+use super::{internal, look, refusal};
 
 /// Total key size at which a page ends early.
 const PAGE_BYTES_MAX: usize = 1 << 20;
@@ -29,41 +30,60 @@ pub(super) async fn page(stores: &Stores, wanted: Page) -> Outcome {
         cursor,
         pattern,
         count,
-        any,
+        kind,
+        keyspace,
     } = wanted;
-    let prefix = pattern.as_deref().map_or(Bytes::new(), glob::prefix);
-    let from = match cursor {
-        0 => prefix.clone(),
-        _ => find(stores, cursor).await?.max(prefix.clone()),
-    };
-    let upper = glob::behind(&prefix);
-    if !any || (!upper.is_empty() && from >= upper) {
-        return Ok(answer(0, Vec::new()));
+    let pattern = pattern.unwrap_or(Bytes::from_static(b"*"));
+    let mut range = keyspace.range(&pattern);
+    if cursor != 0 {
+        range.start = range.start.max(find(stores, cursor).await?);
     }
-    let mut keys = stores.client.scan(Scan {
-        lower: from,
-        upper,
-        keys_only: true,
-        limit: Some(count + 1),
-        ..Scan::default()
-    });
-    let (mut found, mut seen, mut bytes) = (Vec::new(), 0, 0);
-    while let Some((key, _)) = keys.next().await.map_err(refused)? {
+    // Below cluster version 6 there are only strings.
+    let can_match = keyspace != Keyspace::All || kind.as_ref().is_none_or(|it| it == "string");
+    let mut keys = keyspace.scan(&stores.client, range, Direction::Forward, Some(count + 1));
+    let (mut found, mut seen, mut bytes, mut next) = (Vec::new(), 0, 0, 0);
+    while can_match && let Some(key) = keys.next().await.map_err(refused)? {
         if seen == count || bytes > PAGE_BYTES_MAX {
-            return Ok(answer(give(stores, key).await, found));
+            next = give(stores, key).await;
+            break;
         }
         seen += 1;
         bytes += key.len();
-        let mut patterns = pattern.iter();
-        if patterns.all(|pattern| glob::matches(pattern, &key)) {
-            found.push(Reply::Bulk(key));
+        let name = keyspace.name(&key);
+        if matches(&pattern, &name).await.map_err(refusal::of_unit)? {
+            found.push(name);
         }
     }
-    Ok(answer(0, found))
+    if let (Some(kind), Keyspace::Database(database)) = (kind, keyspace) {
+        found = of_type(stores, database, found, &kind).await?;
+    }
+    Ok(Reply::Array(vec![
+        Reply::text(next.to_string()),
+        look::bulks(found),
+    ]))
 }
 
-fn answer(next: u64, keys: Vec<Reply>) -> Reply {
-    Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(keys)])
+/// Returns the keys that have the type `kind`.
+async fn of_type(
+    stores: &Stores,
+    database: Database,
+    keys: Vec<Bytes>,
+    kind: &[u8],
+) -> Result<Vec<Bytes>, Reply> {
+    let ask = |key: &Bytes| Unit {
+        commands: vec![vec![Bytes::from("type"), key.clone()]],
+        database,
+        ..Unit::default()
+    };
+    let units = keys.iter().map(ask).collect();
+    let results = stores.sender.run(units).await.map_err(refusal::of_unit)?;
+    let (wanted, mut found) = ([b"+", kind, b"\r\n"].concat(), Vec::new());
+    for (key, result) in keys.into_iter().zip(results) {
+        if only_reply(Ok(result))? == wanted {
+            found.push(key);
+        }
+    }
+    Ok(found)
 }
 
 /// Returns the key at which a cursor resumes, from the local cache or from the cluster.
@@ -72,18 +92,7 @@ async fn find(stores: &Stores, cursor: u64) -> Result<Bytes, Reply> {
     if let Some(key) = known {
         return Ok(key);
     }
-    let look = step(cursor, Change::Read);
-    let found = match stores
-        .client
-        .steps(StepList::one(look), Scope::Keyspace)
-        .await
-    {
-        Ok(StepsOutcome::Done(outcomes)) => outcomes.into_iter().flatten().next(),
-        Ok(StepsOutcome::Unexpected | StepsOutcome::TooLong) => None,
-        Err(error) => return Err(steps_refused(error)),
-    };
-    let key = found.and_then(|outcome| outcome.previous);
-    key.map(|value| value.payload).ok_or_else(|| {
+    internal::read(&stores.client, &cursor.to_be_bytes()).await?.ok_or_else(|| {
         Reply::error(format!(
             "unknown cursor {cursor}: it was never issued or is over an hour old; restart with 0"
         ))
@@ -97,20 +106,10 @@ async fn give(stores: &Stores, key: Bytes) -> u64 {
         payload: key,
         expiry: NextExpiry::After(CURSOR_AGE_MAX_MS),
     };
-    let put = StepList::one(step(cursor, put));
-    if let Err(error) = stores.client.steps(put, Scope::Keyspace).await {
-        tracing::debug!("a cursor is known to this store alone: {error}");
+    if let Err(error) =
+        internal::write(&stores.client, &cursor.to_be_bytes(), When::Always, put).await
+    {
+        tracing::debug!("a cursor is known to this store alone: {error:?}");
     }
     cursor
-}
-
-/// Creates a step on the key under which a cursor is stored.
-fn step(cursor: u64, change: Change) -> Step {
-    let key = prefixed_key(KeyspaceMode::Raw, INTERNAL_KEYSPACE, &cursor.to_be_bytes());
-    Step {
-        key: Bytes::from(key.expect("the keyspace has three bytes")),
-        when: When::Always,
-        returns_payload: change == Change::Read,
-        change,
-    }
 }

@@ -14,9 +14,9 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use tinykv_keys::VALUE_BYTES_MAX;
+use tinykv_types::number;
 
 use super::inline;
-use super::number;
 
 /// Maximum length in bytes of a line: a length, a count or a whole inline request.
 pub(super) const LINE_BYTES_MAX: usize = 64 << 10;

@@ -2,11 +2,13 @@
 
 pub(crate) mod batch;
 pub(crate) mod bootstrap;
+mod bus;
 pub mod config;
 mod hooks;
 mod join;
 mod local_reads;
 pub(crate) mod local_routes;
+mod resp;
 mod routes;
 pub mod services;
 pub(crate) mod tikv_grpc;
@@ -19,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
-use tinykv_client::{LeaderCalls, Options, RawClient};
+use tinykv_client::LeaderCalls;
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
 use tinykv_machine::apply::StoreMachine;
@@ -28,7 +30,6 @@ use tinykv_node::node::{Node, NodeParts};
 use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
 use tinykv_node::scrape;
 use tinykv_node::storage::Storage;
-use tinykv_node::transport::Resolver;
 use tinykv_process::descriptors;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity, Role};
@@ -40,14 +41,12 @@ use tinykv_process::server::{self, Listener};
 use tinykv_process::spawn::{Fatal, Tasks};
 use tinykv_proto::explain::process_server::ProcessServer;
 use tinykv_proto::metapb;
-use tinykv_redis::{RespServer, ServerParts};
 use tinykv_replica::{ShardConfig, StoreId};
 use tokio::runtime::Handle;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
 use crate::context::StoreContext;
-use crate::context::clock::PlacementClock;
 use crate::context::cluster::ClusterState;
 use crate::context::intervals::Intervals;
 use crate::context::placement::{Placement, Stores, call_failure};
@@ -59,8 +58,7 @@ use crate::serve::Calls;
 use crate::serve::call::Service;
 use config::{Settings, Switch};
 use hooks::StoreHooks;
-use local_reads::LeaseReads;
-use local_routes::OwnRegions;
+use resp::RespHost;
 use services::Services;
 
 /// Write rate per processor for flushes and compactions that are not urgent, in bytes per second.
@@ -229,11 +227,11 @@ impl Store {
         let platform = platform(&servers);
         let memories = (&shares, memory.clone());
         let calls = Calls::new(Arc::new(platform), &context, serving.clone(), memories);
-        let services = Services::new(calls, &context, Default::default());
+        let services = Services::new(calls, &context, resp::unit_options(&settings));
         let (grpc_health, health_service) = tonic_health::server::health_reporter();
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
         let process = (listening_on, placement.credentials(), shares.budget);
-        let routes = routes::routes(&services, &context, &hooks, &settings, process)?
+        let mut routes = routes::routes(&services, &context, &hooks, &settings, process)?
             .add_service(ProcessServer::new(node.handle()))
             .add_service(consistency::grpc::server(checker.clone()))
             .add_service(node.peer_service().into_server())
@@ -247,16 +245,17 @@ impl Store {
         checker.register(&mut registry);
         load_splits.register(&mut registry);
         if let Some(listener) = listeners.resp {
-            let own = (node.handle(), Arc::new(services.clone()));
-            let client = own_client(&settings, listening_on, own, stores);
-            let process = (&env, &shares, &memory);
-            let parts = resp_parts(
-                (client, &services, Arc::clone(&context.clock)),
-                &settings,
-                &identity,
-                process,
-            );
-            serve_resp(listener, parts, &mut registry, (&servers, &serving));
+            let host = RespHost {
+                settings: &settings,
+                listening_on,
+                node: node.handle(),
+                services: &services,
+                context: &context,
+                stores,
+                env: &env,
+                memory: (&shares, &memory),
+            };
+            routes = routes.add_service(host.serve(listener, &mut registry, (&servers, &serving)));
         }
         let health = health(cluster, node.handle());
         let health = move || Health::of_parts(&fatal).unwrap_or_else(&health);
@@ -390,70 +389,6 @@ fn shard_config(settings: &Settings, store: StoreId) -> ShardConfig {
 /// Returns the addresses of the placement members.
 fn members(settings: &Settings) -> Vec<String> {
     settings.placement.iter().map(ToString::to_string).collect()
-}
-
-/// Creates the store's embedded client. It routes through placement or, where possible, from local
-/// information. Calls wait until a route is found.
-fn own_client(
-    settings: &Settings,
-    listening_on: SocketAddr,
-    (node, services): (NodeHandle<StoreMachine>, Arc<Services>),
-    stores: Arc<Stores>,
-) -> RawClient {
-    let own_address = settings.advertised(listening_on);
-    let known = OwnRegions {
-        node,
-        stores,
-        own_address,
-        services,
-    };
-    let credentials = known.stores.credentials();
-    RawClient::beside_with(
-        Arc::new(known),
-        &members(settings),
-        Options::default(),
-        credentials,
-    )
-}
-
-/// Assembles the dependencies of the Redis server.
-fn resp_parts(
-    (client, services, clock): (RawClient, &Services, Arc<PlacementClock>),
-    settings: &Settings,
-    identity: &Identity,
-    (env, shares, memory): (&Arc<dyn Env>, &memory::Shares, &Memory),
-) -> ServerParts {
-    let machine = Arc::clone(env);
-    let times = move || tinykv_redis::Times {
-        placement: clock.at(machine.now()),
-        wall_ms: u64::try_from(machine.wall_clock().as_millis()).unwrap_or(u64::MAX),
-    };
-    ServerParts {
-        client,
-        local: Arc::new(LeaseReads::new(services)),
-        clock: tinykv_redis::Clock::new(times),
-        store: identity.member_id,
-        cluster: identity.cluster_id,
-        bytes_max: usize::try_from(shares.resp).unwrap_or(usize::MAX),
-        env: Arc::clone(env),
-        memory: memory.clone(),
-        allows_flush: settings.resp_flush == Switch::On,
-        multi: settings.resp_multi,
-    }
-}
-
-/// Starts serving Redis clients.
-fn serve_resp(
-    listener: tinykv_redis::Listener,
-    parts: ServerParts,
-    registry: &mut Registry,
-    (servers, serving): (&Tasks, &Stop),
-) {
-    let server = RespServer::new(&listener, parts);
-    server.register(registry);
-    tracing::info!(address = %listener.address(), "listening for RESP");
-    let serve = Arc::new(server).serve(listener, servers.clone(), serving.clone());
-    servers.spawn_lasting("resp", serve);
 }
 
 /// Returns the function that computes the `/health` response.

@@ -178,8 +178,6 @@ impl Draw {
         // Occasionally drop or add a word.
         match self.next(60) {
             0 if words.len() > 1 => drop(words.pop()),
-            // The extra word may be parsed as a key, so it must be in the same region as the
-            // others.
             1 => words.push(self.word("KEY")),
             _ => {}
         }
@@ -253,6 +251,17 @@ const TEMPLATES: &[&str] = &[
     "LCS KEY KEY",
     "LCS KEY KEY LEN",
     "LCS KEY KEY IDX WITHMATCHLEN MINMATCHLEN INT",
+    "RPUSH ANY VALUE VALUE",
+    "LPOP ANY",
+    "LMOVE ANY ANY LEFT RIGHT",
+    "LRANGE ANY INT INT",
+    "HSET KEY VALUE VALUE",
+    "HGET KEY VALUE",
+    "ZADD ANY FLOAT VALUE",
+    "ZPOPMIN ANY",
+    "EVAL return(redis.call('type',KEYS[1])) 1 ANY",
+    "PUBLISH KEY VALUE",
+    "SELECT OFFSET",
     "KEYS PATTERN",
     "PING",
     "ECHO VALUE",
@@ -277,10 +286,9 @@ const TEMPLATES: &[&str] = &[
     "CONFIG GET appendonly1",
 ];
 
-/// Commands that Redis allows in a transaction and TinyKV does not.
-const NOT_QUEUED: [&str; 9] = [
-    "KEYS", "MSETNX", "LCS", "OBJECT", "SELECT", "AUTH", "COMMAND", "CLIENT", "CONFIG",
-];
+/// Commands that stay outside transactions. TinyKV refuses `AUTH` there, and the order of `KEYS` is ignored
+/// only in its own reply.
+const NOT_QUEUED: [&str; 2] = ["AUTH", "KEYS"];
 
 /// Returns whether two replies are equal, ignoring clock differences and the order of keys.
 fn is_same(words: &[String], ours: &Answer, theirs: &Answer) -> bool {
@@ -356,7 +364,7 @@ fn compare(
             match words[0].as_str() {
                 "MULTI" if words.len() == 1 => is_queueing = true,
                 "EXEC" | "DISCARD" if words.len() == 1 => is_queueing = false,
-                name if is_queueing && !may_be_queued(name, &words[1..]) => continue,
+                name if is_queueing && NOT_QUEUED.contains(&name) => continue,
                 _ => {}
             }
             let raw: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
@@ -379,15 +387,4 @@ fn compare(
         }
     }
     Ok(compared)
-}
-
-/// Returns whether a command may be queued in a transaction: it is supported there, and all its
-/// keys are in one region.
-fn may_be_queued(name: &str, words: &[String]) -> bool {
-    let lies_there = |word: &String| word.starts_with("k020");
-    match name {
-        "MGET" | "DEL" | "UNLINK" | "EXISTS" | "TOUCH" => words.iter().all(lies_there),
-        "MSET" => words.iter().step_by(2).all(lies_there),
-        _ => !NOT_QUEUED.contains(&name),
-    }
 }

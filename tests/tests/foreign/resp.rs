@@ -387,8 +387,7 @@ fn refusals(open: impl Fn() -> Connection) -> io::Result<()> {
         (&["SET", "a", "b", "SOON"], "ERR syntax error"),
         (&["SET", "", "b"], "ERR the key is empty"),
         (&["FLUSHALL"], "ERR removing all keys is not allowed"),
-        (&["SELECT", "1"], "ERR DB index is out of range"),
-        (&["GET", "a"], "ERR 'get' was not carried out"),
+        (&["SELECT", "16"], "ERR DB index is out of range"),
         (&["SELECT", "0", "0"], "ERR wrong number of arguments"),
     ] {
         let answer = other.call(words)?;

@@ -54,6 +54,7 @@ fn every_command_has_a_row() {
     assert!(names.len() > 60, "{names:?}");
     for name in names {
         let mut sent = rows()
+            .chain(super::redis_types::rows())
             .flat_map(|(_, row)| row.split("; "))
             .filter_map(|it| it.split(' ').next());
         assert!(

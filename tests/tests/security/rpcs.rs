@@ -78,6 +78,9 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
     (Administrator, "tinykv.security.Access", "GetPolicy"),
     (User, "tinykv.security.Protection", "Describe"),
     (Process, "tinykv.store.Store", "RawLocking"),
+    // `units.rs` checks the grants for its keys.
+    (User, "tinykv.store.Store", "RawUnits"),
+    (Process, "tinykv.store.Bus", "Link"),
 ];
 
 /// An RPC's path, its required rank, and an encoded request.
@@ -214,7 +217,9 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
         let mut channels = BTreeMap::new();
         for (path, need, message) in table() {
             let addresses = match path.split(['.', '/']).rev().nth(1) {
-                Some("Tikv" | "Store" | "Check" | "Backup" | "Activity" | "Changes") => vec![store],
+                Some("Tikv" | "Store" | "Check" | "Backup" | "Activity" | "Changes" | "Bus") => {
+                    vec![store]
+                }
                 Some("Peer" | "Protection" | "Health" | "Clones" | "Process") => {
                     vec![store, member]
                 }

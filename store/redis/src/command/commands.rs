@@ -1,31 +1,111 @@
 //! `COMMAND` and its subcommands, which describe the supported commands to clients and `redis-cli`.
 
 use bytes::Bytes;
+use tinykv_types::commands;
+use tinykv_types::{glob, number};
 
-use super::table::{self, Spec, TABLE};
-use super::{Action, Arguments, Reply, Session, help, number, syntax_error};
-use crate::glob;
+use super::{Action, Arguments, Plan, Reply, Session, help, syntax_error};
+use super::{Mode, legacy, table};
 
-type Plan = Result<Action, Reply>;
+/// A command of this store or of the leaders. The fields are those of [`table::Spec`].
+#[derive(Clone, Copy)]
+pub(super) struct Spec {
+    pub(super) name: &'static str,
+    arity: i64,
+    flags: &'static [&'static str],
+    keys: (i64, i64, i64),
+    pub(super) group: &'static str,
+    pub(super) summary: &'static str,
+}
 
-pub(super) fn command(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
-    let Some((_, names)) = arguments.words.split_first() else {
-        return answer(Reply::Array(TABLE.iter().map(about).collect()));
+impl From<&table::Spec> for Spec {
+    fn from(
+        &table::Spec {
+            name,
+            arity,
+            flags,
+            keys,
+            group,
+            summary,
+            ..
+        }: &table::Spec,
+    ) -> Spec {
+        Spec {
+            name,
+            arity,
+            flags,
+            keys,
+            group,
+            summary,
+        }
+    }
+}
+
+impl From<&commands::Spec> for Spec {
+    fn from(
+        &commands::Spec {
+            name,
+            arity,
+            flags,
+            keys,
+            group,
+            summary,
+            ..
+        }: &commands::Spec,
+    ) -> Spec {
+        Spec {
+            name,
+            arity,
+            flags,
+            keys,
+            group,
+            summary,
+        }
+    }
+}
+
+/// Looks up a command of the newest cluster version.
+pub(super) fn find(name: &[u8]) -> Option<Spec> {
+    table::find(name)
+        .map(Spec::from)
+        .or_else(|| commands::find(name).map(Spec::from))
+}
+
+/// Returns the commands that a store serves in a mode.
+pub(super) fn all(mode: Mode) -> Vec<Spec> {
+    if mode == Mode::Legacy {
+        return legacy::all().map(Spec::from).collect();
+    }
+    let of_leaders = commands::all().filter(|it| table::find(it.name.as_bytes()).is_none());
+    of_leaders
+        .map(Spec::from)
+        .chain(table::all().map(Spec::from))
+        .collect()
+}
+
+pub(super) fn command(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    let all = all(session.mode);
+    let find = |name: &Bytes| {
+        all.iter()
+            .find(|it| it.name.as_bytes().eq_ignore_ascii_case(name))
     };
-    let named = names.iter().map(|name| table::find(name));
+    let Some((_, names)) = arguments.words.split_first() else {
+        return answer(Reply::Array(all.iter().map(about).collect()));
+    };
+    let named = names.iter().map(find);
     match (arguments.subcommand().as_str(), names) {
-        ("count", []) => answer(Reply::count(TABLE.len() as u64)),
-        ("list", []) => answer(Reply::names(TABLE.iter().map(|spec| spec.name))),
+        ("count", []) => answer(Reply::count(all.len() as u64)),
+        ("list", []) => answer(Reply::names(all.iter().map(|spec| spec.name))),
         ("list", [by, kind, value]) if by.eq_ignore_ascii_case(b"filterby") => {
-            answer(Reply::names(filtered(kind, value)?))
+            answer(Reply::names(filtered(&all, kind, value)?))
         }
         ("list", _) => Err(syntax_error()),
-        ("info", []) => answer(Reply::Array(TABLE.iter().map(about).collect())),
+        ("info", []) => answer(Reply::Array(all.iter().map(about).collect())),
         ("info", _) => {
             let found = named.map(|spec| spec.map_or(Reply::NullArray, about));
             answer(Reply::Array(found.collect()))
         }
-        ("docs", []) => answer(docs(TABLE.iter())),
+        ("docs", []) => answer(docs(all.iter())),
         ("docs", _) => {
             let mut found: Vec<&Spec> = named.flatten().collect();
             found.sort_by_key(|spec| spec.name);
@@ -33,11 +113,11 @@ pub(super) fn command(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
             answer(docs(found.into_iter()))
         }
         ("getkeys", [_, ..]) => {
-            let (_, keys) = keys_of(names)?;
+            let (_, keys) = keys_of(find(&names[0]), names)?;
             answer(Reply::Array(keys.into_iter().map(Reply::Bulk).collect()))
         }
         ("getkeysandflags", [_, ..]) => {
-            let (spec, keys) = keys_of(names)?;
+            let (spec, keys) = keys_of(find(&names[0]), names)?;
             let flags: &[&str] = match spec.flags.contains(&"write") {
                 true => &["RW", "access", "update"],
                 false => &["RO", "access"],
@@ -70,7 +150,7 @@ pub(super) fn command(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
 }
 
 /// Returns the command names that match a `COMMAND LIST FILTERBY` filter.
-fn filtered(kind: &[u8], value: &[u8]) -> Result<Vec<&'static str>, Reply> {
+fn filtered(all: &[Spec], kind: &[u8], value: &[u8]) -> Result<Vec<&'static str>, Reply> {
     let value = value.to_ascii_lowercase();
     let chosen: &dyn Fn(&Spec) -> bool = match &kind.to_ascii_lowercase()[..] {
         b"module" => &|_| false,
@@ -81,20 +161,21 @@ fn filtered(kind: &[u8], value: &[u8]) -> Result<Vec<&'static str>, Reply> {
             b"slow" => !spec.flags.contains(&"fast"),
             b"keyspace" => spec.group == "generic",
             b"transaction" => spec.group == "transactions",
+            b"sortedset" => spec.group == "sorted-set",
+            b"blocking" => spec.flags.contains(&"blocking"),
             group => spec.group.as_bytes() == group,
         },
         b"pattern" => &|spec| glob::matches(&value, spec.name.as_bytes()),
         _ => return Err(syntax_error()),
     };
-    let chosen = TABLE.iter().filter(|spec| chosen(spec));
+    let chosen = all.iter().filter(|spec| chosen(spec));
     Ok(chosen.map(|spec| spec.name).collect())
 }
 
 /// Returns the specification and the key arguments of a complete command.
-fn keys_of(words: &[Bytes]) -> Result<(&'static Spec, Vec<Bytes>), Reply> {
-    let spec = words.first().and_then(|name| table::find(name));
+fn keys_of<'a>(spec: Option<&'a Spec>, words: &[Bytes]) -> Result<(&'a Spec, Vec<Bytes>), Reply> {
     let spec = spec.ok_or_else(|| Reply::error("Invalid command specified"))?;
-    if !spec.takes(words.len()) {
+    if !table::takes(spec.arity, words) {
         return Err(Reply::error(
             "Invalid number of arguments specified for command",
         ));
@@ -106,6 +187,11 @@ fn keys_of(words: &[Bytes]) -> Result<(&'static Spec, Vec<Bytes>), Reply> {
             let keys = words.iter().skip(3).take(count.unwrap_or(0));
             keys.cloned().collect()
         }
+        _ if let Some(spec) = commands::find(&words[0]) => spec
+            .key_positions(words)
+            .into_iter()
+            .map(|at| words[at].clone())
+            .collect(),
         ((first @ 1.., last, step), _) => {
             let last = if last < 0 {
                 last + words.len() as i64
@@ -144,7 +230,7 @@ fn about(spec: &Spec) -> Reply {
 }
 
 /// Returns the reply to `COMMAND DOCS` for the given commands.
-fn docs(specs: impl Iterator<Item = &'static Spec>) -> Reply {
+fn docs<'a>(specs: impl Iterator<Item = &'a Spec>) -> Reply {
     let docs = specs.map(|spec| {
         let doc = Reply::Map(vec![
             ("summary", Reply::text(spec.summary)),

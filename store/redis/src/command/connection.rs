@@ -1,15 +1,20 @@
 //! Connection management commands.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tinykv_keys::Database;
+use tinykv_types::number;
 
 use super::server::{REDIS_VERSION, SERVER};
 use super::{
-    Action, Arguments, Protocol, Reply, Session, TOLD_BYTES_MAX, help, number, syntax_error, told,
+    Action, Arguments, Mode, Plan, Protocol, Reply, Session, help, is_among, syntax_error, told,
 };
+use crate::reply::version_of;
 
-type Plan = Result<Action, Reply>;
+/// Maximum length of a connection's name in bytes.
+const NAME_BYTES_MAX: usize = 1_024;
 
 /// The commands still allowed after a connection has selected a nonexistent database.
 pub(super) const LEADS_BACK: [&str; 3] = ["select", "reset", "quit"];
@@ -25,8 +30,12 @@ pub(super) fn lost(name: &str) -> Reply {
 const NO_PASSWORD: &str = "AUTH <password> called without any password configured for the \
                            default user. Are you sure your configuration is correct?";
 
-pub(super) fn ping(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
+pub(super) fn ping(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     match arguments.words {
+        [] | [_] if session.is_listening() => {
+            let word = arguments.words.first().cloned().unwrap_or_default();
+            answer(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(word)]))
+        }
         [] => answer(Reply::Simple("PONG")),
         [word] => answer(Reply::Bulk(word.clone())),
         _ => Err(arguments.wrong_arity()),
@@ -38,11 +47,12 @@ pub(super) fn echo(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
 }
 
 pub(super) fn select(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    session.is_lost = arguments.words[0] != "0";
-    match arguments.number(0)? {
-        0 => answer(Reply::Simple("OK")),
-        _ => Err(Reply::error("DB index is out of range")),
-    }
+    let is_legacy = session.mode == Mode::Legacy;
+    session.is_lost |= is_legacy;
+    let database = Database::new(arguments.number(0)?).filter(|it| !is_legacy || it.number() == 0);
+    session.database = database.ok_or_else(|| Reply::error("DB index is out of range"))?;
+    session.is_lost = false;
+    answer(Reply::Simple("OK"))
 }
 
 pub(super) fn auth(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
@@ -86,8 +96,8 @@ pub(super) fn quit(_: &Arguments<'_>, _: &mut Session) -> Plan {
 pub(super) fn reset(_: &Arguments<'_>, session: &mut Session) -> Plan {
     *session = Session {
         id: session.id,
-        scripts: Arc::clone(&session.scripts),
-        clock: session.clock.clone(),
+        mode: session.mode,
+        shared: Arc::clone(&session.shared),
         ..Session::default()
     };
     Ok(Action::Speak(session.protocol, Reply::Simple("RESET")))
@@ -137,7 +147,7 @@ pub(super) fn hello(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     let about = Reply::Map(vec![
         ("server", Reply::text(SERVER)),
         ("version", Reply::text(REDIS_VERSION)),
-        ("proto", Reply::Integer(protocol.number())),
+        ("proto", Reply::Integer(version_of(protocol))),
         ("id", Reply::count(session.id)),
         ("mode", Reply::text("standalone")),
         ("role", Reply::text("master")),
@@ -160,7 +170,18 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) | ("unpause", []) => {
             answer(Reply::Simple("OK"))
         }
-        ("info" | "list", []) => answer(Reply::Text(description(session))),
+        ("info" | "list", []) if session.mode == Mode::Legacy => {
+            answer(Reply::Text(description(session)))
+        }
+        ("info", []) => answer(Reply::Text(
+            session
+                .shared
+                .clients
+                .list(session, |id, _| id == session.id),
+        )),
+        ("list", filter) if session.mode != Mode::Legacy => {
+            answer(Reply::Text(list(filter, session)?))
+        }
         ("getredir", []) => answer(Reply::Integer(-1)),
         ("trackinginfo", []) => answer(Reply::Map(vec![
             ("flags", Reply::names(["off"])),
@@ -185,8 +206,10 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
             "    Return the name of the connection.",
             "ID",
             "    Return the ID of the connection.",
-            "INFO, LIST",
+            "INFO",
             "    Describe this connection.",
+            "LIST [TYPE <type> | ID <id> [<id> ...]]",
+            "    Describe the user's connections to this store.",
             "SETNAME <name>",
             "    Set the name of the connection.",
         ])),
@@ -201,9 +224,32 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     }
 }
 
-/// Describes the connection in the format of `CLIENT LIST`.
+/// Returns the reply to `CLIENT LIST`.
+fn list(filter: &[Bytes], session: &Session) -> Result<String, Reply> {
+    let clients = &session.shared.clients;
+    match filter {
+        [] => Ok(clients.list(session, |_, _| true)),
+        [by, kind] if is_among(by, &["type"]) => match &kind.to_ascii_lowercase()[..] {
+            b"normal" => Ok(clients.list(session, |_, it| !it.is_subscribed)),
+            b"pubsub" => Ok(clients.list(session, |_, it| it.is_subscribed)),
+            b"master" | b"replica" | b"slave" => Ok(String::new()),
+            _ => Err(Reply::error(format!(
+                "Unknown client type '{}'",
+                told(kind)
+            ))),
+        },
+        [by, ids @ ..] if is_among(by, &["id"]) && !ids.is_empty() => {
+            let ids: Option<BTreeSet<_>> = ids.iter().map(|id| number::parse(id)).collect();
+            let ids = ids.ok_or_else(|| Reply::error("Invalid client ID"))?;
+            Ok(clients.list(session, |id, _| ids.contains(&id.cast_signed())))
+        }
+        _ => Err(syntax_error()),
+    }
+}
+
+/// Describes the connection below cluster version 6.
 fn description(session: &Session) -> String {
-    let (id, protocol) = (session.id, session.protocol.number());
+    let (id, protocol) = (session.id, version_of(session.protocol));
     let name = String::from_utf8_lossy(&session.name);
     let queued = session.queue.as_ref();
     let queued = queued.map_or(-1, |queue| queue.commands.len() as i64);
@@ -218,9 +264,9 @@ fn checked_name(name: &Bytes) -> Result<Bytes, Reply> {
             "Client names cannot contain spaces, newlines or special characters.",
         ));
     }
-    if name.len() > TOLD_BYTES_MAX {
+    if name.len() > NAME_BYTES_MAX {
         return Err(Reply::error(format!(
-            "the name has {} bytes, {TOLD_BYTES_MAX} are allowed",
+            "the name has {} bytes, {NAME_BYTES_MAX} are allowed",
             name.len()
         )));
     }

@@ -2,47 +2,28 @@
 //! feature.
 
 /// Each unsupported feature, with its commands in Redis 7.0.
-const MISSING: [(&str, &str); 9] = [
-    (
-        "lists",
-        "blmove blmpop blpop brpop brpoplpush lindex linsert llen lmove lmpop lpop lpos lpush lpushx \
-         lrange lrem lset ltrim rpop rpoplpush rpush rpushx sort sort_ro",
-    ),
-    (
-        "sets",
-        "sadd scard sdiff sdiffstore sinter sintercard sinterstore sismember smembers smismember smove \
-         spop srandmember srem sscan sunion sunionstore",
-    ),
-    (
-        "hashes",
-        "hdel hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield hscan hset \
-         hsetnx hstrlen hvals",
-    ),
-    (
-        "sorted sets",
-        "bzmpop bzpopmax bzpopmin zadd zcard zcount zdiff zdiffstore zincrby zinter zintercard \
-         zinterstore zlexcount zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex \
-         zrangebyscore zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore zrevrange \
-         zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion zunionstore",
-    ),
-    (
-        "streams",
-        "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange \
-         xtrim",
-    ),
-    (
-        "bitmaps",
-        "bitcount bitfield bitfield_ro bitop bitpos getbit setbit",
-    ),
-    ("HyperLogLogs", "pfadd pfcount pfmerge"),
+pub(super) const MISSING: [(&str, &str); 9] = [
+    ("HyperLogLogs", "pfadd pfcount pfdebug pfmerge pfselftest"),
     (
         "geospatial indexes",
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
          georadiusbymember_ro geosearch geosearchstore",
     ),
+    ("functions and modules", "fcall fcall_ro function module"),
+    ("serialized values", "dump migrate restore restore-asking"),
+    ("swapping databases", "swapdb"),
+    ("the cluster protocol", "asking cluster readonly readwrite"),
     (
-        "channels",
-        "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe unsubscribe",
+        "Redis's replication",
+        "failover psync replconf replicaof slaveof sync",
+    ),
+    (
+        "Redis's persistence commands",
+        "bgrewriteaof bgsave lastsave save shutdown",
+    ),
+    (
+        "Redis's diagnostics",
+        "debug latency lolwut monitor slowlog",
     ),
 ];
 

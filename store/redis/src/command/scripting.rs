@@ -1,121 +1,93 @@
-//! `EVAL`, `EVALSHA` and `SCRIPT`, for the supported lock scripts.
+//! `EVAL`, `EVALSHA`, their read-only forms, and `SCRIPT`.
 
 use bytes::Bytes;
-use tinykv_command::limits::TTL_MS_MAX;
-use tinykv_command::steps::{Change, ExpiryCondition, NextExpiry, Step, When};
+use tinykv_types::script::ScriptId;
 
-use super::steps::{self, Form};
-use super::{Action, Arguments, Call, Reply, Session, checked_key, help, integer, syntax_error};
-use crate::scripts::Script;
+use super::{
+    Action, Arguments, Call, Command, Plan, Reply, Session, help, integer, is_among, legacy,
+};
+use crate::library::{ScriptCall, no_script};
 
-type Plan = Result<Action, Reply>;
-
-const UNKNOWN: &str = "this script is not supported: only scripts that acquire, release or \
-                       extend a lock on one key are";
-
+/// Plans any of the four commands that run a script. Leaders receive only the script's digest.
 pub(super) fn eval(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    let (keys, values) = keys(arguments)?;
-    let (script, _) = session
-        .scripts
-        .learn(&arguments.words[0])
-        .ok_or_else(|| Reply::error(UNKNOWN))?;
-    execute(script, keys, values)
+    let name = Bytes::from(arguments.name);
+    let words = [std::slice::from_ref(&name), arguments.words].concat();
+    super::submit(invocation(arguments, session), &words, session)
 }
 
-pub(super) fn evalsha(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    let (keys, values) = keys(arguments)?;
-    let script = session
-        .scripts
-        .find(&arguments.words[0])
-        .ok_or_else(|| Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned()))?;
-    execute(script, keys, values)
+fn invocation(arguments: &Arguments<'_>, session: &Session) -> Result<Command, Reply> {
+    check_allowed(session)?;
+    let script = &arguments.words[0];
+    let (id, text) = match arguments.name {
+        "eval" | "eval_ro" => (tinykv_lua::id_of(script), Some(script.clone())),
+        _ => (ScriptId::parse(script).ok_or_else(no_script)?, None),
+    };
+    keys(arguments)?;
+    let name = if arguments.name.ends_with("_ro") {
+        "evalsha_ro"
+    } else {
+        "evalsha"
+    };
+    let head = [Bytes::from(name), Bytes::from(id.to_string())];
+    Ok(Command {
+        words: [&head[..], &arguments.words[1..]].concat(),
+        database: session.database,
+        script: Some(Box::new((id, text))),
+    })
 }
 
 pub(super) fn script(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    let answer = match (arguments.subcommand().as_str(), &arguments.words[1..]) {
-        ("load", [text]) => match session.scripts.learn(text) {
-            Some((_, digest)) => Reply::text(digest),
-            None => return Err(Reply::error(UNKNOWN)),
-        },
-        ("exists", digests @ [_, ..]) => {
-            let known = digests.iter().map(|digest| session.scripts.find(digest));
-            Reply::Array(known.map(|it| Reply::flag(it.is_some())).collect())
+    let call = match (arguments.subcommand().as_str(), &arguments.words[1..]) {
+        ("load", [text]) => {
+            check_allowed(session)?;
+            legacy::on_script_load(text, session);
+            ScriptCall::Load(text.clone())
         }
-        ("flush", [] | [_]) => {
-            session.scripts.clear();
-            Reply::Simple("OK")
+        ("exists", ids @ [_, ..]) => {
+            ScriptCall::Exists(ids.iter().map(|id| ScriptId::parse(id)).collect())
         }
-        ("help", []) => help(&[
-            "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-            "EXISTS <sha1> [<sha1> ...]",
-            "    Return whether this store has cached the scripts with these digests.",
-            "FLUSH [ASYNC|SYNC]",
-            "    Remove all scripts from the cache.",
-            "LOAD <script>",
-            "    Cache a script that acquires, releases or extends a lock; return its digest.",
-        ]),
-        ("load" | "exists" | "flush" | "help", _) => {
-            return Err(arguments.wrong_subcommand_arity());
+        ("flush", []) => ScriptCall::Flush,
+        ("flush", [how]) if is_among(how, &["sync", "async"]) => ScriptCall::Flush,
+        ("flush", _) => return Err(Reply::error("SCRIPT FLUSH only support SYNC|ASYNC option")),
+        // A script that exceeds its budget ends by itself.
+        ("kill", []) => {
+            return Err(Reply::Error(
+                "NOTBUSY No scripts in execution right now.".to_owned(),
+            ));
         }
+        ("debug", _) => return Err(Reply::error("SCRIPT DEBUG is not supported")),
+        ("help", []) => {
+            return Ok(Action::Answer(help(&[
+                "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+                "EXISTS <sha1> [<sha1> ...]",
+                "    Return whether EVALSHA finds the scripts with these digests.",
+                "FLUSH [ASYNC|SYNC]",
+                "    Remove all scripts from all stores.",
+                "KILL",
+                "    Return an error: a script ends when its budget is spent.",
+                "LOAD <script>",
+                "    Store a script for all stores, and return its digest.",
+            ])));
+        }
+        ("load" | "exists" | "kill" | "help", _) => return Err(arguments.wrong_subcommand_arity()),
         _ => return Err(arguments.unknown_subcommand()),
     };
-    Ok(Action::Answer(answer))
+    Ok(Action::Call(Call::Script(call)))
 }
 
-/// Splits a script's arguments into its keys and the remaining arguments.
-fn keys<'a>(arguments: &Arguments<'a>) -> Result<(&'a [Bytes], &'a [Bytes]), Reply> {
-    let count = arguments.number(1)?;
-    let words = &arguments.words[2..];
-    match usize::try_from(count) {
-        Ok(count) if count <= words.len() => Ok(words.split_at(count)),
-        Ok(_) => Err(Reply::error(
-            "Number of keys can't be greater than number of args",
+pub(super) fn check_allowed(session: &Session) -> Result<(), Reply> {
+    match session.shared.refuses_scripts {
+        true => Err(Reply::error(
+            "scripts are not allowed; start the store with --resp-scripts on",
         )),
-        Err(_) => Err(Reply::error("Number of keys can't be negative")),
+        false => Ok(()),
     }
 }
 
-fn execute(script: Script, keys: &[Bytes], values: &[Bytes]) -> Plan {
-    let ([key], [held, rest @ ..]) = (keys, values) else {
-        return Err(Reply::error(UNKNOWN));
-    };
-    let time = || {
-        let ms = integer(rest.first().ok_or_else(syntax_error)?)?;
-        let ms = u64::try_from(ms)
-            .ok()
-            .filter(|ms| (1..=TTL_MS_MAX).contains(ms));
-        ms.ok_or_else(|| Reply::error("invalid expire time in the script"))
-    };
-    let expire = |expiry, exists| Change::Expire {
-        expiry,
-        only: ExpiryCondition {
-            exists,
-            compares: None,
-        },
-    };
-    let put = |ms| Change::Put {
-        payload: held.clone(),
-        expiry: NextExpiry::After(ms),
-    };
-    let change = match script {
-        Script::Release | Script::ReleaseOrMissing => Change::Remove,
-        Script::Extend => expire(NextExpiry::After(time()?), None),
-        Script::ExtendOrAdd if rest.get(1).is_some_and(|how| how == "0") => {
-            expire(NextExpiry::Later(time()?), Some(true))
-        }
-        Script::ExtendOrAdd => expire(NextExpiry::After(time()?), Some(true)),
-        Script::Renew | Script::Acquire => put(time()?),
-    };
-    let step = Step {
-        when: match script {
-            Script::Acquire => When::IfAbsent,
-            _ => When::IfIs(held.clone()),
-        },
-        ..steps::step(checked_key(key)?, change)
-    };
-    let form = match script {
-        Script::ReleaseOrMissing => Form::CountOrMissing,
-        _ => Form::Count,
-    };
-    Ok(Action::Call(Call::one(step, form)))
+/// Splits a script's arguments into its keys and the remaining arguments.
+pub(super) fn keys<'a>(arguments: &Arguments<'a>) -> Result<(&'a [Bytes], &'a [Bytes]), Reply> {
+    let count = usize::try_from(integer(&arguments.words[1])?);
+    let count = count.map_err(|_| Reply::error("Number of keys can't be negative"))?;
+    let split = arguments.words[2..].split_at_checked(count);
+    split.ok_or_else(|| Reply::error("Number of keys can't be greater than number of args"))
 }

@@ -1,13 +1,13 @@
 //! Server commands, which report on the store.
 
+use tinykv_keys::Database;
 use tinykv_process::settings::VERSION;
+use tinykv_types::glob;
 
-use super::{Action, Arguments, Call, Reply, Session};
+use super::{Action, Arguments, Call, Mode, Plan, Reply, Session};
+use crate::Multi;
 use crate::limits::CONNECTIONS_MAX;
 use crate::splitter::ARGUMENT_BYTES_MAX;
-use crate::{Multi, glob};
-
-type Plan = Result<Action, Reply>;
 
 /// The server name reported by `HELLO`.
 pub(super) const SERVER: &str = "tinykv";
@@ -16,8 +16,25 @@ pub(super) const SERVER: &str = "tinykv";
 /// commands to send.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
-pub(super) fn dbsize(_: &Arguments<'_>, _: &mut Session) -> Plan {
-    Ok(Action::Call(Call::Count))
+pub(super) fn dbsize(_: &Arguments<'_>, session: &mut Session) -> Plan {
+    Ok(Action::Call(Call::Count(session.keyspace())))
+}
+
+pub(super) fn role(_: &Arguments<'_>, _: &mut Session) -> Plan {
+    answer(Reply::Array(vec![
+        Reply::text("master"),
+        Reply::Integer(0),
+        Reply::Array(Vec::new()),
+    ]))
+}
+
+pub(super) fn wait(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
+    arguments.number(0)?;
+    match arguments.number(1) {
+        Ok(0..) => Ok(Action::Replicas),
+        Ok(_) => Err(Reply::error("timeout is negative")),
+        Err(_) => Err(Reply::error("timeout is not an integer or out of range")),
+    }
 }
 
 pub(super) fn info(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
@@ -56,10 +73,18 @@ pub(crate) struct Facts {
     pub(crate) uptime_seconds: u64,
     /// Resident memory of the process.
     pub(crate) memory_bytes: u64,
+    /// The highest `memory_bytes` that `INFO` has reported.
+    pub(crate) memory_peak_bytes: u64,
     /// The execution mode of `EXEC`.
     pub(crate) multi: Multi,
     /// Number of open connections.
     pub(crate) connections: u64,
+    /// Number of connections that wait in a blocking command.
+    pub(crate) blocked: u64,
+    /// Number of channels with a subscriber on this store.
+    pub(crate) channels: usize,
+    /// Number of patterns with a subscriber on this store.
+    pub(crate) patterns: usize,
     /// Number of connections accepted since startup.
     pub(crate) connections_total: u64,
     /// Number of connections rejected because of the connection limit.
@@ -82,6 +107,19 @@ impl Facts {
             wanted.have(name).then(text)
         });
         text.collect::<Vec<_>>().join("\r\n")
+    }
+
+    fn memory(&self) -> Vec<(&'static str, String)> {
+        let human = |bytes: u64| format!("{:.2}M", bytes as f64 / f64::from(1 << 20));
+        vec![
+            ("used_memory", self.memory_bytes.to_string()),
+            ("used_memory_human", human(self.memory_bytes)),
+            ("used_memory_rss", self.memory_bytes.to_string()),
+            ("used_memory_peak", self.memory_peak_bytes.to_string()),
+            ("used_memory_peak_human", human(self.memory_peak_bytes)),
+            ("maxmemory", "0".to_owned()),
+            ("maxmemory_policy", "noeviction".to_owned()),
+        ]
     }
 
     fn sections(&self) -> [(&'static str, Vec<(&'static str, String)>); 7] {
@@ -114,17 +152,10 @@ impl Facts {
                 vec![
                     ("connected_clients", self.connections.to_string()),
                     ("maxclients", CONNECTIONS_MAX.to_string()),
-                    ("blocked_clients", "0".to_owned()),
+                    ("blocked_clients", self.blocked.to_string()),
                 ],
             ),
-            (
-                "Memory",
-                vec![
-                    ("used_memory", self.memory_bytes.to_string()),
-                    ("maxmemory", "0".to_owned()),
-                    ("maxmemory_policy", "noeviction".to_owned()),
-                ],
-            ),
+            ("Memory", self.memory()),
             (
                 "Persistence",
                 fixed(&[
@@ -143,6 +174,8 @@ impl Facts {
                     ("rejected_connections", self.connections_refused.to_string()),
                     ("total_commands_processed", self.commands_total.to_string()),
                     ("total_error_replies", self.errors_total.to_string()),
+                    ("pubsub_channels", self.channels.to_string()),
+                    ("pubsub_patterns", self.patterns.to_string()),
                 ],
             ),
             (
@@ -154,13 +187,13 @@ impl Facts {
     }
 }
 
-pub(super) fn config(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
+pub(super) fn config(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     match (arguments.subcommand().as_str(), &arguments.words[1..]) {
         ("get", []) => Err(Reply::error(
             "wrong number of arguments for 'config|get' command",
         )),
         ("get", patterns) => {
-            let settings = settings().into_iter().filter(|(name, _)| {
+            let settings = settings(session.mode).into_iter().filter(|(name, _)| {
                 patterns
                     .iter()
                     .any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
@@ -176,13 +209,19 @@ pub(super) fn config(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
 }
 
 /// Returns the Redis settings that are meaningful for this server.
-fn settings() -> [(&'static str, String); 9] {
+fn settings(mode: Mode) -> [(&'static str, String); 10] {
+    let databases = if mode == Mode::Legacy {
+        1
+    } else {
+        Database::COUNT
+    };
     [
         // Every write is durable on a majority before it is acknowledged.
         ("appendonly", "yes".to_owned()),
         ("appendfsync", "always".to_owned()),
         ("save", String::new()),
-        ("databases", "1".to_owned()),
+        ("databases", databases.to_string()),
+        ("notify-keyspace-events", String::new()),
         ("maxclients", CONNECTIONS_MAX.to_string()),
         ("maxmemory", "0".to_owned()),
         ("maxmemory-policy", "noeviction".to_owned()),

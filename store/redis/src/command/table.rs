@@ -1,7 +1,9 @@
-//! The table of supported commands.
+//! The commands that the connection's store plans itself.
 
-use super::{Action, Arguments, Reply, Session};
-use super::{commands, connection, expiry, keys, scripting, server, strings, transaction, updates};
+use bytes::Bytes;
+
+use super::{Arguments, Plan, Reply, Session, wrong_arity};
+use super::{channels, commands, connection, keys, scripting, server, transaction};
 
 /// The name under which the metrics count unknown commands.
 pub(crate) const UNKNOWN: &str = "unknown";
@@ -22,41 +24,60 @@ pub(super) struct Spec {
     /// A one-line description for users.
     pub(super) summary: &'static str,
     /// Validates the arguments and returns the action to take.
-    pub(super) plan: fn(&Arguments<'_>, &mut Session) -> Result<Action, Reply>,
+    pub(super) plan: fn(&Arguments<'_>, &mut Session) -> Plan,
 }
 
 impl Spec {
-    /// Returns whether `words` is a valid number of words for the command.
-    pub(super) fn takes(&self, words: usize) -> bool {
-        let words = i64::try_from(words).unwrap_or(i64::MAX);
-        match self.arity {
-            exactly @ 0.. => words == exactly,
-            at_least => words >= -at_least,
-        }
+    /// Refuses a wrong number of words.
+    pub(super) fn check_arity(&self, words: &[Bytes]) -> Result<(), Reply> {
+        takes(self.arity, words)
+            .then_some(())
+            .ok_or_else(|| wrong_arity(self.name))
     }
+
+    /// Plans a command whose arity has been checked.
+    pub(super) fn run(&self, words: &[Bytes], session: &mut Session) -> Plan {
+        (self.plan)(
+            &Arguments {
+                name: self.name,
+                words: &words[1..],
+            },
+            session,
+        )
+    }
+
+    /// Returns whether the command has this name, ignoring case.
+    pub(super) fn is(&self, name: &[u8]) -> bool {
+        self.name.as_bytes().eq_ignore_ascii_case(name)
+    }
+}
+
+/// Returns whether the number of words matches an [arity](Spec::arity).
+pub(super) fn takes(arity: i64, words: &[Bytes]) -> bool {
+    let words = i64::try_from(words.len()).unwrap_or(i64::MAX);
+    match arity {
+        exactly @ 0.. => words == exactly,
+        at_least => words >= -at_least,
+    }
+}
+
+pub(super) fn all() -> impl Iterator<Item = &'static Spec> {
+    WITH_UNITS.iter().chain(ALWAYS)
 }
 
 /// Looks up a command by name, ignoring case.
 pub(super) fn find(name: &[u8]) -> Option<&'static Spec> {
-    TABLE
-        .iter()
-        .find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
+    all().find(|spec| spec.is(name))
 }
 
-const READ: &[&str] = &["readonly", "fast"];
-const SLOW_READ: &[&str] = &["readonly"];
-const WRITE: &[&str] = &["write", "denyoom", "fast"];
-const SLOW_WRITE: &[&str] = &["write", "denyoom"];
-const SCRIPT: &[&str] = &["noscript", "movablekeys"];
-const REMOVE: &[&str] = &["write"];
-const CONNECTION: &[&str] = &["fast", "loading", "stale"];
+pub(super) const SLOW_READ: &[&str] = &["readonly"];
+pub(super) const SCRIPT: &[&str] = &["noscript", "movablekeys"];
+pub(super) const REMOVE: &[&str] = &["write"];
+pub(super) const CONNECTION: &[&str] = &["fast", "loading", "stale"];
+const CHANNEL: &[&str] = &["pubsub", "loading", "stale"];
 
-const NO_KEY: (i64, i64, i64) = (0, 0, 0);
-const ONE_KEY: (i64, i64, i64) = (1, 1, 1);
-const TWO_KEYS: (i64, i64, i64) = (1, 2, 1);
-const SECOND_WORD: (i64, i64, i64) = (2, 2, 1);
-const ALL_KEYS: (i64, i64, i64) = (1, -1, 1);
-const PAIRS: (i64, i64, i64) = (1, -1, 2);
+pub(super) const NO_KEY: (i64, i64, i64) = (0, 0, 0);
+pub(super) const ALL_KEYS: (i64, i64, i64) = (1, -1, 1);
 
 macro_rules! table {
     ($($group:ident {$(
@@ -74,83 +95,65 @@ macro_rules! table {
     };
 }
 
-/// All commands. Frequent ones come first, because lookup is linear.
-pub(super) const TABLE: &[Spec] = table! {
-    string {
-        "get" 2 READ ONE_KEY strings::get, "Returns the value of a key";
-        "set" -3 WRITE ONE_KEY strings::set, "Sets the value of a key [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL]";
-        "mget" -2 READ ALL_KEYS strings::mget, "Returns the values of several keys";
-        "mset" -3 WRITE PAIRS strings::mset, "Sets the values of several keys, atomically within each region";
-        "incr" 2 WRITE ONE_KEY strings::incr, "Increments an integer value by one";
-        "decr" 2 WRITE ONE_KEY strings::decr, "Decrements an integer value by one";
-        "incrby" 3 WRITE ONE_KEY strings::incrby, "Increments an integer value by a given amount";
-        "decrby" 3 WRITE ONE_KEY strings::decrby, "Decrements an integer value by a given amount";
-        "append" 3 WRITE ONE_KEY strings::append, "Appends bytes to a value";
-        "strlen" 2 READ ONE_KEY strings::strlen, "Returns the length of a value in bytes";
-        "setnx" 3 WRITE ONE_KEY strings::setnx, "Sets a value only if the key does not exist";
-        "setex" 4 WRITE ONE_KEY strings::setex, "Sets a value with a time to live in seconds";
-        "psetex" 4 WRITE ONE_KEY strings::psetex, "Sets a value with a time to live in milliseconds";
-        "getset" 3 WRITE ONE_KEY updates::getset, "Sets a value and returns the previous one";
-        "getdel" 2 WRITE ONE_KEY updates::getdel, "Deletes a key and returns its value";
-        "getex" -2 WRITE ONE_KEY expiry::getex, "Returns a value and sets its expiry [EX s|PX ms|EXAT s|PXAT ms|PERSIST]";
-        "getrange" 4 SLOW_READ ONE_KEY updates::getrange, "Returns a byte range of a value";
-        "substr" 4 SLOW_READ ONE_KEY updates::getrange, "Returns a byte range of a value, like GETRANGE";
-        "setrange" 4 SLOW_WRITE ONE_KEY updates::setrange, "Overwrites part of a value, starting at an offset";
-        "incrbyfloat" 3 WRITE ONE_KEY updates::incrbyfloat, "Increments a decimal value, exact to 17 decimal places";
-        "msetnx" -3 SLOW_WRITE PAIRS updates::msetnx, "Sets several values only if none of the keys exists";
-        "lcs" -3 SLOW_READ TWO_KEYS updates::lcs, "Returns the longest common subsequence of two values [LEN] [IDX] [MINMATCHLEN n] [WITHMATCHLEN]";
+pub(super) use table;
+
+/// The commands that need cluster version 6 in this form.
+const WITH_UNITS: &[Spec] = table! {
+    transactions {
+        "multi" 1 CONNECTION NO_KEY transaction::multi, "Starts a transaction";
+        "exec" 1 CONNECTION NO_KEY transaction::exec, "Executes the queued commands atomically";
+        "watch" -2 CONNECTION ALL_KEYS transaction::watch, "Aborts the next transaction if any of these keys changes";
     }
+    scripting {
+        "evalsha" -3 SCRIPT NO_KEY scripting::eval, "Runs a Lua script by its SHA-1 digest";
+        "eval" -3 SCRIPT NO_KEY scripting::eval, "Runs a Lua script";
+        "evalsha_ro" -3 SCRIPT NO_KEY scripting::eval, "Runs a read-only Lua script by its SHA-1 digest";
+        "eval_ro" -3 SCRIPT NO_KEY scripting::eval, "Runs a read-only Lua script";
+        "script" -2 SCRIPT NO_KEY scripting::script, "Loads, checks for or flushes scripts";
+    }
+    pubsub {
+        "publish" 3 CHANNEL NO_KEY channels::publish, "Sends a message to a channel's subscribers on all stores";
+        "spublish" 3 CHANNEL NO_KEY channels::publish, "Sends a message to a shard channel's subscribers on all stores";
+        "subscribe" -2 CHANNEL NO_KEY channels::subscribe, "Subscribes to channels";
+        "psubscribe" -2 CHANNEL NO_KEY channels::subscribe, "Subscribes to the channels that match patterns";
+        "ssubscribe" -2 CHANNEL NO_KEY channels::subscribe, "Subscribes to shard channels";
+        "unsubscribe" -1 CHANNEL NO_KEY channels::unsubscribe, "Ends subscriptions to channels";
+        "punsubscribe" -1 CHANNEL NO_KEY channels::unsubscribe, "Ends subscriptions to patterns";
+        "sunsubscribe" -1 CHANNEL NO_KEY channels::unsubscribe, "Ends subscriptions to shard channels";
+        "pubsub" -2 CHANNEL NO_KEY channels::pubsub, "Lists or counts the subscriptions of all stores";
+    }
+    server {
+        "role" 1 CONNECTION NO_KEY server::role, "Returns the role master, since every store accepts writes";
+        "wait" 3 CONNECTION NO_KEY server::wait, "Returns the number of followers in a majority, without waiting";
+    }
+};
+
+/// The commands of every cluster version.
+pub(super) const ALWAYS: &[Spec] = table! {
     generic {
-        "del" -2 REMOVE ALL_KEYS keys::del, "Deletes keys and returns how many existed";
-        "unlink" -2 REMOVE ALL_KEYS keys::del, "Deletes keys and returns how many existed, like DEL";
-        "exists" -2 READ ALL_KEYS keys::exists, "Returns how many of the given keys exist";
-        "touch" -2 READ ALL_KEYS keys::exists, "Returns how many of the given keys exist, like EXISTS";
-        "expire" -3 REMOVE ONE_KEY expiry::expire, "Sets a key's time to live in seconds [NX|XX|GT|LT]";
-        "pexpire" -3 REMOVE ONE_KEY expiry::pexpire, "Sets a key's time to live in milliseconds [NX|XX|GT|LT]";
-        "expireat" -3 REMOVE ONE_KEY expiry::expireat, "Sets a key's expiry as a Unix time in seconds [NX|XX|GT|LT]";
-        "pexpireat" -3 REMOVE ONE_KEY expiry::pexpireat, "Sets a key's expiry as a Unix time in milliseconds [NX|XX|GT|LT]";
-        "ttl" 2 READ ONE_KEY expiry::ttl, "Returns a key's remaining time to live in seconds";
-        "pttl" 2 READ ONE_KEY expiry::pttl, "Returns a key's remaining time to live in milliseconds";
-        "expiretime" 2 READ ONE_KEY expiry::expiretime, "Returns a key's expiry as a Unix time in seconds";
-        "pexpiretime" 2 READ ONE_KEY expiry::pexpiretime, "Returns a key's expiry as a Unix time in milliseconds";
-        "persist" 2 REMOVE ONE_KEY expiry::persist, "Removes a key's expiry";
-        "type" 2 READ ONE_KEY keys::kind, "Returns the type of a key's value";
         "scan" -2 SLOW_READ NO_KEY keys::scan, "Returns a page of keys and the next cursor [MATCH pattern] [COUNT n] [TYPE t]";
         "keys" 2 SLOW_READ NO_KEY keys::keys, "Returns all keys that match a pattern";
         "randomkey" 1 SLOW_READ NO_KEY keys::random_key, "Returns a random key";
-        "rename" 3 SLOW_WRITE TWO_KEYS keys::rename, "Renames a key, overwriting the destination";
-        "renamenx" 3 SLOW_WRITE TWO_KEYS keys::renamenx, "Renames a key only if the destination does not exist";
-        "copy" -3 SLOW_WRITE TWO_KEYS keys::copy, "Copies a value to another key [DB 0] [REPLACE]";
-        "object" -2 SLOW_READ SECOND_WORD keys::object, "Reports how Redis would store a value internally";
     }
     connection {
         "ping" -1 CONNECTION NO_KEY connection::ping, "Returns PONG, or the given message";
         "echo" 2 CONNECTION NO_KEY connection::echo, "Returns the given message";
         "hello" -1 CONNECTION NO_KEY connection::hello, "Selects the protocol version and returns server information";
-        "select" 2 CONNECTION NO_KEY connection::select, "Selects the database; only database 0 exists";
+        "select" 2 CONNECTION NO_KEY connection::select, "Selects one of the databases 0 to 15";
         "auth" -2 CONNECTION NO_KEY connection::auth, "Authenticates with a user name and password, or with a token";
         "acl" -2 CONNECTION NO_KEY connection::acl, "Returns the connection's user (WHOAMI only)";
-        "client" -2 CONNECTION NO_KEY connection::client, "Sets the connection's name, or returns information about the connection";
+        "client" -2 CONNECTION NO_KEY connection::client, "Sets the connection's name, or lists this store's connections";
         "reset" 1 CONNECTION NO_KEY connection::reset, "Resets the connection to its initial state";
         "quit" -1 CONNECTION NO_KEY connection::quit, "Closes the connection";
     }
     transactions {
-        "multi" 1 CONNECTION NO_KEY transaction::multi, "Starts a transaction";
-        "exec" 1 CONNECTION NO_KEY transaction::exec, "Executes the queued commands atomically";
         "discard" 1 CONNECTION NO_KEY transaction::discard, "Discards the queued commands and ends the transaction";
-        "watch" -2 CONNECTION ALL_KEYS transaction::watch, "Aborts the next transaction if any of these keys changes";
         "unwatch" 1 CONNECTION NO_KEY transaction::unwatch, "Stops watching all keys";
-    }
-    scripting {
-        "eval" -3 SCRIPT NO_KEY scripting::eval, "Runs one of the supported scripts that acquire, release or extend a lock";
-        "evalsha" -3 SCRIPT NO_KEY scripting::evalsha, "Runs a supported lock script by its SHA-1 digest";
-        "script" -2 SCRIPT NO_KEY scripting::script, "Loads, checks for or flushes cached lock scripts";
     }
     server {
         "dbsize" 1 SLOW_READ NO_KEY server::dbsize, "Returns the exact number of keys, counted region by region";
-        "flushdb" -1 REMOVE NO_KEY keys::flush, "Deletes all keys, region by region, if --resp-flush allows it";
+        "flushdb" -1 REMOVE NO_KEY keys::flush, "Deletes the keys of the database, region by region, if --resp-flush allows it";
         "flushall" -1 REMOVE NO_KEY keys::flush, "Deletes all keys, region by region, if --resp-flush allows it";
-        "memory" -2 SLOW_READ SECOND_WORD keys::memory, "Returns the size of a key and its value in bytes (USAGE only)";
         "time" 1 CONNECTION NO_KEY server::time, "Returns this store's current time";
         "info" -1 CONNECTION NO_KEY server::info, "Returns information and statistics about this store";
         "command" -1 CONNECTION NO_KEY commands::command, "Returns information about the supported commands";

@@ -1,9 +1,15 @@
 mod page;
+mod units;
 
-use tinykv_command::steps::{Change, NextExpiry, When};
+use std::time::Duration;
+
+use tinykv_client::PutOptions;
+use tinykv_command::steps::{Change, NextExpiry, Step, When};
 use tinykv_command::value::PlacementTime;
 
+use super::legacy::{Form, Queue};
 use super::*;
+use crate::keyspace::Keyspace;
 
 fn words(line: &str) -> Vec<Bytes> {
     let words = line.split(' ').map(|word| match word {
@@ -44,7 +50,8 @@ fn errors_have_the_words_of_redis() {
         ),
         (
             "lpush a b",
-            "unknown command 'lpush': there are no lists here, only strings",
+            "unknown command 'lpush': this needs cluster version 6: once all processes have the new \
+             release, run `tinykv-ctl config set cluster_version 6`",
         ),
         ("GET", "wrong number of arguments for 'get' command"),
         ("get a b", "wrong number of arguments for 'get' command"),
@@ -209,15 +216,19 @@ fn scans() {
             cursor: 17,
             pattern: Some(key("a*")),
             count: 10_240,
-            any: true
+            kind: Some(key("string")),
+            keyspace: Keyspace::All
         })
     );
-    let Call::Scan(Page { any, count, .. }) = call("SCAN 0 TYPE list") else {
+    let Call::Scan(Page { kind, count, .. }) = call("SCAN 0 TYPE list") else {
         panic!("a scan");
     };
-    assert_eq!((any, count), (false, 10));
+    assert_eq!((kind, count), (Some(key("list")), 10));
     let long = "a".repeat(1025);
-    assert!(error(&format!("SCAN 0 MATCH {long}")).contains("1024 are allowed"));
+    assert_eq!(
+        call(&format!("KEYS {long}")),
+        Call::Keys(Keyspace::All, key(&long))
+    );
 }
 
 #[test]
@@ -259,7 +270,9 @@ fn dialogue(lines: &[&str]) -> Vec<String> {
     let answer = |line: &&str| match plan(&words(line), &mut session).1 {
         Action::Answer(Reply::Error(text)) => text,
         Action::Answer(Reply::Simple(text)) | Action::Quit(Reply::Simple(text)) => text.to_owned(),
-        Action::Speak(protocol, Reply::Simple(text)) => format!("{text} {}", protocol.number()),
+        Action::Speak(protocol, Reply::Simple(text)) => {
+            format!("{text} {}", crate::reply::version_of(protocol))
+        }
         Action::Call(_) => "carried out".to_owned(),
         other => panic!("{line}: {other:?}"),
     };
@@ -448,7 +461,7 @@ fn commands_are_described() {
 
 #[test]
 fn every_command_takes_what_its_arity_says() {
-    for spec in table::TABLE {
+    for spec in legacy::all() {
         assert_eq!(spec.name, spec.name.to_ascii_lowercase());
         let least = usize::try_from(spec.arity.unsigned_abs()).expect("small");
         let line = [vec![spec.name], vec!["1"; least - 1]].concat().join(" ");

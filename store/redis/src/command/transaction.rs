@@ -1,67 +1,79 @@
 //! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`.
 //!
-//! Commands after `MULTI` are planned immediately and queued as steps ([`Queue`]), which `EXEC`
-//! submits as one call. A command that is not allowed in a transaction marks it as failed, and
-//! `EXEC` then executes nothing.
+//! As in Redis, an unknown command or a wrong number of arguments fails the whole transaction. Any other
+//! error is one of the replies to `EXEC`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tinykv_command::limits::{COMMAND_BYTES_MAX, STEPS_MAX};
-use tinykv_command::steps::{Expected, Step};
+use tinykv_command::effects::Check;
+use tinykv_command::steps::Expected;
+use tinykv_types::commands;
 
-use super::steps::{self, Form};
+use super::session::Undo;
 use super::table::Spec;
-use super::{Action, Arguments, Call, Reply, Session};
-use crate::splitter::ARGUMENT_COST_BYTES;
-
-type Plan = Result<Action, Reply>;
+use super::{Action, Arguments, Command, Item, Job, Plan, Reply, Session, Transaction, Work};
+use super::{checked_key, is_among, legacy, memory_of, raw_key};
 
 /// The commands that run immediately inside a transaction instead of being queued.
 pub(super) const IMMEDIATE: [&str; 6] = ["multi", "exec", "discard", "watch", "reset", "quit"];
 
-/// The connection commands that have no side effects and may therefore be queued.
-const HARMLESS: [&str; 2] = ["ping", "echo"];
+/// Maximum number of words in a transaction.
+const WORDS_MAX: usize = 2_000_000;
+
+/// The bytes that a word adds to an encoded call beside its own, at most.
+const WORD_COST_BYTES: usize = 5;
+
+/// Maximum memory of a connection's watched keys.
+const WATCHED_BYTES_MAX: usize = 8 << 20;
 
 /// The queued commands of an open transaction.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Queue {
-    /// The commands, in the order received.
-    pub(crate) commands: Vec<Queued>,
-    /// Whether a command was rejected, which makes `EXEC` fail.
-    is_spoilt: bool,
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    /// The commands, or `None` after one was rejected.
+    items: Option<Vec<Item>>,
+    /// The searches among `items`, by index. They join the unit only if it writes, because there they are
+    /// limited in size.
+    searches: Vec<(usize, Command)>,
+    undo: Undo,
     /// Memory used by the commands.
     bytes: usize,
-    /// Total number of steps.
-    steps: usize,
+    encoded_bytes: usize,
+    words: usize,
 }
 
-/// A queued command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Queued {
-    /// A command whose reply is already known.
-    Answer(Reply),
-    /// A command that executes steps.
-    Steps {
-        steps: Vec<Step>,
-        /// The form of the reply.
-        form: Form,
-    },
-}
-
-/// The values of keys at the time they were watched. Shared by the connection and its in-flight
-/// calls.
+/// The state of keys at the time they were watched. Shared by the connection and its in-flight calls.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Watched(pub(crate) Arc<Mutex<Seen>>);
 
 /// The state behind [`Watched`].
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
-    /// The watched keys and their values.
+    /// The first observation of each raw key.
+    pub(crate) checks: BTreeMap<Bytes, Check>,
+    /// The keys that legacy calls have read, and their values.
     pub(crate) expected: Vec<Expected>,
     /// Whether a key could not be read.
     pub(crate) is_incomplete: bool,
+    /// The memory that `checks` uses once all keys are read.
+    pub(super) bytes: usize,
+}
+
+impl Watched {
+    /// Returns the conditions of the transaction, or the reply to `EXEC` if they are incomplete.
+    pub(crate) fn checks(&self) -> Result<Vec<Check>, Reply> {
+        let seen = self.0.lock();
+        if seen.is_incomplete {
+            return Err(discarded("a key could not be watched"));
+        }
+        let legacy = seen.expected.iter().map(|it| Check {
+            key: it.key.clone(),
+            digest: it.value.as_ref().map(|value| value.digest()),
+        });
+        Ok(legacy.chain(seen.checks.values().cloned()).collect())
+    }
 }
 
 impl PartialEq for Watched {
@@ -72,104 +84,137 @@ impl PartialEq for Watched {
 
 impl Eq for Watched {}
 
-impl Queue {
-    /// Returns the memory used by the queued commands.
-    pub(crate) fn bytes(&self) -> usize {
+impl Backlog {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
-    }
-
-    /// Returns the keys of all queued steps.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.steps().flat_map(Step::keys)
-    }
-
-    /// Returns the steps of all queued commands.
-    pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
-        self.commands.iter().flat_map(|command| match command {
-            Queued::Answer(_) => &[][..],
-            Queued::Steps { steps, .. } => &steps[..],
-        })
     }
 
     /// Marks the transaction as failed and drops its commands, which will never run.
     pub(super) fn spoil(&mut self) {
-        *self = Queue {
-            is_spoilt: true,
-            ..Queue::default()
-        };
+        (self.items, self.searches, self.bytes) = (None, Vec::new(), 0);
     }
 }
 
-/// Adds a command to the open transaction.
-pub(super) fn queue(spec: &Spec, arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    let may_be_part =
-        matches!(spec.group, "string" | "generic" | "scripting") || HARMLESS.contains(&spec.name);
-    let planned = match spec.name {
-        // A queued `UNWATCH` has no effect: `EXEC` checks the watched keys before it would run.
-        "unwatch" => Some(Ok(Action::Answer(Reply::Simple("OK")))),
-        _ => may_be_part.then(|| (spec.plan)(arguments, session)),
-    };
-    let queued = match planned {
-        Some(Ok(Action::Answer(reply)) | Err(reply)) => Some(Queued::Answer(reply)),
-        Some(Ok(Action::Call(call))) => {
-            steps::steps(call).map(|(steps, form)| Queued::Steps { steps, form })
-        }
-        _ => None,
-    };
-    let Some(queued) = queued else {
+/// Adds a command of this store's table to the open transaction.
+pub(super) fn queue_own(spec: &Spec, words: &[Bytes], session: &mut Session) -> Plan {
+    if super::changes_connection(&words[0]) {
         session.spoil();
-        let name = spec.name;
-        let told = format!("'{name}' cannot be part of a transaction, which is now aborted");
-        return Err(Reply::error(told));
-    };
-    let size = arguments
-        .words
-        .iter()
-        .map(|word| word.len() + ARGUMENT_COST_BYTES);
-    let queue = session.queue.get_or_insert_default();
-    queue.bytes += ARGUMENT_COST_BYTES + size.sum::<usize>();
-    queue.steps += match &queued {
-        Queued::Answer(_) => 1,
-        Queued::Steps { steps, .. } => steps.len(),
-    };
-    if queue.bytes > COMMAND_BYTES_MAX || queue.steps > STEPS_MAX {
-        session.spoil();
-        return Err(Reply::error(format!(
-            "the transaction is too long and is aborted: the limits are {COMMAND_BYTES_MAX} \
-             bytes and {STEPS_MAX} steps"
-        )));
+        return Err(Reply::error("Command not allowed inside a transaction"));
     }
-    match queue.is_spoilt {
-        true => queue.spoil(),
-        false => queue.commands.push(queued),
+    let command = Command::new(words.to_vec(), session.database);
+    let planned = match spec.name {
+        "publish" | "spublish" => return queue(Item::Command(command), words, session),
+        // `EXEC` checks the watched keys before a queued `UNWATCH` would run.
+        "unwatch" => Ok(Action::Answer(Reply::Simple("OK"))),
+        _ => spec.run(words, session),
+    };
+    let item = match planned {
+        Ok(_) if spec.name == "select" => Item::Command(command),
+        Ok(action) => {
+            if is_among(&words[0], &["keys", "dbsize", "randomkey"])
+                && let Some(Backlog {
+                    items: Some(items),
+                    searches,
+                    ..
+                }) = &mut session.backlog
+            {
+                searches.push((items.len(), command));
+            }
+            Item::Action(Box::new(action))
+        }
+        Err(reply) if is_malformed(spec, words, &reply) => {
+            session.spoil();
+            return Err(reply);
+        }
+        Err(reply) => Item::Action(Box::new(Action::Answer(reply))),
+    };
+    queue(item, words, session)
+}
+
+/// Adds a planned command to the open transaction.
+pub(super) fn queue(item: Item, words: &[Bytes], session: &mut Session) -> Plan {
+    let bytes_max = session.shared.transaction_bytes_max;
+    if let Some(backlog) = &mut session.backlog
+        && let Some(items) = &mut backlog.items
+    {
+        // A short command can have a long reply.
+        let reply_bytes = match &item {
+            Item::Command(_) => 0,
+            Item::Action(action) if let Action::Answer(reply) = &**action => reply.size(),
+            Item::Action(_) => size_of::<Action>(),
+        };
+        items.push(item);
+        let encoded = words.iter().map(|word| word.len() + WORD_COST_BYTES);
+        backlog.encoded_bytes += encoded.sum::<usize>() + reply_bytes;
+        backlog.bytes += memory_of(words) + reply_bytes;
+        backlog.words += words.len();
+        if backlog.encoded_bytes > bytes_max || backlog.words > WORDS_MAX {
+            backlog.spoil();
+            return Err(Reply::error(format!(
+                "the transaction is too long and is aborted: the limits are {bytes_max} bytes and \
+                 {WORDS_MAX} arguments"
+            )));
+        }
     }
     Ok(Action::Answer(Reply::Simple("QUEUED")))
 }
 
 pub(super) fn multi(_: &Arguments<'_>, session: &mut Session) -> Plan {
-    if session.queue.is_some() {
+    if session.backlog.is_some() {
         return Err(Reply::error("MULTI calls can not be nested"));
     }
-    session.queue = Some(Queue::default());
+    session.backlog = Some(Backlog {
+        items: Some(Vec::new()),
+        searches: Vec::new(),
+        undo: Undo {
+            database: session.database,
+            name: session.name.clone(),
+            has_run: Arc::default(),
+        },
+        bytes: 0,
+        encoded_bytes: 0,
+        words: 0,
+    });
     Ok(Action::Answer(Reply::Simple("OK")))
 }
 
 pub(super) fn exec(_: &Arguments<'_>, session: &mut Session) -> Plan {
-    let Some(queue) = session.queue.take() else {
+    let Some(Backlog {
+        items,
+        searches,
+        undo,
+        bytes,
+        ..
+    }) = session.backlog.take()
+    else {
         return Err(Reply::error("EXEC without MULTI"));
     };
-    let watched = session.watched.take();
-    if queue.is_spoilt {
-        return Err(Reply::Error(
-            "EXECABORT Transaction discarded because of previous errors.".to_owned(),
-        ));
+    let (watched, has_run) = (session.watched.take(), Arc::clone(&undo.has_run));
+    session.unsettled =
+        (undo.database != session.database || undo.name != session.name).then_some(undo);
+    let mut items = items.ok_or_else(|| discarded("of previous errors"))?;
+    if !searches.is_empty() && items.iter().filter_map(Item::command).any(may_write) {
+        for (at, command) in searches {
+            items[at] = Item::Command(command);
+        }
     }
-    Ok(Action::Call(Call::Execute { queue, watched }))
+    let transaction = Transaction {
+        items,
+        watched,
+        has_run,
+    };
+    let legacy = legacy::for_transaction(&transaction, session);
+    Ok(Job {
+        work: Work::Transaction(transaction),
+        legacy,
+        bytes,
+    }
+    .into())
 }
 
 /// Discards the transaction after a rejected `EXEC`, and returns the `EXECABORT` error.
 pub(super) fn abort(session: &mut Session, refusal: Reply) -> Reply {
-    (session.queue, session.watched) = (None, None);
+    close(session);
     match refusal {
         Reply::Error(text) => {
             let why = text.strip_prefix("ERR ").unwrap_or(&text);
@@ -180,23 +225,79 @@ pub(super) fn abort(session: &mut Session, refusal: Reply) -> Reply {
 }
 
 pub(super) fn discard(_: &Arguments<'_>, session: &mut Session) -> Plan {
-    if session.queue.take().is_none() {
+    if !session.is_queueing() {
         return Err(Reply::error("DISCARD without MULTI"));
     }
-    session.watched = None;
+    close(session);
     Ok(Action::Answer(Reply::Simple("OK")))
 }
 
 pub(super) fn watch(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    if session.queue.is_some() {
+    if session.backlog.is_some() {
         return Err(Reply::error("WATCH inside MULTI is not allowed"));
     }
-    let keys = arguments.keys()?;
+    let keys = arguments.words.iter().map(|key| {
+        raw_key(session.database, key).ok_or_else(|| {
+            let reserved = || Reply::error("the key is reserved, or too long for this database");
+            checked_key(key).err().unwrap_or_else(reserved)
+        })
+    });
+    let keys: Vec<Bytes> = keys.collect::<Result<_, _>>()?;
     let watched = session.watched.get_or_insert_default().clone();
-    Ok(Action::Call(Call::Watch { keys, watched }))
+    {
+        let mut seen = watched.0.lock();
+        let new = keys
+            .chunks(1)
+            .filter(|key| !seen.checks.contains_key(&key[0]));
+        let bytes = seen.bytes + new.map(memory_of).sum::<usize>();
+        if bytes > WATCHED_BYTES_MAX {
+            seen.is_incomplete = true;
+            return Err(Reply::error(format!(
+                "the watched keys take more than {WATCHED_BYTES_MAX} bytes"
+            )));
+        }
+        seen.bytes = bytes;
+    }
+    let legacy = legacy::for_watch(&keys, &watched, session);
+    Ok(Job {
+        legacy,
+        ..Job::new(Work::Watch { keys, watched }, arguments.words)
+    }
+    .into())
 }
 
 pub(super) fn unwatch(_: &Arguments<'_>, session: &mut Session) -> Plan {
     session.watched = None;
     Ok(Action::Answer(Reply::Simple("OK")))
+}
+
+/// Ends the transaction without running it.
+fn close(session: &mut Session) {
+    (session.queue, session.watched) = (None, None);
+    session.unsettled = session.backlog.take().map(|backlog| backlog.undo);
+    session.settle();
+}
+
+/// Returns whether an error refuses a subcommand's name or its number of arguments.
+fn is_malformed(spec: &Spec, words: &[Bytes], error: &Reply) -> bool {
+    let arguments = Arguments {
+        name: spec.name,
+        words: &words[1..],
+    };
+    words.len() > 1
+        && [
+            arguments.unknown_subcommand(),
+            arguments.wrong_subcommand_arity(),
+        ]
+        .contains(error)
+}
+
+fn may_write(command: &Command) -> bool {
+    commands::find(&command.words[0]).is_some_and(commands::Spec::may_write)
+}
+
+fn discarded(because: &str) -> Reply {
+    Reply::Error(format!(
+        "EXECABORT Transaction discarded because {because}."
+    ))
 }

@@ -6,20 +6,25 @@ use futures::future::BoxFuture;
 use tinykv_process::security::{Denial, STRANGER_BYTES_MAX, Session};
 
 use super::Connection;
-use crate::command::{self, Action, Call};
+use crate::command::{self, Action, Call, Mode, SUBSCRIBE, is_among, memory_of};
 use crate::limits::{CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN};
 use crate::reply::Reply;
-use crate::splitter::ARGUMENT_COST_BYTES;
 use crate::{access, local};
 
 /// The commands allowed before authentication.
 const FOR_STRANGERS: [&str; 2] = ["quit", "reset"];
 
-/// A login command whose secret is being verified.
-pub(super) struct PendingLogin {
+/// A parsed command that cannot run yet.
+pub(super) struct Deferred {
     words: Vec<Bytes>,
     /// The input that followed the command.
     rest: Vec<u8>,
+}
+
+impl Deferred {
+    pub(super) fn bytes(&self) -> usize {
+        memory_of(&self.words) + self.rest.len()
+    }
 }
 
 impl Connection<'_> {
@@ -46,7 +51,7 @@ impl Connection<'_> {
     }
 
     pub(super) fn on_login(&mut self, caller: Result<Session, Denial>) {
-        let PendingLogin { words, rest } = self.login.take().expect("it was being checked");
+        let Deferred { words, rest } = self.login.take().expect("it was being checked");
         match caller {
             Ok(caller) => {
                 self.stranger_bytes = None;
@@ -58,22 +63,58 @@ impl Connection<'_> {
         self.take(&rest);
     }
 
+    /// Returns the future that a held subscription waits for, if any.
+    pub(super) fn greet_stores(&self) -> Option<BoxFuture<'static, ()>> {
+        self.needs_greeting(&self.held.as_ref()?.words)
+            .then(|| self.server.stores.hub.ready())
+    }
+
+    /// Runs the held command once all earlier ones are answered.
+    pub(super) fn resume(&mut self) {
+        if self.pipeline.len() > 0 {
+            return;
+        }
+        self.session.settle();
+        if let Some(Deferred { words, rest }) = self.held.take().filter(|_| self.reading) {
+            self.on_words(words, &rest);
+            self.take(&rest);
+        }
+    }
+
+    fn needs_greeting(&self, words: &[Bytes]) -> bool {
+        is_among(&words[0], &SUBSCRIBE) && !self.server.stores.hub.is_ready()
+    }
+
+    /// Runs or defers a command. `rest` is the input that follows it.
+    fn on_words(&mut self, words: Vec<Bytes>, rest: &[u8]) {
+        if self.session.mode != Mode::Units && self.session.queue.is_none() {
+            self.session.mode = self.server.mode();
+        }
+        let defer = |words| {
+            Some(Deferred {
+                words,
+                rest: rest.to_vec(),
+            })
+        };
+        let changes_connection = command::changes_connection(&words[0]);
+        let must_wait = changes_connection
+            && self.session.mode != Mode::Legacy
+            && (self.pipeline.len() > 0 || self.needs_greeting(&words));
+        if must_wait || self.session.unsettled.is_some() {
+            self.held = defer(words);
+        } else if changes_connection && self.session.may_log_in() && access::claim(&words).is_some()
+        {
+            self.login = defer(words);
+        } else {
+            self.on_command(&words);
+            self.splitter.recycle(words);
+        }
+    }
+
     fn take(&mut self, mut input: &[u8]) {
-        while self.reading && self.login.is_none() {
+        while self.reading && !self.is_paused() {
             match self.splitter.next(&mut input) {
-                // A login inside a transaction falls through to the next arm and is rejected.
-                Ok(Some(words))
-                    if self.session.queue.is_none() && access::claim(&words).is_some() =>
-                {
-                    self.login = Some(PendingLogin {
-                        words,
-                        rest: input.to_vec(),
-                    });
-                }
-                Ok(Some(words)) => {
-                    self.on_command(&words);
-                    self.splitter.recycle(words);
-                }
+                Ok(Some(words)) => self.on_words(words, input),
                 Ok(None) => break,
                 Err(error) if error.is_passed() => {
                     self.session.spoil();
@@ -92,25 +133,44 @@ impl Connection<'_> {
             self.session.spoil();
             return self.refuse(command::name(words), denial);
         }
+        if self.session.backlog.is_some()
+            && self.session.bytes() > CONNECTION_BYTES_MAX
+            && self.server.is_overdrawn()
+            && !is_among(&words[0], &["exec", "discard", "reset", "quit"])
+        {
+            self.session.spoil();
+            let why = "the transaction is aborted: the commands of all connections together take too much memory";
+            return self.pipeline.push_answer(Reply::error(why), None);
+        }
         let (name, action) = command::plan(words, &mut self.session);
         self.server.figures.on_command(name);
+        self.act(name, action, words);
+    }
+
+    fn act(&mut self, name: &str, action: Action, words: &[Bytes]) {
         match action {
-            Action::Answer(reply) => self.pipeline.push_answer(reply, None),
+            Action::Answer(reply) => {
+                if matches!(name, "auth" | "client" | "select") && !self.session.is_queueing() {
+                    self.announce();
+                }
+                self.pipeline.push_answer(reply, None);
+            }
             Action::Speak(protocol, reply) => {
                 if name == "reset" {
                     self.become_caller(self.certified.clone());
+                    self.subscriber.reset();
                 }
+                self.announce();
                 self.pipeline.push_answer(reply, Some(protocol));
             }
-            Action::Info(sections) => {
-                let text = self.server.facts().text(&sections);
-                match sections.have("keyspace") && access::check(&Call::Count, &self.caller).is_ok()
-                {
-                    true => self.pipeline.push_call(Call::CountBehind(text), 0),
-                    false => self.pipeline.push_answer(Reply::Text(text), None),
-                }
+            Action::Info(_) | Action::Time | Action::Replicas => {
+                self.act(name, self.server.resolve(action, &self.caller), words)
             }
-            Action::Time => self.pipeline.push_answer(self.server.time(), None),
+            Action::Subscribe(kind, names) => self.subscribe(name, kind, &names),
+            Action::Unsubscribe(kind, names) => {
+                self.subscriber.unsubscribe(kind, &names);
+                self.announce();
+            }
             Action::Quit(reply) => self.give_up(reply),
             Action::Drop => self.reading = false,
             Action::Call(call) => match access::check(&call, &self.caller) {
@@ -119,8 +179,11 @@ impl Connection<'_> {
                     self.pipeline.push_answer(reply, None);
                 }
                 Ok(()) => {
-                    let size = words.iter().map(|word| word.len() + ARGUMENT_COST_BYTES);
-                    self.pipeline.push_call(call, size.sum());
+                    let size = match &call {
+                        Call::Job(job) => job.bytes,
+                        _ => memory_of(words),
+                    };
+                    self.pipeline.push_call(call, size);
                 }
                 Err(denial) => self.refuse(name, denial),
             },
@@ -146,7 +209,7 @@ impl Connection<'_> {
         self.caller = caller;
     }
 
-    fn refuse(&mut self, command: &str, denial: Denial) {
+    pub(super) fn refuse(&mut self, command: &str, denial: Denial) {
         let denial = self.caller.refused(command, denial);
         self.pipeline.push_answer(access::refusal(&denial), None);
     }

@@ -66,7 +66,8 @@ impl Connection<'_> {
             self.ahead.blocked_since = None;
             return (Some(Input::Commands), None);
         }
-        if !self.has_output() || self.ahead.is_ended || self.login.is_some() {
+        // Only reading shows that a blocked client has left.
+        if !(self.has_output() || self.is_blocked) || self.ahead.is_ended || self.login.is_some() {
             self.ahead.blocked_since = None;
             return (None, None);
         }
@@ -90,7 +91,10 @@ impl Connection<'_> {
     /// Handles the bytes of one read. An empty slice means the end of the input.
     pub(super) fn on_input(&mut self, input: Input, bytes: &[u8]) {
         match input {
-            _ if bytes.is_empty() => self.ahead.is_ended = true,
+            _ if bytes.is_empty() => {
+                self.ahead.is_ended = true;
+                self.link.closing.request();
+            }
             Input::Commands => self.on_read(bytes),
             Input::Ahead => self.ahead.push(bytes),
             Input::Dropped if self.reading => {
@@ -106,12 +110,13 @@ impl Connection<'_> {
 
     /// Parses buffered input into commands, as far as the limits allow.
     pub(super) fn catch_up(&mut self) {
+        self.resume();
         while self.takes_more()
             && let Some(chunk) = self.ahead.chunks.pop_front()
         {
             self.on_read(&chunk);
         }
-        let has_more = !self.ahead.chunks.is_empty() || self.login.is_some();
+        let has_more = !self.ahead.chunks.is_empty() || self.is_paused();
         self.reading &= has_more || !self.ahead.is_ended;
         if !self.reading || self.ahead.chunks.is_empty() {
             self.ahead.chunks = VecDeque::new();

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 use tinykv_client::PutOptions;
 
 use super::*;
+use crate::keyspace::Keyspace;
 
 fn get(key: &str) -> Call {
     Call::Get(Bytes::from(key.to_owned()))
@@ -19,7 +20,7 @@ fn set(key: &str) -> Call {
 }
 
 fn scan() -> Call {
-    Call::Count
+    Call::Count(Keyspace::All)
 }
 
 fn pipeline(calls: Vec<Call>) -> Pipeline {
@@ -199,7 +200,7 @@ fn any_call() -> impl Strategy<Value = Call> {
         4 => key().prop_map(|key| set(&key)),
         2 => keys().prop_map(Call::GetMany),
         2 => keys().prop_map(Call::Remove),
-        1 => Just(Call::Count),
+        1 => Just(Call::Count(Keyspace::All)),
     ]
 }
 

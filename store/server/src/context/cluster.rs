@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use tinykv_command::{Command, Operation};
 use tinykv_machine::limits::Refused;
 use tinykv_process::identity::IdentityRecord;
+use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_replica::{Command as Envelope, RegionEpoch};
 use tinykv_transaction::Timestamp;
 
@@ -15,6 +16,7 @@ pub struct ClusterState {
     wanted_replicas: AtomicU32,
     hears: AtomicBool,
     cluster_version: AtomicU32,
+    knows_version: AtomicBool,
     /// Transactional keys can no longer be read before `safe_point`. No transaction that began
     /// before `cleared` remains.
     safe_point: AtomicU64,
@@ -34,6 +36,7 @@ impl ClusterState {
             wanted_replicas: AtomicU32::default(),
             hears: AtomicBool::default(),
             cluster_version: AtomicU32::new(record.versions().in_force),
+            knows_version: AtomicBool::new(record.versions().in_force > CLUSTER_VERSION_MIN),
             safe_point: AtomicU64::default(),
             cleared: AtomicU64::default(),
             cleared_here: AtomicU64::default(),
@@ -46,6 +49,11 @@ impl ClusterState {
     /// restarts.
     pub fn cluster_version(&self) -> u32 {
         self.cluster_version.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the cluster version came from placement, rather than being the initial one.
+    pub(crate) fn knows_version(&self) -> bool {
+        self.knows_version.load(Ordering::Acquire)
     }
 
     /// Fails if the cluster version in force is below `needed`.
@@ -119,6 +127,7 @@ impl ClusterState {
     /// Raises the cluster version. The new version must already be persisted.
     pub(crate) fn set_cluster_version(&self, version: u32) {
         self.cluster_version.fetch_max(version, Ordering::Relaxed);
+        self.knows_version.store(true, Ordering::Release);
     }
 
     pub(crate) fn set_placement_responds(&self, hears: bool) {

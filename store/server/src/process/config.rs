@@ -53,8 +53,12 @@ pub struct Settings {
     #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::Off)]
     pub resp_flush: Switch,
 
-    /// Handling of a Redis EXEC with keys in several regions: `whole` locks them and changes them
-    /// atomically; `by-region` makes the transaction atomic only within each region
+    /// Whether this store accepts and runs the Lua scripts of Redis clients
+    #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::On)]
+    pub resp_scripts: Switch,
+
+    /// Handling of a Redis EXEC with keys in several regions, below cluster version 6: `whole` locks
+    /// them and changes them atomically; `by-region` makes it atomic only within each region
     #[arg(long, value_name = "whole|by-region", value_enum, default_value_t = Multi::Whole)]
     pub resp_multi: Multi,
 

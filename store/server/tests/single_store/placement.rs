@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -51,7 +51,9 @@ pub(crate) struct Known {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) known: watch::Sender<Known>,
-    time_ms: AtomicU64,
+    pub(crate) time_ms: AtomicU64,
+    /// The cluster version in force.
+    pub(crate) version: AtomicU32,
     orders: broadcast::Sender<pdpb::RegionHeartbeatResponse>,
     next_id: Mutex<u64>,
     address: SocketAddr,
@@ -67,6 +69,7 @@ impl Placement {
         let placement = Placement(Arc::new(Shared {
             known: watch::Sender::default(),
             time_ms: AtomicU64::new(1_000_000),
+            version: AtomicU32::new(CLUSTER_VERSION_MAX),
             orders: broadcast::Sender::new(64),
             next_id: Mutex::new(1000),
             address: listener.local_addr().expect("address"),
@@ -320,7 +323,7 @@ impl Pd for Placement {
             header: header(),
             wanted_replicas: 1,
             interval_ms: 100,
-            version: CLUSTER_VERSION_MAX,
+            version: self.0.version.load(Ordering::Relaxed),
             time_ms: self.0.time_ms.load(Ordering::Relaxed),
             ..pdpb::StoreHeartbeatResponse::default()
         }))

@@ -2,6 +2,8 @@
 //!
 //! The first ordinary call for a region looks it up at placement, which shows the path of a read.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use tempfile::TempDir;
 use tinykv_command::Operation;
@@ -23,13 +25,16 @@ struct Redis {
 
 impl Redis {
     async fn start() -> Redis {
+        Redis::start_in(Setting::new().await).await
+    }
+
+    async fn start_in(setting: Setting) -> Redis {
         // A socket that does not listen reserves the port, and lets the store bind it too.
         let reserved = TcpSocket::new_v4().expect("a socket");
         reserved.set_reuseaddr(true).expect("an option");
         reserved.bind(([127, 0, 0, 1], 0).into()).expect("a port");
         let address = reserved.local_addr().expect("it is bound");
         let dir = tempfile::tempdir().expect("temp dir");
-        let setting = Setting::new().await;
         let regions = tinykv_keys::bootstrap_regions().len();
         let flag = format!("--resp-addr={address}");
         let running = setting.start_with(dir.path(), regions, &[&flag]).await;
@@ -63,6 +68,25 @@ impl Redis {
         for (_, reply) in rows {
             self.expect(reply).await;
         }
+    }
+
+    /// Checks that a command is refused with an error that contains `text`.
+    async fn refuses(&mut self, command: &str, text: &str) {
+        self.send(&format!("{command}\r\n")).await;
+        let mut line = String::new();
+        while !line.ends_with('\n') {
+            line.push(self.stream.read_u8().await.expect("read").into());
+        }
+        assert!(
+            line.starts_with('-') && line.contains(text),
+            "{command}: {line}"
+        );
+    }
+
+    /// Replaces the connection, and returns the previous one.
+    async fn reconnect(&mut self) -> TcpStream {
+        let stream = TcpStream::connect(self.stream.peer_addr().expect("connected")).await;
+        std::mem::replace(&mut self.stream, stream.expect("connect"))
     }
 
     fn lookups(&self) -> u64 {
@@ -228,6 +252,80 @@ async fn replies_beyond_the_connections_limit_wait_for_their_turn() {
         let reply = format!("${} {value}", value.len());
         redis.pipeline(&[("GET k", reply.as_str()); 8]).await;
         assert!(redis.lookups() > 0, "all replies were built at once");
+        redis.end().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn open_transactions_and_watches_outlast_the_raise_to_version_6() {
+    in_time(async {
+        let setting = Setting::new().await;
+        setting.placement.0.version.store(5, Ordering::Relaxed);
+        let mut redis = Redis::start_in(setting).await;
+        for command in ["LPUSH l x", "SUBSCRIBE c", "EVAL return 0"] {
+            redis.refuses(command, "config set cluster_version 6").await;
+        }
+        redis.refuses("SELECT 1", "DB index is out of range").await;
+        redis.refuses("GET k1", "'get' was not carried out").await;
+        redis
+            .pipeline(&[
+                ("SELECT 0", "+OK"),
+                ("SETEX k1 99 v", "+OK"),
+                ("WATCH k1", "+OK"),
+            ])
+            .await;
+        let unchanged = redis.reconnect().await;
+        redis.pipeline(&[("WATCH k2", "+OK")]).await;
+        let changed = redis.reconnect().await;
+        redis
+            .pipeline(&[("MULTI", "+OK"), ("INCR k2", "+QUEUED")])
+            .await;
+
+        redis
+            .setting
+            .placement
+            .0
+            .version
+            .store(6, Ordering::Relaxed);
+        redis.setting.placement.pass_time(0).await;
+        redis
+            .pipeline(&[
+                ("INCR k4", "+QUEUED"),
+                ("EXEC", "*2 :1 :1"),
+                ("LPUSH l x", ":1"),
+            ])
+            .await;
+        for (stream, reply) in [(changed, "*-1"), (unchanged, "*1 :1")] {
+            redis.stream = stream;
+            redis
+                .pipeline(&[("MULTI", "+OK"), ("LPUSH k3 x", "+QUEUED"), ("EXEC", reply)])
+                .await;
+        }
+        redis.end().await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn strings_are_served_without_placements_time() {
+    in_time(async {
+        let setting = Setting::new().await;
+        setting.placement.0.time_ms.store(0, Ordering::Relaxed);
+        let mut redis = Redis::start_in(setting).await;
+        let commands = [
+            ("INCR k", ":1"),
+            ("TYPE k", "+string"),
+            ("WATCH k", "+OK"),
+            ("MULTI", "+OK"),
+            ("APPEND k 0", "+QUEUED"),
+            ("EXEC", "*1 :2"),
+            ("DEL k z", ":1"),
+        ];
+        redis.pipeline(&commands).await;
+        redis.send("LPUSH k x\r\n").await;
+        redis.setting.placement.pass_time(1_000_000).await;
+        redis.expect(":1").await;
         redis.end().await;
     })
     .await;

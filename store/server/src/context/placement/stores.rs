@@ -63,6 +63,14 @@ impl Stores {
         })
     }
 
+    /// Returns the addresses of all stores, from the cache if placement does not respond.
+    pub(crate) async fn all(&self) -> Addresses {
+        if let Ok(Ok(stores)) = tokio::time::timeout(ASK_TIME_MAX, self.placement.stores()).await {
+            self.learn(addresses(&stores)).await;
+        }
+        Addresses::clone(&self.known.load())
+    }
+
     /// Returns a store's cached address from the last lookup.
     pub fn remembered(&self, store: StoreId) -> Option<String> {
         self.known.load().get(&store).cloned()

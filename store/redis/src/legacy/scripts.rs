@@ -21,7 +21,7 @@ const SCRIPT_BYTES_MAX: usize = 4_096;
 /// The operation that a script performs on `KEYS[1]`, provided that the key's value equals
 /// `ARGV[1]`. A time of zero or less is rejected, because scripts differ in how they handle it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Script {
+pub(crate) enum Script {
     /// Removes the key. Returns 1 on success, otherwise 0.
     Release,
     /// Like `Release`, but returns -1 if the key does not exist.
@@ -113,14 +113,14 @@ static BY_WORDS: LazyLock<BTreeMap<String, Script>> = LazyLock::new(|| {
 
 /// The scripts that clients have sent to this store, keyed by digest.
 #[derive(Debug, Default)]
-pub(super) struct Scripts {
+pub(crate) struct Scripts {
     by_digest: Mutex<BTreeMap<String, Script>>,
 }
 
 impl Scripts {
     /// Recognizes a script and caches it under its digest. Returns the script and the digest, or
     /// `None` if it is unknown.
-    pub(super) fn learn(&self, text: &[u8]) -> Option<(Script, String)> {
+    pub(crate) fn learn(&self, text: &[u8]) -> Option<(Script, String)> {
         if text.len() > SCRIPT_BYTES_MAX {
             return None;
         }
@@ -135,13 +135,13 @@ impl Scripts {
     }
 
     /// Looks up a cached script by its digest.
-    pub(super) fn find(&self, digest: &[u8]) -> Option<Script> {
+    pub(crate) fn find(&self, digest: &[u8]) -> Option<Script> {
         let digest = std::str::from_utf8(digest).ok()?.to_ascii_lowercase();
         self.by_digest.lock().get(&digest).copied()
     }
 
     /// Clears the cache.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.by_digest.lock().clear();
     }
 }

@@ -9,9 +9,7 @@ use tinykv_command::value::PlacementTime;
 
 use super::steps::{self, Form};
 use super::strings::{Timing, milliseconds};
-use super::{Action, Arguments, Call, Reply, Session, Unit, syntax_error, told};
-
-type Plan = Result<Action, Reply>;
+use super::{Action, Arguments, Call, Plan, Reply, Session, Unit, syntax_error, told};
 
 pub(super) fn expire(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     expire_at(arguments, Timing::After(Unit::Seconds), session)
@@ -86,7 +84,7 @@ fn expire_at(arguments: &Arguments<'_>, timing: Timing, session: &Session) -> Pl
         }
         (Timing::After(_), 1..) => NextExpiry::After(ms.unsigned_abs()),
         (_, ..=0) => NextExpiry::At(PlacementTime(0)),
-        (_, ms) => NextExpiry::At(session.clock.read().to_placement(ms.unsigned_abs())),
+        (_, ms) => NextExpiry::At(session.shared.clock.read().to_placement(ms.unsigned_abs())),
     };
     let expire = steps::step(key, Change::Expire { expiry, only });
     Ok(Action::Call(Call::one(expire, Form::Count)))
@@ -133,6 +131,6 @@ fn expires_at(arguments: &Arguments<'_>, unit: Unit, session: &Session) -> Plan 
     let look = steps::step(arguments.key(0)?, Change::Read);
     Ok(Action::Call(Call::one(
         look,
-        Form::ExpiresAt(unit, session.clock.read()),
+        Form::ExpiresAt(unit, session.shared.clock.read()),
     )))
 }

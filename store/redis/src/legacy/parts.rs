@@ -4,8 +4,9 @@ use tinykv_client::Scope;
 use tinykv_client::{Error, RawClient, StepsError};
 use tinykv_command::steps::{Change, Step, StepList, StepsOutcome};
 
-use super::reply::Reply;
-use super::transact::{steps_refused, too_long};
+use super::transact::too_long;
+use crate::refusal::of_steps;
+use crate::reply::Reply;
 
 /// Executes the steps in as few parts as the region boundaries allow. The parts run sequentially,
 /// and each is atomic.
@@ -35,9 +36,9 @@ pub(super) async fn execute(client: &RawClient, steps: Vec<Step>) -> Result<Step
                 return Err(refused(taken, too_long()));
             }
             Err(error @ StepsError::Call(Error::Undetermined { .. })) => {
-                return Err(steps_refused(error));
+                return Err(of_steps(error));
             }
-            Err(error) => return Err(refused(taken, steps_refused(error))),
+            Err(error) => return Err(refused(taken, of_steps(error))),
         }
     }
     Ok(StepsOutcome::Done(outcomes.into_iter().flatten().collect()))
@@ -58,7 +59,7 @@ fn in_order(steps: &[Step]) -> Vec<usize> {
 /// Turns an error into a `PARTIAL` error if any steps were already executed.
 fn refused(taken: usize, refusal: Reply) -> Reply {
     match refusal {
-        Reply::Error(text) if taken > 0 => Reply::Error(format!(
+        Reply::Error(text) | Reply::Refused(text) if taken > 0 => Reply::Error(format!(
             "PARTIAL {taken} steps of the transaction were taken, the others were not: {text}"
         )),
         refusal => refusal,

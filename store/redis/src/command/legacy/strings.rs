@@ -8,9 +8,9 @@ use tinykv_command::limits::TTL_MS_MAX;
 use tinykv_command::steps::{Change, NextExpiry, Step};
 
 use super::steps::{self, Form};
-use super::{Action, Arguments, Call, Reply, Session, Unit, checked_key, integer, syntax_error};
-
-type Plan = Result<Action, Reply>;
+use super::{
+    Action, Arguments, Call, Plan, Reply, Session, Unit, checked_key, integer, syntax_error,
+};
 
 pub(super) fn get(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     Ok(Action::Call(Call::Get(arguments.key(0)?)))
@@ -224,7 +224,7 @@ impl Timing {
         let ms = time_to_live(arguments, word, unit)?.as_millis() as u64;
         Ok(match self {
             Timing::After(_) => NextExpiry::After(ms),
-            Timing::At(_) => NextExpiry::At(session.clock.read().to_placement(ms)),
+            Timing::At(_) => NextExpiry::At(session.shared.clock.read().to_placement(ms)),
         })
     }
 }

@@ -7,6 +7,7 @@ use tinykv_command::steps::{
 use tinykv_command::value::PlacementTime;
 
 use super::{Call, Reply, Unit};
+use crate::look::part;
 
 /// The rule that turns the outcomes of a command's steps into its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +41,7 @@ pub(crate) enum Form {
     /// The number of keys that existed.
     Existed,
     /// The expiry of the previous value, as a Unix time.
-    ExpiresAt(Unit, crate::Times),
+    ExpiresAt(Unit, tinykv_types::time::Times),
     /// The remaining time to live.
     TimeLeft(Unit),
 }
@@ -96,22 +97,6 @@ impl Form {
 fn previous(outcome: &StepOutcome) -> Reply {
     let previous = outcome.previous.as_ref();
     previous.map_or(Reply::Null, |value| Reply::Bulk(value.payload.clone()))
-}
-
-/// Returns the bytes of `value` from `start` to `end`, inclusive. Negative offsets count from the
-/// end.
-pub(crate) fn part(value: &Bytes, start: i64, end: i64) -> Bytes {
-    let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
-    let place = |at: i64| match at {
-        ..0 => length.saturating_add(at).max(0),
-        _ => at,
-    };
-    let is_inverted = start < 0 && end < 0 && start > end;
-    let (start, end) = (place(start), place(end).min(length - 1));
-    match (usize::try_from(start), usize::try_from(end)) {
-        (Ok(start), Ok(end)) if start <= end && !is_inverted => value.slice(start..=end),
-        _ => Bytes::new(),
-    }
 }
 
 /// Returns an expiry time or a time to live as Redis does: -2 if there is no value, -1 if it has no

@@ -3,12 +3,10 @@
 use bytes::Bytes;
 use tinykv_command::steps::{Change, Expected, NextExpiry, Step, StepList};
 use tinykv_keys::VALUE_BYTES_MAX;
+use tinykv_types::lcs::Wanted;
 
 use super::steps::{self, Form};
-use super::{Action, Arguments, Call, Reply, Session, checked_key, integer, syntax_error};
-use crate::lcs::Wanted;
-
-type Plan = Result<Action, Reply>;
+use super::{Action, Arguments, Call, Plan, Reply, Session, checked_key, integer, syntax_error};
 
 pub(super) fn getset(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     let change = Change::Put {

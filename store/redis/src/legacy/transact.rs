@@ -1,39 +1,18 @@
 //! Executes transactions: those of a single command, and those between `MULTI` and `EXEC`.
 
-use std::fmt;
-
 use bytes::Bytes;
-use clap::ValueEnum;
+use tinykv_client::RawClient;
 use tinykv_client::Scope;
-use tinykv_client::{RawClient, StepsError};
 use tinykv_command::limits::COMMAND_BYTES_MAX;
 use tinykv_command::steps::{Change, Expected, Step, StepList, StepsOutcome, When};
 
-use super::command::{Form, Queue, Queued, Watched};
-use super::limits::ANSWER_BYTES_MAX;
 use super::parts;
-use super::perform::{Outcome, refused};
-use super::reply::Reply;
-
-/// The execution mode for a Redis transaction whose keys span several regions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Multi {
-    /// The whole transaction is atomic.
-    #[default]
-    Whole,
-    /// Each region's part is atomic on its own; with watched keys, the whole transaction is atomic.
-    ByRegion,
-}
-
-/// Formats the mode as its command-line value.
-impl fmt::Display for Multi {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Multi::Whole => "whole",
-            Multi::ByRegion => "by-region",
-        })
-    }
-}
+use crate::command::Watched;
+use crate::command::legacy::{Form, Queue, Queued};
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::perform::Outcome;
+use crate::reply::Reply;
+use crate::{Multi, refusal};
 
 /// Executes a single command as a transaction.
 pub(super) async fn one(client: &RawClient, transaction: StepList, form: Form) -> Outcome {
@@ -59,7 +38,7 @@ pub(super) async fn watch(client: &RawClient, keys: Vec<Bytes>, watched: &Watche
 }
 
 /// Reads the current values of `keys`.
-async fn look(client: &RawClient, keys: Vec<Bytes>) -> Result<Vec<Expected>, Reply> {
+pub(super) async fn look(client: &RawClient, keys: Vec<Bytes>) -> Result<Vec<Expected>, Reply> {
     let mut expected = Vec::with_capacity(keys.len());
     let mut bytes = 0;
     for key in keys {
@@ -95,14 +74,14 @@ pub(super) async fn execute(
     let expected = match watched {
         None => Vec::new(),
         Some(watched) => {
-            let mut seen = watched.0.lock();
+            let seen = watched.0.lock();
             if seen.is_incomplete {
                 return Err(Reply::Error(
                     "EXECABORT Transaction discarded because a key could not be watched."
                         .to_owned(),
                 ));
             }
-            std::mem::take(&mut seen.expected)
+            seen.expected.clone()
         }
     };
     let (mut steps, mut forms) = (Vec::new(), Vec::with_capacity(queue.commands.len()));
@@ -144,7 +123,7 @@ async fn run_steps(client: &RawClient, transaction: StepList) -> Result<StepsOut
     client
         .steps(transaction, Scope::AnyRegions)
         .await
-        .map_err(steps_refused)
+        .map_err(refusal::of_steps)
 }
 
 pub(super) fn too_long() -> Reply {
@@ -152,18 +131,4 @@ pub(super) fn too_long() -> Reply {
         "the values that are read and written take more than {ANSWER_BYTES_MAX} bytes; nothing was \
          done"
     ))
-}
-
-pub(super) fn steps_refused(error: StepsError) -> Reply {
-    match error {
-        StepsError::Call(error) => refused(error),
-        StepsError::Apart(keys) => {
-            let [one, other] = keys.map(|key| key.escape_ascii().to_string());
-            Reply::Error(format!(
-                "CROSSSLOT nothing was done: '{one}' and '{other}' are in different regions, \
-                 which needs cluster version 4: run `tinykv-ctl config set cluster_version 4`, or \
-                 give the keys a common prefix with a tag in braces"
-            ))
-        }
-    }
 }

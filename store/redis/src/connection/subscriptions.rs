@@ -1,0 +1,76 @@
+//! Connects a client's subscriptions to its socket and to its grants.
+
+use std::io;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+
+use super::Connection;
+use crate::access;
+use crate::pubsub::Kind;
+use crate::reply::Reply;
+
+const KINDS: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
+
+impl Connection<'_> {
+    pub(super) fn subscribe(&mut self, command: &str, kind: Kind, names: &[Bytes]) {
+        if let Err(denial) = access::check_subscription(kind, names, &self.caller) {
+            return self.refuse(command, denial);
+        }
+        if let Err(refusal) = self.subscriber.subscribe(kind, names) {
+            self.pipeline
+                .push_answer(Reply::error(refusal.to_string()), None);
+        }
+        self.checked_grants = None;
+        self.announce();
+    }
+
+    /// Updates the session and `CLIENT LIST` after a change of the connection's state.
+    pub(super) fn announce(&mut self) {
+        self.session.subscriptions = KINDS.map(|kind| self.subscriber.count(kind));
+        self.server.shared.clients.update(&self.session);
+    }
+
+    /// Moves pushes to the output. A closing connection only completes those that precede a reply.
+    pub(super) fn drain_pushes(&mut self) {
+        if self.subscriber.is_subscribed() {
+            self.recheck_grants();
+        }
+        if self.wants_pushes() && !self.is_revoked {
+            self.subscriber.drain(self.protocol, &mut self.out);
+        }
+    }
+
+    /// Waits for pushes. Fails if the client would miss a message or may no longer receive one.
+    pub(super) fn poll_pushes(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.is_revoked {
+            return Poll::Ready(Err(io::ErrorKind::PermissionDenied.into()));
+        }
+        let wants_pushes = self.out.is_empty() && self.wants_pushes();
+        let polled = self.subscriber.poll(context, wants_pushes);
+        polled.map_err(|_| io::ErrorKind::ConnectionAborted.into())
+    }
+
+    fn wants_pushes(&self) -> bool {
+        self.reading || !self.subscriber.may_reply()
+    }
+
+    /// Checks all subscriptions again if the caller's grants have changed.
+    fn recheck_grants(&mut self) {
+        let checked = access::grants(&self.caller).and_then(|grants| {
+            if grants.is_some() && grants != self.checked_grants {
+                for kind in KINDS {
+                    access::check_subscription(kind, &self.subscriber.names(kind), &self.caller)?;
+                }
+            }
+            Ok(grants)
+        });
+        match checked {
+            Ok(grants) => self.checked_grants = grants,
+            Err(denial) => {
+                self.caller.refused("subscribe", denial);
+                self.is_revoked = true;
+            }
+        }
+    }
+}

@@ -1,0 +1,157 @@
+use bytes::Bytes;
+use tinykv_types::unit::Message;
+
+use super::*;
+use crate::pubsub::frame::Kind;
+use crate::pubsub::limits::{BACKLOG_AGE_MAX, SILENCE_MAX};
+use crate::pubsub::mailbox::Closed;
+
+pub(super) const CHANNEL: Bytes = Bytes::from_static(b"news");
+
+const START: Duration = Duration::ZERO;
+
+pub(super) fn broker(store: u64, process: u64) -> Broker {
+    let origin = Origin {
+        cluster: 7,
+        store: StoreId(store),
+        process,
+        address: store.to_string(),
+    };
+    Broker::new(origin, 0)
+}
+
+pub(super) fn list(stores: impl Iterator<Item = u64>) -> BTreeMap<StoreId, String> {
+    stores.map(|it| (StoreId(it), it.to_string())).collect()
+}
+
+pub(super) fn publish(payload: impl Into<Bytes>) -> Request {
+    Request::Publish(Message {
+        channel: CHANNEL,
+        payload: payload.into(),
+        is_sharded: false,
+    })
+}
+
+/// Returns a publisher, a store with one subscriber, and the first message in flight between them.
+fn pair() -> (Broker, Broker, Transmission) {
+    let (mut here, mut there) = (broker(0, 0), broker(1, 1));
+    let id = there.subscriptions.add();
+    assert_eq!(
+        there.subscriptions.subscribe(id, Kind::Channel, &[CHANNEL]),
+        Ok(())
+    );
+    here.submit(&publish("first"));
+    assert_eq!((here.next_answer(), here.deadline()), (None, None));
+    here.on_stores(&list(0..2));
+    let sent = here.transmissions(START).remove(0);
+    (here, there, sent)
+}
+
+/// Delivers a batch and its response, and returns the next batch.
+fn exchange(
+    here: &mut Broker,
+    there: &mut Broker,
+    sent: &Transmission,
+    now: Duration,
+) -> Option<Transmission> {
+    here.on_link(
+        sent.link,
+        Ok(there.on_batch(&sent.frame).expect("accepted")),
+        now,
+    );
+    here.transmissions(now).pop()
+}
+
+fn answers(broker: &mut Broker) -> Vec<Answer> {
+    std::iter::from_fn(|| Some(broker.next_answer()?.1)).collect()
+}
+
+#[test]
+fn requests_behind_a_batch_share_the_next() {
+    let (mut here, mut there, first) = pair();
+    for _ in 0..100 {
+        here.submit(&publish("more"));
+        assert!(here.transmissions(START).is_empty());
+    }
+    let second = exchange(&mut here, &mut there, &first, START).expect("a batch");
+    assert!(exchange(&mut here, &mut there, &second, START).is_none());
+    assert_eq!(answers(&mut here), vec![Answer::Recipients(1); 101]);
+}
+
+#[test]
+fn a_silent_store_is_awaited_once_and_only_a_long_pause_is_a_gap() {
+    for (pause, closed) in [(2 * SILENCE_MAX, 0), (SILENCE_MAX + BACKLOG_AGE_MAX, 1)] {
+        let (mut here, mut there, first) = pair();
+        assert_eq!(
+            (here.next_answer(), here.deadline()),
+            (None, Some(SILENCE_MAX))
+        );
+        here.transmissions(SILENCE_MAX);
+        here.submit(&Request::FlushScripts);
+        here.submit(&publish("second"));
+        assert_eq!(
+            answers(&mut here),
+            [Answer::Recipients(0), Answer::Done, Answer::Recipients(0)]
+        );
+        here.transmissions(pause);
+        let second = exchange(&mut here, &mut there, &first, pause).expect("a batch");
+        assert_eq!(second.frame.items[0], Request::FlushScripts);
+        exchange(&mut here, &mut there, &second, pause);
+        assert_eq!(there.subscriptions.closed_count(Closed::Gap), closed);
+        assert_eq!(here.passed_over_count(), 0);
+    }
+}
+
+#[test]
+fn a_store_without_the_service_costs_nothing_until_it_greets() {
+    let (mut here, _, first) = pair();
+    here.on_link(first.link, Err(LinkError::Unsupported), START);
+    here.submit(&publish("second"));
+    assert_eq!((answers(&mut here).len(), here.deadline()), (2, None));
+    let mut upgraded = broker(1, 2);
+    upgraded.on_stores(&list(0..2));
+    let greeting = upgraded.transmissions(START).remove(0);
+    exchange(&mut upgraded, &mut here, &greeting, START);
+    here.submit(&publish("third"));
+    assert_eq!(here.next_answer(), None);
+    assert_eq!(here.transmissions(START)[0].frame.items, [publish("third")]);
+}
+
+#[test]
+fn a_store_is_forgotten_once_it_is_unlisted_and_unreachable() {
+    let (mut here, _, first) = pair();
+    here.on_stores(&list(0..1));
+    here.on_link(first.link, Err(LinkError::Broken), START);
+    assert_eq!(here.passed_over_count(), 1);
+    here.on_stores(&list(0..1));
+    assert_eq!((here.passed_over_count(), here.deadline()), (0, None));
+}
+
+#[test]
+fn damaged_and_misdirected_frames_are_rejected() {
+    let (_, mut there, Transmission { mut frame, .. }) = pair();
+    frame.items.extend([
+        Request::Greet,
+        Request::FlushScripts,
+        Request::List(Kind::Channel, None),
+        Request::List(Kind::Pattern, Some(CHANNEL)),
+        Request::Count(Kind::Shard, vec![CHANNEL]),
+    ]);
+    let mut response = there.on_batch(&frame).expect("accepted");
+    response.items.push(Answer::TooLarge);
+    assert_eq!(Frame::decode(response.encode()), Ok(response));
+    let encoded = frame.encode();
+    assert_eq!(Frame::decode(encoded.clone()).as_ref(), Ok(&frame));
+    for at in 0..encoded.len() {
+        assert_eq!(
+            Frame::<Request>::decode(encoded.slice(..at)),
+            Err(BadFrame::Malformed)
+        );
+        let mut damaged = encoded.to_vec();
+        damaged[at] ^= 0xFF;
+        assert_ne!(Frame::decode(damaged.into()).as_ref(), Ok(&frame));
+    }
+    assert_eq!(broker(2, 2).on_batch(&frame), Err(BadFrame::Misdirected));
+    frame.from.cluster += 1;
+    assert_eq!(there.on_batch(&frame), Err(BadFrame::Misdirected));
+}

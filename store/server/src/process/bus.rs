@@ -1,0 +1,112 @@
+//! Carries the frames of publish and subscribe between stores, over gRPC.
+//!
+//! Only a store with a Redis port has the service. Others answer `UNIMPLEMENTED`, as older releases do.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
+use prometheus_client::registry::Registry;
+use tinykv_node::transport::Resolver;
+use tinykv_process::process::Stop;
+use tinykv_process::spawn::Tasks;
+use tinykv_proto::store::BusFrame;
+use tinykv_proto::store::bus_client::BusClient;
+use tinykv_proto::store::bus_server::{Bus, BusServer};
+use tinykv_redis::pubsub::{FRAME_BYTES_MAX, Hub, LinkError, Network, StoreId};
+use tinykv_tls::Credentials;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Endpoint;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use crate::context::placement::Stores;
+
+/// Timeout for connecting to another store.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Answers the links that other stores open.
+pub(super) struct BusService {
+    hub: Hub,
+    stop: Stop,
+}
+
+/// Opens links to other stores.
+struct GrpcNetwork(Arc<Stores>);
+
+/// Starts the hub's task and registers its metrics. Returns the service for other stores.
+pub(super) fn start(
+    hub: &Hub,
+    stores: Arc<Stores>,
+    registry: &mut Registry,
+    (tasks, stop): (&Tasks, &Stop),
+) -> BusServer<BusService> {
+    registry.register_collector(Box::new(hub.clone()));
+    let (hub, stop, network) = (hub.clone(), stop.clone(), Box::new(GrpcNetwork(stores)));
+    tasks.spawn_lasting("bus", hub.clone().run(network, stop.clone()));
+    BusServer::new(BusService { hub, stop }).max_decoding_message_size(FRAME_BYTES_MAX)
+}
+
+#[tonic::async_trait]
+impl Bus for BusService {
+    async fn link(
+        &self,
+        request: Request<Streaming<BusFrame>>,
+    ) -> Result<Response<BoxStream<'static, Result<BusFrame, Status>>>, Status> {
+        let (hub, stop) = (self.hub.clone(), self.stop.clone());
+        let answer = move |frame: Result<BusFrame, Status>| match hub.answer(frame?.contents) {
+            Ok(contents) => Ok(BusFrame { contents }),
+            Err(error) => Err(Status::invalid_argument(error.to_string())),
+        };
+        let stopped = async move { stop.requested().await };
+        let frames = request.into_inner().take_until(stopped);
+        Ok(Response::new(frames.map(answer).boxed()))
+    }
+}
+
+impl Network for GrpcNetwork {
+    fn stores(&self) -> BoxFuture<'_, BTreeMap<StoreId, String>> {
+        Box::pin(async move {
+            let stores = self.0.all().await.into_iter();
+            stores
+                .map(|(id, address)| (StoreId(id.0), address))
+                .collect()
+        })
+    }
+
+    fn link(
+        &self,
+        address: String,
+        frames: mpsc::Receiver<Bytes>,
+    ) -> BoxStream<'static, Result<Bytes, LinkError>> {
+        let opened = open(address.clone(), self.0.credentials(), frames).boxed();
+        let classify = move |status: Status| {
+            tracing::debug!(%address, "a link for published messages has ended: {status}");
+            match status.code() {
+                Code::Unimplemented => LinkError::Unsupported,
+                _ => LinkError::Broken,
+            }
+        };
+        let responses = opened.try_flatten_stream().map_ok(|frame| frame.contents);
+        responses.map_err(classify).boxed()
+    }
+}
+
+async fn open(
+    address: String,
+    credentials: Credentials,
+    frames: mpsc::Receiver<Bytes>,
+) -> Result<Streaming<BusFrame>, Status> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(|error| Status::invalid_argument(error.to_string()))?
+        .connect_timeout(CONNECT_TIME_MAX);
+    let channel = credentials.connect(endpoint).await;
+    let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
+    let mut client = BusClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX);
+    let frames = ReceiverStream::new(frames).map(|contents| BusFrame { contents });
+    Ok(client.link(frames).await?.into_inner())
+}

@@ -1,0 +1,130 @@
+//! Connects the Redis server to its store.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use prometheus_client::registry::Registry;
+use tinykv_client::{Options, RawClient};
+use tinykv_env::Env;
+use tinykv_lua::Scripts;
+use tinykv_machine::apply::StoreMachine;
+use tinykv_node::handle::NodeHandle;
+use tinykv_node::transport::Resolver;
+use tinykv_process::memory::{Memory, Shares};
+use tinykv_process::process::Stop;
+use tinykv_process::spawn::Tasks;
+use tinykv_proto::store::bus_server::BusServer;
+use tinykv_redis::{Clock, ClusterSettings, Listener, RespServer, ServerParts, pubsub};
+use tinykv_types::time::Times;
+
+use super::bus::{self, BusService};
+use super::config::{Settings, Switch};
+use super::local_reads::LeaseReads;
+use super::local_routes::OwnRegions;
+use super::members;
+use super::services::Services;
+use crate::context::StoreContext;
+use crate::context::cluster::ClusterState;
+use crate::context::placement::Stores;
+use crate::units::UnitOptions;
+
+/// The parts of a store that its Redis server uses.
+pub(super) struct RespHost<'a> {
+    pub(super) settings: &'a Settings,
+    /// The address of the store's gRPC listener.
+    pub(super) listening_on: SocketAddr,
+    pub(super) node: NodeHandle<StoreMachine>,
+    pub(super) services: &'a Services,
+    pub(super) context: &'a StoreContext,
+    pub(super) stores: Arc<Stores>,
+    pub(super) env: &'a Arc<dyn Env>,
+    pub(super) memory: (&'a Shares, &'a Memory),
+}
+
+impl RespHost<'_> {
+    /// Starts serving Redis clients. Returns the service that receives the other stores' messages.
+    pub(super) fn serve(
+        self,
+        listener: Listener,
+        registry: &mut Registry,
+        (tasks, stop): (&Tasks, &Stop),
+    ) -> BusServer<BusService> {
+        let parts = self.parts();
+        let bus = bus::start(&parts.hub, self.stores, registry, (tasks, stop));
+        let server = RespServer::new(&listener, parts);
+        server.register(registry);
+        tracing::info!(address = %listener.address(), "listening for RESP");
+        let serve = Arc::new(server).serve(listener, tasks.clone(), stop.clone());
+        tasks.spawn_lasting("resp", serve);
+        bus
+    }
+
+    fn parts(&self) -> ServerParts {
+        let (settings, identity, (shares, memory)) =
+            (self.settings, self.node.identity(), self.memory);
+        let (env, clock) = (Arc::clone(self.env), Arc::clone(&self.context.clock));
+        let times = move || Times {
+            placement: clock.at(env.now()),
+            wall_ms: u64::try_from(env.wall_clock().as_millis()).unwrap_or(u64::MAX),
+        };
+        let origin = pubsub::Origin {
+            cluster: identity.cluster_id,
+            store: pubsub::StoreId(identity.member_id),
+            process: self.env.random_u64(),
+            address: settings.advertised(self.listening_on),
+        };
+        let bytes_max = usize::try_from(shares.resp).unwrap_or(usize::MAX);
+        ServerParts {
+            client: self.client(),
+            hub: pubsub::Hub::new(origin, bytes_max),
+            local: Arc::new(LeaseReads::new(self.services)),
+            clock: Clock::new(times),
+            store: identity.member_id,
+            cluster: identity.cluster_id,
+            bytes_max,
+            env: Arc::clone(self.env),
+            memory: memory.clone(),
+            allows_flush: settings.resp_flush == Switch::On,
+            allows_scripts: settings.resp_scripts == Switch::On,
+            message_bytes_max: shares.message_bytes_max(),
+            settings: Arc::<ClusterState>::clone(&self.context.cluster),
+            multi: settings.resp_multi,
+        }
+    }
+
+    /// Creates the store's embedded client. It routes through placement or, where possible, from local
+    /// information. Calls wait until a route is found.
+    fn client(&self) -> RawClient {
+        let known = OwnRegions {
+            node: self.node.clone(),
+            stores: Arc::clone(&self.stores),
+            own_address: self.settings.advertised(self.listening_on),
+            services: Arc::new(self.services.clone()),
+        };
+        RawClient::beside_with(
+            Arc::new(known),
+            &members(self.settings),
+            Options::default(),
+            self.stores.credentials(),
+        )
+    }
+}
+
+impl ClusterSettings for ClusterState {
+    fn version(&self) -> Option<u32> {
+        self.knows_version().then(|| self.cluster_version())
+    }
+
+    fn replicas(&self) -> Option<u32> {
+        self.wanted_replicas()
+    }
+}
+
+/// Returns the settings for the units that this store runs as a leader.
+pub(super) fn unit_options(settings: &Settings) -> UnitOptions {
+    UnitOptions {
+        allows_scripts: settings.resp_scripts == Switch::On,
+        scripts: Scripts::with_thread_clock(),
+        ..UnitOptions::default()
+    }
+}

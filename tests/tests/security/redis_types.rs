@@ -1,0 +1,141 @@
+//! Checks access to Redis's collections, scripts, databases and channels (P1, U6).
+
+use tinykv_client::Credentials;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::callers::Rank::{self, Administrator, Reader, User, Writer};
+use super::callers::exchange;
+use super::{PATIENCE, Secured};
+
+/// Further rows of the table in `redis`. They share connections, which saves a handshake for each.
+const TABLE: &[(Rank, &str)] = &[
+    (User, "role, wait 0 0, pubsub numpat, eval return 0"),
+    (
+        Reader,
+        "hget a/h f, hmget a/h f, hgetall a/h, hkeys a/h, hvals a/h, hlen a/h, hexists a/h f, hstrlen a/h f, \
+         hrandfield a/h, hscan a/h 0, httl a/h fields 1 f, hpttl a/h fields 1 f, hexpiretime a/h fields 1 f, \
+         hpexpiretime a/h fields 1 f, llen a/l, lindex a/l 0, lrange a/l 0 1, lpos a/l x, scard a/s, \
+         sismember a/s x, smismember a/s x, smembers a/s, srandmember a/s, sscan a/s 0, sdiff a/s, sinter a/s, \
+         sunion a/s, sintercard 1 a/s, zcard a/z, zcount a/z 0 1, zlexcount a/z - +, zscore a/z x, \
+         zmscore a/z x, zrank a/z x, zrevrank a/z x, zrandmember a/z, zscan a/z 0, zrange a/z 0 1, \
+         zrevrange a/z 0 1, zrangebyscore a/z 0 1, zrevrangebyscore a/z 1 0, zrangebylex a/z - +, \
+         zrevrangebylex a/z + -, zdiff 1 a/z, zinter 1 a/z, zunion 1 a/z, zintercard 1 a/z, xlen a/x, \
+         xrange a/x - +, xrevrange a/x + -, xread streams a/x 0, xpending a/x g, xinfo stream a/x, \
+         eval_ro return 1 a/1, evalsha_ro 0000000000000000000000000000000000000000 1 a/1, \
+         eval \"redis.call('get','a/1')\" 0, eval \"redis.call('keys','a/*')\" 0, \
+         subscribe a/c; unsubscribe, psubscribe a/*; punsubscribe, ssubscribe a/c; sunsubscribe, \
+         pubsub channels a/*, pubsub numsub a/c, getbit a/b 0, bitcount a/b, bitpos a/b 1, \
+         bitfield_ro a/b get u8 0, sort_ro a/l, sort a/l",
+    ),
+    (
+        Writer,
+        "hset a/h f 1, hmset a/h f 1, hsetnx a/h f 1, hdel a/h f, hincrby a/h f 1, hincrbyfloat a/h f 1, \
+         hexpire a/h 9 fields 1 f, hpexpire a/h 9 fields 1 f, hexpireat a/h 9 fields 1 f, \
+         hpexpireat a/h 9 fields 1 f, hpersist a/h fields 1 f, lpush a/l x, rpush a/l x, lpushx a/l x, \
+         rpushx a/l x, lpop a/l, rpop a/l, lset a/l 0 x, linsert a/l before x y, lrem a/l 0 x, ltrim a/l 0 1, \
+         lmove a/l a/l left left, rpoplpush a/l a/l, lmpop 1 a/l left, blpop a/l 0.01, brpop a/l 0.01, \
+         blmove a/l a/l left left 0.01, brpoplpush a/l a/l 0.01, blmpop 0.01 1 a/l left, sadd a/s x, \
+         srem a/s x, spop a/s, smove a/s a/t x, sdiffstore a/t a/s, sinterstore a/t a/s, sunionstore a/t a/s, \
+         zadd a/z 1 x, zincrby a/z 1 x, zrem a/z x, zpopmin a/z, zpopmax a/z, zmpop 1 a/z min, \
+         bzpopmin a/z 0.01, bzpopmax a/z 0.01, bzmpop 0.01 1 a/z min, zremrangebyrank a/z 0 1, \
+         zremrangebyscore a/z 0 1, zremrangebylex a/z - +, zrangestore a/t a/z 0 1, zdiffstore a/t 1 a/z, \
+         zinterstore a/t 1 a/z, zunionstore a/t 1 a/z, xadd a/x * f v, xdel a/x 1, xtrim a/x maxlen 1, \
+         xsetid a/x 1, xgroup create a/x g 0, xreadgroup group g c streams a/x >, xack a/x g 1, \
+         xclaim a/x g c 0 1, xautoclaim a/x g c 0 0, publish a/c m, spublish a/c m, \
+         setbit a/b 0 1, bitfield a/b set u8 0 1, bitop not a/t a/b, sort a/l store a/t, \
+         multi; publish a/c m; exec, eval \"redis.call('set','a/1',1)\" 0, \
+         eval \"redis.call('publish','a/c',1)\" 0",
+    ),
+    (
+        Administrator,
+        "move a/1 1, copy a/1 a/2 db 1, select 1; get a/1; select 0, select 1; keys a/*; select 0, \
+         sunionstore a/t b/s, lmove a/l b/l left left, psubscribe a*; punsubscribe, pubsub channels, \
+         multi; flushall; exec, multi; set a/1 1; dbsize; exec, eval \"redis.call('get','c/1')\" 0, \
+         eval \"redis.call('keys','*')\" 0",
+    ),
+];
+
+pub(super) fn rows() -> impl Iterator<Item = (Rank, &'static str)> {
+    TABLE
+        .iter()
+        .flat_map(|(need, rows)| rows.split(", ").map(|row| (*need, row)))
+}
+
+#[tokio::test]
+async fn grants_cover_declared_and_undeclared_keys_and_waiting_clients() {
+    let secured = Secured::running().await;
+    let address = &secured.cluster.resp()[0];
+    for line in ["cert issue other", "cert issue reader"] {
+        secured.done(line).await;
+    }
+    let all: String = rows()
+        .map(|(_, row)| format!("{row}; echo next-row; "))
+        .collect();
+    let all = (all + "quit; ").replace("; ", "\r\n");
+    for (user, rank) in [
+        ("other", User),
+        ("reader", Reader),
+        ("writer", Writer),
+        ("admin", Administrator),
+    ] {
+        let answers = exchange(&secured.certificate(user), address, &all).await;
+        assert_eq!(
+            answers.matches("next-row").count(),
+            rows().count(),
+            "{answers}"
+        );
+        for ((need, row), answer) in rows().zip(answers.split("next-row")) {
+            assert_eq!(
+                answer.contains("-NOPERM"),
+                rank < need,
+                "{row} by {user}: {answer}"
+            );
+        }
+    }
+
+    let anonymous = Credentials::certificate(secured.tls());
+    let answers = exchange(&anonymous, address, "hlen a/h\r\nsubscribe a/c\r\nquit\r\n").await;
+    assert_eq!(answers.matches("-NOAUTH").count(), 2, "{answers}");
+    revocation_ends_waiting(&secured, address).await;
+}
+
+async fn revocation_ends_waiting(secured: &Secured, address: &str) {
+    let (writer, admin) = (secured.certificate("writer"), secured.certificate("admin"));
+    let until = async |credentials: &Credentials, command: &str, text: &str| {
+        let request = format!("{command}\r\nquit\r\n");
+        let holds = async || {
+            exchange(credentials, address, &request)
+                .await
+                .contains(text)
+        };
+        secured.until(text, holds).await;
+    };
+    let mut streams = Vec::new();
+    for request in ["blpop a/q 0\r\nquit\r\n", "subscribe a/c\r\n"] {
+        let mut stream = writer.open(address).await.expect("a connection");
+        stream.write_all(request.as_bytes()).await.expect("write");
+        stream.flush().await.expect("flush");
+        streams.push(stream);
+    }
+    until(&admin, "info clients", "blocked_clients:1").await;
+    until(&admin, "pubsub numsub a/c", ":1").await;
+    secured.done("user revoke writer write --prefix a/").await;
+    until(&writer, "get a/1", "-NOPERM").await;
+    exchange(
+        &admin,
+        address,
+        "rpush a/q secret\r\npublish a/c secret\r\nquit\r\n",
+    )
+    .await;
+    for (mut stream, expected) in streams.into_iter().zip(["-NOPERM", "subscribe"]) {
+        let mut answer = Vec::new();
+        let _may_break = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer))
+            .await
+            .expect("it is closed");
+        let answer = String::from_utf8_lossy(&answer);
+        assert!(
+            answer.contains(expected) && !answer.contains("secret"),
+            "{answer}"
+        );
+    }
+}
