@@ -11,6 +11,7 @@ mod foreign;
 mod kill9;
 mod limits;
 mod offline;
+mod portable;
 mod security;
 mod transactions;
 mod typed;

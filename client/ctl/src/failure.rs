@@ -4,6 +4,7 @@ use std::fmt;
 
 use tinykv_client::placement::CallError;
 use tinykv_client::{BatchError, Error, RangeError, TlsError, TransactionError};
+use tinykv_redis::units::SendError;
 
 /// The reason a command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +99,12 @@ impl From<RangeError> for Failure {
     fn from(error: RangeError) -> Failure {
         let call = &error.error;
         Failure::of_call(call.is_unreachable() || call.is_undetermined(), &error)
+    }
+}
+
+impl From<SendError> for Failure {
+    fn from(error: SendError) -> Failure {
+        Failure::of_call(!matches!(error, SendError::Refused(_)), &error)
     }
 }
 

@@ -6,10 +6,12 @@
 //! that could change a value: it refuses an ambiguous file and names the option that decides.
 //!
 //! The output of [`writer`] ([`tsv`], [`csv`], [`json`]) is unambiguous, and reading it restores every byte.
+//! Only JSON holds Redis's collections ([`collection`], [`scalars`], [`sequence`]).
 //!
 //! The reader keeps only the first megabyte of the file and one size-limited record in memory.
 
 mod cells;
+mod collection;
 mod columns;
 mod container;
 mod csv;
@@ -23,6 +25,8 @@ mod lines;
 mod moment;
 mod names;
 mod reader;
+mod scalars;
+mod sequence;
 mod table;
 mod tsv;
 mod writer;
@@ -30,7 +34,9 @@ mod writer;
 use std::fmt;
 
 use bytes::Bytes;
+use tinykv_types::portable::Chunk;
 
+pub(crate) use collection::kind_named;
 pub(crate) use container::{Compression, Encoder};
 pub(crate) use encoding::TextEncoding;
 pub(crate) use escapes::Backslash;
@@ -84,6 +90,11 @@ pub(crate) struct Columns {
 }
 
 impl Columns {
+    /// Returns whether no option selects or ignores fields. Otherwise `type` and `redis_db` may be the user's.
+    fn are_standard(&self) -> bool {
+        self.key.is_none() && self.values.is_empty() && !self.ignore_others
+    }
+
     /// Returns whether the column `name` is explicitly selected for the key or the value.
     fn takes(&self, name: &str) -> bool {
         self.key.as_deref() == Some(name) || self.values.iter().any(|value| value == name)
@@ -99,16 +110,26 @@ pub(crate) struct Record {
     pub(crate) key: Bytes,
     /// The value, already checked against the size limit.
     pub(crate) value: Bytes,
+    /// Whether the value is an encoded chunk of a collection.
+    pub(crate) is_chunk: bool,
     /// The expiry time, if any.
     pub(crate) expires_at: Option<Moment>,
     /// Size of the record in the input text, in bytes.
     pub(crate) text_bytes: usize,
 }
 
+impl Record {
+    /// Returns the record's chunk, or `None` for a string.
+    pub(crate) fn chunk(&self) -> Option<Chunk> {
+        self.is_chunk
+            .then(|| Chunk::decode(&self.value).expect("the reader has checked it"))
+    }
+}
+
 /// An error in a file, with its location and advice on fixing it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem {
-    /// The 1-based line number.
+    /// The 1-based line number, or 0 if the input is not a file.
     pub(crate) line: u64,
     /// The 1-based column of a table, or the character position in JSON.
     pub(crate) column: Option<u64>,
@@ -143,6 +164,7 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.column {
+            _ if self.line == 0 => f.write_str(&self.what),
             Some(column) => write!(f, "line {}, column {column}: {}", self.line, self.what),
             None => write!(f, "line {}: {}", self.line, self.what),
         }
@@ -181,6 +203,7 @@ impl From<String> for Wrong {
 struct Parts {
     key: Vec<u8>,
     value: Vec<u8>,
+    is_chunk: bool,
     expires_at: Option<Moment>,
 }
 

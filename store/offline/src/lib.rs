@@ -3,7 +3,7 @@
 //! * `overlay`, `pages`: an environment that opens a directory without modifying it.
 //! * `replay`: reapplies the entries that were applied but not flushed.
 //! * `pieces`: assigns each key to the region it is read from. Pure.
-//! * `transactions`: reads the values of transactional keys.
+//! * `transactions`, `collections`: read transactional keys and Redis's collections.
 //! * [`StoppedStore`]: combines these and reports damage.
 //! * [`Recovery`]: recovers regions that have lost a majority of their voters. `decision` is pure.
 //!
@@ -11,6 +11,7 @@
 //! data is skipped and reported. If a table is damaged, older data that it may have replaced or
 //! removed is hidden. If the log is damaged, a region is shown as it was before the damaged entry.
 
+mod collections;
 mod decision;
 mod overlay;
 mod pages;
@@ -161,8 +162,7 @@ impl StoppedStore {
     }
 
     /// Calls `each` for every unexpired pair in a range of user keys, in order, until it breaks.
-    /// The third argument is the pair's expiry, if any, in milliseconds since the Unix epoch. An
-    /// empty `upper` means unbounded.
+    /// A value may be the head of a collection. An empty `upper` means unbounded.
     ///
     /// # Errors
     /// Returns [`OfflineError::Unreadable`] for failures other than damaged contents.
@@ -170,7 +170,7 @@ impl StoppedStore {
         &self,
         lower: &[u8],
         upper: &[u8],
-        each: impl FnMut(&[u8], &Bytes, Option<u64>) -> ControlFlow<B>,
+        each: impl FnMut(&[u8], &StoredValue) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B>, OfflineError> {
         let read = self.read_pieces(lower, upper, each);
         read.map_err(|cause| unreadable(&self.dir, &cause))
@@ -180,7 +180,7 @@ impl StoppedStore {
         &self,
         lower: &[u8],
         upper: &[u8],
-        mut each: impl FnMut(&[u8], &Bytes, Option<u64>) -> ControlFlow<B>,
+        mut each: impl FnMut(&[u8], &StoredValue) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B>, LsmError> {
         let snapshot = self.lsm.snapshot();
         for piece in pieces::pieces(&self.regions, lower, upper, self.has_unknown_regions) {
@@ -191,10 +191,9 @@ impl StoppedStore {
                 let Ok(value) = StoredValue::decode(&iter.value()) else {
                     continue;
                 };
-                let expires_at = value.expires_at.map(|at| at.0);
                 let key = Space::Plain.user_key(iter.key());
                 if !value.expired_at(now)
-                    && let ControlFlow::Break(end) = each(key, &value.payload, expires_at)
+                    && let ControlFlow::Break(end) = each(key, &value)
                 {
                     return Ok(ControlFlow::Break(end));
                 }

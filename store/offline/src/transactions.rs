@@ -148,7 +148,7 @@ impl StoppedStore {
         Ok(ControlFlow::Continue(()))
     }
 
-    fn get(&self, engine_key: &[u8]) -> Result<Option<Bytes>, LsmError> {
+    pub(crate) fn get(&self, engine_key: &[u8]) -> Result<Option<Bytes>, LsmError> {
         self.first(engine_key, &[engine_key, &[0]].concat())
     }
 

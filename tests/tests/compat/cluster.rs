@@ -33,6 +33,13 @@ async fn opens(version: &Path) -> Result<(), String> {
     // This comes first, because the metrics of Redis commands appear with the first command.
     has_later_features(&cluster, version);
     has_metrics(&cluster, &metrics).await?;
+    let status = cluster.ctl(&["status"]).stdout;
+    let status: serde_json::Value = serde_json::from_slice(&status).expect("JSON");
+    if status["cluster_version"].as_u64() < Some(6) {
+        let sample = version.with_file_name("backups/2");
+        let told = cluster.ctl(&["restore", &sample.to_string_lossy()]).stderr;
+        assert!(String::from_utf8_lossy(&told).contains("need cluster version 6"));
+    }
     compare(&cluster, &expected)?;
 
     // Restart, to verify that the data written by the first start is readable.

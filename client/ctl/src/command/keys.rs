@@ -1,5 +1,6 @@
 //! Commands that read and write keys.
 
+mod collections;
 pub(crate) mod data;
 pub(crate) mod export;
 pub(crate) mod import;

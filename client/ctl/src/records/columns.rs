@@ -119,6 +119,7 @@ impl Plan {
             _ => None,
         };
         Ok(Parts {
+            is_chunk: false,
             // Copy the value first, because the key may come from the same cell.
             value: self.value.take(cells, false)?,
             key: self.key.take(cells, true)?,

@@ -97,9 +97,8 @@ impl<W: Write> Encoder<W> {
 const SPREADSHEET: &str = "this is a spreadsheet file (xlsx, xls or ods); save the sheet as CSV in UTF-8, \
                            and import that";
 
-const RDB: &str = "this is a Redis RDB file; start redis-server with it, run `CONFIG SET \
-                   aof-use-rdb-preamble no` and `CONFIG SET appendonly yes` there, and send the .aof \
-                   file to TinyKV's Redis port with `redis-cli --pipe`";
+const RDB: &str = "this is a Redis RDB file; start redis-server with it, and run \
+                   `tinykv-ctl import redis://HOST:PORT`";
 
 const AOF: &str = "this file holds Redis commands (AOF); send it to TinyKV's Redis port with \
                    `redis-cli -p PORT --pipe < FILE`";

@@ -7,8 +7,10 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
+use tinykv_command::value::CollectionKind;
+use tinykv_keys::Database;
 
-use super::{Columns, Moment, Parts, Wrong, unknown_names};
+use super::{Columns, Moment, Parts, Wrong, collection, kind_named, unknown_names};
 
 /// Fields that a record may have.
 const FIELDS: [&str; 5] = ["key", "key_base64", "value", "value_base64", "expires_at"];
@@ -112,6 +114,7 @@ impl Object {
                 .iter()
                 .all(|name| self.0.iter().any(|(field, _)| field == name));
         let key = match &columns.key {
+            None if columns.are_standard() => self.raw_key(self.standard("key", from_etcd)?)?,
             None => self.standard("key", from_etcd)?,
             Some(name) => {
                 let raw = self.column(name)?;
@@ -121,8 +124,21 @@ impl Object {
                 }
             }
         };
+        if columns.are_standard()
+            && let Some(kind) = self.collection_kind()?
+        {
+            let expires_at = self.expires_at()?;
+            let value = collection::parse(self, kind, expires_at)?.into();
+            return Ok(Parts {
+                key,
+                value,
+                is_chunk: true,
+                expires_at,
+            });
+        }
         let is_known = |name: &str| {
             FIELDS.contains(&name)
+                || (name == "redis_db" && columns.are_standard())
                 || columns.key.as_deref() == Some(name)
                 || (from_etcd && ETCD_FIELDS.contains(&name))
         };
@@ -142,16 +158,41 @@ impl Object {
         };
         let expires_at = match columns.takes("expires_at") {
             true => None,
-            false => self.get("expires_at")?,
+            false => self.expires_at()?,
         };
-        let expires_at = expires_at.filter(|raw| raw.get() != "null");
         Ok(Parts {
             key,
             value,
-            expires_at: expires_at
-                .map(|raw| Moment::parse(&string("expires_at", raw)?).map_err(Wrong::from))
-                .transpose()?,
+            is_chunk: false,
+            expires_at,
         })
+    }
+
+    fn expires_at(&self) -> Result<Option<Moment>, Wrong> {
+        let raw = self.get("expires_at")?.filter(|raw| raw.get() != "null");
+        raw.map(|raw| Ok(Moment::parse(&string("expires_at", raw)?)?))
+            .transpose()
+    }
+
+    /// Returns the kind of collection that `type` names, unless the object has a string's value.
+    fn collection_kind(&self) -> Result<Option<CollectionKind>, Wrong> {
+        if self.get("value")?.or(self.get("value_base64")?).is_some() {
+            return Ok(None);
+        }
+        Ok(self
+            .get("type")?
+            .and_then(|raw| kind_named(raw.get().trim_matches('"').as_bytes())))
+    }
+
+    /// Returns the raw key of `key` in the database that `redis_db` names.
+    fn raw_key(&self, key: Vec<u8>) -> Result<Vec<u8>, Wrong> {
+        let Some(number) = self.get("redis_db")? else {
+            return Ok(key);
+        };
+        let database = number.get().parse().ok().and_then(Database::new);
+        let database =
+            database.ok_or_else(|| "redis_db is not a number from 0 to 15".to_owned())?;
+        Ok(database.raw_key(&key).unwrap_or(key))
     }
 
     /// Returns the bytes of the field `name` (`key` or `value`) or of its `_base64` variant.
@@ -211,6 +252,8 @@ fn text_or_json(raw: &RawValue) -> Result<Vec<u8>, Wrong> {
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct WrittenRecord {
     #[serde(skip_serializing_if = "Option::is_none")]
+    redis_db: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_base64: Option<String>,
@@ -220,6 +263,9 @@ pub(crate) struct WrittenRecord {
     value_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_at: Option<String>,
+    /// The Redis type, in a summary of a collection.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    pub(crate) kind: Option<&'static str>,
 }
 
 impl WrittenRecord {
@@ -229,14 +275,17 @@ impl WrittenRecord {
         value: Option<&[u8]>,
         expires_at: Option<Moment>,
     ) -> WrittenRecord {
+        let (database, key) = Database::of(key).unwrap_or((Database::default(), key));
         let (key, key_base64) = text(key);
         let (value, value_base64) = value.map(text).unwrap_or_default();
         WrittenRecord {
+            redis_db: Some(database.number()).filter(|number| *number > 0),
             key,
             key_base64,
             value,
             value_base64,
             expires_at: expires_at.map(|moment| moment.to_string()),
+            kind: None,
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use tinykv_command::value::PlacementTime;
+
 /// A UTC time with millisecond precision, formatted as `2026-12-18T17:00:00.000Z`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment {
@@ -52,6 +54,18 @@ impl From<SystemTime> for Moment {
     fn from(time: SystemTime) -> Moment {
         let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
         Moment::new(u64::try_from(since.as_millis()).unwrap_or(MS_MAX))
+    }
+}
+
+impl From<PlacementTime> for Moment {
+    fn from(time: PlacementTime) -> Moment {
+        Moment::new(time.0)
+    }
+}
+
+impl From<Moment> for PlacementTime {
+    fn from(moment: Moment) -> PlacementTime {
+        PlacementTime(moment.ms)
     }
 }
 

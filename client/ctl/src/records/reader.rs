@@ -12,6 +12,7 @@ use super::document::Extent;
 use super::encoding::{Mark, Utf8};
 use super::layout::{Head, Layout};
 use super::lines::{Lines, without_end};
+use super::sequence::Sequence;
 use super::table::{Rows, not_utf8};
 use super::{Choices, Parts, Problem, Record, TextEncoding, Wrong, document, json};
 
@@ -123,6 +124,21 @@ impl Reader {
     /// Passes each record or problem to `each` until it returns `Break`, and returns the format and
     /// any warnings. The flag passed to `each` is true if reading the next record may block.
     pub(crate) fn run(
+        self,
+        mut each: impl FnMut(Result<Record, Problem>, bool) -> ControlFlow<()>,
+    ) -> Outcome {
+        let (mut sequence, mut flow) = (Sequence::default(), ControlFlow::Continue(()));
+        let outcome = self.parse(|read, may_wait| {
+            flow = each(read.and_then(|record| sequence.admit(record)), may_wait);
+            flow
+        });
+        if let Some(problem) = sequence.end().filter(|_| flow.is_continue()) {
+            let _ends_anyway = each(Err(problem), false);
+        }
+        outcome
+    }
+
+    fn parse(
         self,
         mut each: impl FnMut(Result<Record, Problem>, bool) -> ControlFlow<()>,
     ) -> Outcome {
@@ -325,18 +341,22 @@ fn append_row(lines: &mut Lines<Input>, rows: &Rows, row: &mut Vec<u8>) -> Resul
 fn record(parts: Result<Parts, Wrong>, line: u64, text_bytes: usize) -> Result<Record, Problem> {
     let checked = parts.and_then(|parts| {
         check_key(&parts.key).map_err(|error| error.to_string())?;
-        check_value(&parts.value).map_err(|error| error.to_string())?;
+        if !parts.is_chunk {
+            check_value(&parts.value).map_err(|error| error.to_string())?;
+        }
         Ok(parts)
     });
     let Parts {
         key,
         value,
+        is_chunk,
         expires_at,
     } = checked.map_err(|wrong| wrong.at(line))?;
     Ok(Record {
         line,
         key: key.into(),
         value: value.into(),
+        is_chunk,
         expires_at,
         text_bytes,
     })

@@ -422,3 +422,41 @@ fn the_limits_of_the_store_hold() {
         );
     }
 }
+
+#[test]
+fn the_fields_type_and_redis_db_may_be_the_users() {
+    let file = br#"{"key":"a","value":"b","type":"list","items":["x"],"redis_db":3}"#;
+    let mut ignoring = Choices::default();
+    ignoring.columns.ignore_others = true;
+    assert_eq!(pairs(file, &ignoring), [("a".into(), "b".into())]);
+    assert_eq!(
+        pairs(file, &columns("key", &["type"])),
+        [("a".into(), "list".into())]
+    );
+    assert!(refused(file).contains("unknown fields type, items;"));
+}
+
+#[test]
+fn an_invalid_or_incomplete_collection_is_refused() {
+    for (rest, expected) in [
+        (r#""list""#, "it has no elements"),
+        (r#""list","members":["a"]"#, "elements of another type"),
+        (r#""list","itmes":["a"]"#, "unknown field `itmes`"),
+        (r#""list","items":[1]"#, "give a string"),
+        (r#""list","items":["a"],"redis_db":16"#, "from 0 to 15"),
+        (r#""zset","scores":[["a","nan"]]"#, "not a number"),
+        (r#""hash","fields":[["a"]]"#, "[field, value]"),
+        (r#""stream","entries":[["1-1",["f"]]]"#, "needs pairs"),
+        (r#""stream","entries":[["0-0",["f","v"]]]"#, "must ascend"),
+        (r#""set","members":["a"],"more":true"#, "ends inside a set"),
+        (r#""set","members":["a"],"offset":1"#, "are missing"),
+        (
+            r#""set","members":["a"],"more":true}|{"key":"b","value":"""#,
+            "must continue here, at offset 1",
+        ),
+    ] {
+        let file = format!(r#"{{"key":"k","type":{rest}}}"#).replace('|', "\n");
+        let problem = refused(file.as_bytes());
+        assert!(problem.contains(expected), "{file}: {problem}");
+    }
+}

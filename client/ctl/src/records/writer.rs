@@ -2,7 +2,11 @@
 
 use std::path::Path;
 
-use super::{Compression, Moment, RecordFormat, csv, formula, json, tsv};
+use tinykv_types::portable::Chunk;
+
+use super::lines::RECORD_BYTES_MAX;
+use super::{Compression, Moment, RecordFormat, collection, csv, formula, json, tsv};
+use crate::text::escaped;
 
 /// Extensions of formats that `export` cannot write.
 const FOREIGN: [&str; 26] = [
@@ -103,10 +107,7 @@ impl Writer {
         value: &[u8],
         expires_at: Option<Moment>,
     ) -> Result<(), String> {
-        if self.format.is_array {
-            text.extend_from_slice(if self.has_records { b",\n" } else { b"\n" });
-        }
-        self.has_records = true;
+        self.begin_record(text);
         match self.format.records {
             RecordFormat::Tsv => tsv::write(text, key, value, expires_at),
             RecordFormat::Jsonl => json::write(text, key, value, expires_at),
@@ -127,11 +128,48 @@ impl Writer {
         Ok(())
     }
 
+    /// Appends the record for a chunk of a collection.
+    ///
+    /// # Errors
+    /// Fails unless the format is JSON, and if `import` could not read the record.
+    pub(crate) fn add_chunk(
+        &mut self,
+        text: &mut Vec<u8>,
+        key: &[u8],
+        chunk: Chunk,
+    ) -> Result<(), String> {
+        if self.format.records != RecordFormat::Jsonl {
+            return Err(format!(
+                "`{}` is a Redis {}, which only JSON can hold; export to a .jsonl file, or give --records jsonl",
+                escaped(key),
+                chunk.kind.name()
+            ));
+        }
+        let start = text.len();
+        self.begin_record(text);
+        collection::write(text, key, chunk);
+        text.extend((!self.format.is_array).then_some(b'\n'));
+        match text.len() - start < RECORD_BYTES_MAX {
+            true => Ok(()),
+            false => Err(format!(
+                "an element of `{}` takes more than 48 MiB as JSON; use `tinykv-ctl backup`",
+                escaped(key)
+            )),
+        }
+    }
+
     /// Appends the end of the file.
     pub(crate) fn end(&self, text: &mut Vec<u8>) {
         if self.format.is_array {
             text.extend_from_slice(b"\n]\n");
         }
+    }
+
+    fn begin_record(&mut self, text: &mut Vec<u8>) {
+        if self.format.is_array {
+            text.extend_from_slice(if self.has_records { b",\n" } else { b"\n" });
+        }
+        self.has_records = true;
     }
 
     fn guard(&mut self, cell: &[u8]) -> Option<Vec<u8>> {

@@ -1,5 +1,6 @@
 //! `put get del scan count checksum cas`.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::time::Duration;
 
@@ -141,22 +142,24 @@ impl Get {
         };
         for key in keys {
             if !self.prefix {
-                match client.get(key.clone()).await? {
+                let value = match self.keys_only || self.count_only {
+                    true => exists(&client, &key).await?.then(Bytes::new),
+                    false => client.get(key.clone()).await?,
+                };
+                match value {
                     Some(value) => print(&key, &value),
                     None => missing += 1,
                 }
                 continue;
             }
-            let mut scan = client.scan(ScanRequest {
+            let request = ScanRequest {
                 upper: prefix_end(&key),
                 lower: key,
                 keys_only: self.keys_only || self.count_only,
                 limit: self.limit,
                 ..ScanRequest::default()
-            });
-            while let Some((key, value)) = scan.next().await? {
-                print(&key, &value);
-            }
+            };
+            scan_each(&client, request, &mut print).await?;
         }
         if self.count_only {
             global.answer(&json!({ "count": found }), &found.to_string());
@@ -210,7 +213,7 @@ impl Del {
         let keys = global.keys(&self.keys)?;
         let client = connect(global);
         let count = match self.dry_run {
-            true => client.batch_get(keys).await?.len() as u64,
+            true => count_existing(&client, keys).await?,
             false => client.remove(keys).await?,
         };
         global.answer(&json!({ "deleted": count }), &count.to_string());
@@ -236,7 +239,7 @@ pub(crate) struct Scan {
 impl Scan {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (lower, upper) = self.range.bounds(global)?;
-        let mut scan = connect(global).scan(ScanRequest {
+        let request = ScanRequest {
             lower,
             upper,
             direction: if self.reverse {
@@ -246,16 +249,17 @@ impl Scan {
             },
             keys_only: self.keys_only,
             limit: self.limit,
-        });
+        };
         let mut array = JsonArray::default();
-        while let Some((key, value)) = scan.next().await? {
+        let print = |key: &Bytes, value: &Bytes| {
             let value = (!self.keys_only).then_some(&value[..]);
             if global.wants_json() {
-                array.push(&WrittenRecord::new(&key, value, None));
+                array.push(&WrittenRecord::new(key, value, None));
             } else {
-                output::bytes(&scanned(global.format, &key, value));
+                output::bytes(&scanned(global.format, key, value));
             }
-        }
+        };
+        scan_each(&connect(global), request, print).await?;
         if global.wants_json() {
             array.end();
         }
@@ -280,7 +284,8 @@ impl Count {
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Two ranges with the same keys and values have the same checksum, whatever their regions.")]
+Two ranges with the same keys and values have the same checksum, whatever their regions. Redis's \
+collections are left out.")]
 pub(crate) struct Checksum {
     #[command(flatten)]
     range: Range,
@@ -357,6 +362,53 @@ pub(crate) fn connect(global: &Global) -> RawClient {
         deadline: global.call_timeout(),
     };
     RawClient::new_with(&global.placement, options, global.credentials.clone())
+}
+
+/// Passes each pair of a scan to `print`. Adds a note if the scan has left out collections.
+async fn scan_each(
+    client: &RawClient,
+    request: ScanRequest,
+    mut print: impl FnMut(&Bytes, &Bytes),
+) -> Result<(), Failure> {
+    let (mut scan, mut printed) = (client.scan(request.clone()), 0);
+    while let Some((key, value)) = scan.next().await? {
+        print(&key, &value);
+        printed += 1;
+    }
+    if !request.keys_only
+        && request.limit != Some(printed)
+        && let Ok(all) = client.count(request.lower, request.upper).await
+        && all > printed
+    {
+        output::note(&format!(
+            "keys not shown, because they are Redis collections or were just written: {}; --keys-only lists \
+             them, and `export --records jsonl` prints their contents",
+            all - printed
+        ));
+    }
+    Ok(())
+}
+
+/// Returns whether a key holds a string or a collection.
+async fn exists(client: &RawClient, key: &Bytes) -> Result<bool, Failure> {
+    tinykv_keys::check_key(key).map_err(|error| Failure::Refused(error.to_string()))?;
+    Ok(client.count(key.clone(), key_end(key)).await? > 0)
+}
+
+/// Returns the exclusive end of the range that holds only `key`.
+pub(super) fn key_end(key: &[u8]) -> Bytes {
+    match key.len() < tinykv_keys::KEY_BYTES_MAX {
+        true => [key, &[0]].concat().into(),
+        false => prefix_end(key),
+    }
+}
+
+async fn count_existing(client: &RawClient, keys: Vec<Bytes>) -> Result<u64, Failure> {
+    let mut count = 0;
+    for key in BTreeSet::from_iter(keys) {
+        count += u64::from(exists(client, &key).await?);
+    }
+    Ok(count)
 }
 
 /// Formats one line of `scan` output. In the escaped format, this is a TSV line that `import` can

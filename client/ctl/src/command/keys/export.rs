@@ -9,6 +9,7 @@
 //! `--data-dir`, the records are read from a stopped store (`stopped`).
 
 mod live;
+mod raw;
 mod sink;
 mod stopped;
 
@@ -16,6 +17,7 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use serde::Serialize;
+use tinykv_types::portable::Chunk;
 
 use super::data;
 use super::key_kind::KeyKind;
@@ -39,7 +41,8 @@ a snapshot of the whole range: each page of up to 1,024 records is a snapshot of
 --txn is a snapshot. Keys of the other kind are left out, and the export says so.
 
 A record that expires has a third column or field, expires_at. CSV, for spreadsheets, holds text only, and \
-a cell that a spreadsheet would interpret as a formula gets a leading apostrophe, which import removes.
+a cell that a spreadsheet would interpret as a formula gets a leading apostrophe, which import removes. \
+Redis's collections need JSON.
 
 --data-dir reads the disk of a stopped store and changes nothing there. Data whose checksum is wrong is \
 skipped and listed, with exit code 1. A store holds only the regions that have a replica on it: export \
@@ -78,6 +81,9 @@ struct Exported {
     /// Descriptions of the data that was not exported.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     left_out: Vec<String>,
+    /// The number of collections of a stopped store that may be incomplete.
+    #[serde(skip_serializing_if = "is_zero")]
+    damaged_collections: u64,
 }
 
 fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
@@ -159,6 +165,8 @@ struct Batches<'a> {
     output: Encoder<Sink>,
     progress: &'a Progress,
     text: Vec<u8>,
+    /// The number of elements written of the current collection.
+    elements: u64,
     moved: Moved,
 }
 
@@ -175,6 +183,7 @@ impl<'a> Batches<'a> {
             output: Encoder::new(sink, format.compression)?,
             progress,
             text,
+            elements: 0,
             moved: Moved::default(),
         })
     }
@@ -189,6 +198,25 @@ impl<'a> Batches<'a> {
             .add(&mut self.text, key, value, expires_at)
             .map_err(|what| CopyError::Read(Failure::Refused(what)))?;
         self.moved.add(key, value);
+        self.write_if_full()
+    }
+
+    /// Adds the next chunk of a collection, without its expired fields, as one or more records.
+    fn add_chunk(&mut self, key: &[u8], mut chunk: Chunk) -> Result<(), CopyError> {
+        let now = Moment::now().into();
+        chunk.elements.retain(|element| !element.is_expired(now));
+        chunk.offset = self.elements;
+        self.elements = if chunk.is_last { 0 } else { chunk.end() };
+        for chunk in chunk.split().into_iter().filter(|it| it.end() > 0) {
+            self.moved.add(key, &chunk.encode());
+            let added = self.writer.add_chunk(&mut self.text, key, chunk);
+            added.map_err(|what| CopyError::Read(Failure::Refused(what)))?;
+            self.write_if_full()?;
+        }
+        Ok(())
+    }
+
+    fn write_if_full(&mut self) -> Result<(), CopyError> {
         match self.text.len() >= WRITE_BYTES {
             true => self.write(),
             false => Ok(()),
@@ -206,7 +234,7 @@ impl<'a> Batches<'a> {
         Ok(Exported {
             moved: self.moved,
             guarded_cells: self.writer.guarded,
-            left_out: Vec::new(),
+            ..Exported::default()
         })
     }
 

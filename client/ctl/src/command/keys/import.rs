@@ -1,4 +1,4 @@
-//! `import`: writes records from a file or standard input in concurrent batches.
+//! `import`: writes records from a file, standard input or a [`redis`] server in concurrent batches.
 //!
 //! A thread reads records into batches ([`read`]). A window decides which batches may be in flight
 //! together, so that the last record of a key wins ([`window`]). Two modules track the outcome of
@@ -17,7 +17,10 @@ mod check;
 mod choices;
 mod done;
 mod fate;
+mod input;
+mod load;
 mod read;
+mod redis;
 mod source;
 mod target;
 mod window;
@@ -29,7 +32,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::data;
+use super::collections::Client;
 use super::key_kind::KeyKind;
 use crate::failure::Failure;
 use crate::global::Global;
@@ -41,8 +44,8 @@ use check::Checked;
 use choices::Reading;
 use done::Done;
 use fate::Fate;
+use input::Input;
 use read::{Batch, Plan, ReaderEvent};
-use source::Source;
 use target::Target;
 use window::Window;
 
@@ -56,11 +59,12 @@ JSON: {\"key\":\"a\",\"value\":\"b\"} on lines or in an array, with key_base64 a
 binary data; also the output of `etcdctl get -w json`.
 An optional third column or field, expires_at (2026-12-18T17:00:00Z), sets when a record expires.
 Files compressed with gzip or zstd are decompressed.
+redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] copies the keys of a running Redis; rediss:// uses TLS.
 
 A file is checked first, and nothing is written if it has an error. A pipe is written as it is read, \
 up to the first error. If a key occurs several times, its last record wins.")]
 pub(crate) struct Import {
-    /// File to read; - for standard input [default: -]
+    /// File to read, - for standard input, or the URL of a Redis server [default: -]
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// Write nothing; show what would be written and all errors
@@ -81,6 +85,14 @@ pub(crate) struct Import {
     /// are only counted, and their line numbers printed
     #[arg(long)]
     resend: bool,
+    /// Password of the Redis server, if its URL has none
+    #[arg(
+        long,
+        value_name = "PASSWORD",
+        env = "REDISCLI_AUTH",
+        hide_env_values = true
+    )]
+    redis_password: Option<String>,
     #[command(flatten)]
     kind: KeyKind,
     #[command(flatten)]
@@ -89,14 +101,8 @@ pub(crate) struct Import {
 
 impl Import {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let path = self.file.as_deref().filter(|file| file.as_os_str() != "-");
-        let name = path.map_or("standard input".into(), |path| path.to_string_lossy());
-        let wrong = |error| Failure::Refused(format!("{name}: {error}"));
-        let source = Source::open(path).map_err(wrong)?;
-        let start = |plan| {
-            let (input, patience) = source.input()?;
-            read::start(input, patience, self.reading.choices(), plan)
-        };
+        let source = Input::open(self.file.as_deref(), self.redis_password.as_deref())?;
+        let start = |plan| source.start(self.reading.choices(), plan);
         let mut account = Account::default();
         let mut text_bytes = None;
         if self.check || source.is_file() {
@@ -105,8 +111,8 @@ impl Import {
                 to_the_end: true,
                 is_transactional: self.kind.txn,
             };
-            let progress = Progress::new(source.bytes);
-            let checked = Checked::read(start(to_the_end).map_err(wrong)?, &progress).await;
+            let progress = Progress::new(source.bytes());
+            let checked = Checked::read(start(to_the_end)?, &progress).await;
             progress.finish();
             warn(&checked.warnings);
             let problems = checked.problems();
@@ -127,10 +133,10 @@ impl Import {
             to_the_end: false,
             is_transactional: self.kind.txn,
         };
-        let batches = start(plan).map_err(wrong)?;
+        let batches = start(plan)?;
         let target = match self.kind.txn {
             true => Target::Transactional(self.kind.connect(global).await?),
-            false => Target::Raw(data::connect(global)),
+            false => Target::Raw(Client::new(global)),
         };
         let mut import = Running {
             target,
@@ -155,7 +161,10 @@ impl Import {
                 Err(failure) => failure,
             },
         };
-        Err(failure.and(&import.account.what_is_left()))
+        Err(match source {
+            Input::File { .. } => failure.and(&import.account.what_is_left()),
+            Input::Redis(_) => failure,
+        })
     }
 }
 
@@ -420,6 +429,7 @@ mod tests {
                 line,
                 key,
                 value: Bytes::from_static(b"v"),
+                is_chunk: false,
                 expires_at: None,
                 text_bytes: 5,
             });

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use tinykv_access::{Grant, Level, Scope};
+use tinykv_keys::Database;
 use tinykv_proto::keyspacepb::LoadKeyspaceRequest;
 
 use crate::failure::Failure;
@@ -18,6 +19,9 @@ pub(crate) struct GrantArgs {
     /// Apply to the keys of this keyspace; combine with --prefix for a subset
     #[arg(long, value_name = "NAME", requires = "level")]
     keyspace: Option<String>,
+    /// Apply to the keys of this Redis database, 1 to 15; combine with --prefix for a subset
+    #[arg(long, value_name = "N", requires = "level", conflicts_with_all = ["keyspace", "cluster"], value_parser = database)]
+    redis_db: Option<Database>,
     /// Apply to all keys; with admin, also to the cluster itself
     #[arg(long, requires = "level", conflicts_with_all = ["prefix", "keyspace"])]
     cluster: bool,
@@ -49,7 +53,12 @@ impl GrantArgs {
             Some(LevelArg::Write) => Level::Write,
             Some(LevelArg::Admin) => Level::Admin,
         };
-        let prefix = self.prefix.as_ref().map(|it| global.key(it)).transpose()?;
+        let mut prefix = self.prefix.as_ref().map(|it| global.key(it)).transpose()?;
+        if let Some(database) = self.redis_db {
+            prefix = database
+                .raw_key(&prefix.unwrap_or_default())
+                .map(Into::into);
+        }
         let scope = match (self.keyspace.clone(), prefix) {
             (Some(name), prefix) => {
                 let request = LoadKeyspaceRequest { header: None, name };
@@ -95,6 +104,13 @@ impl Printed {
             .collect::<Vec<_>>()
             .join(", ")
     }
+}
+
+fn database(text: &str) -> Result<Database, &'static str> {
+    let number = text.parse().ok().filter(|number| *number > 0);
+    number
+        .and_then(Database::new)
+        .ok_or("give 1 to 15; for keys of database 0, give only --prefix")
 }
 
 pub(crate) fn incomplete() -> Failure {

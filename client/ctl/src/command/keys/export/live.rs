@@ -5,12 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_client::Scan;
 
-use super::{Batches, CopyError, Exported, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};
+use super::{Batches, CopyError, Exported, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT, raw};
+use crate::command::keys::collections::Client;
 use crate::command::keys::data;
 use crate::command::keys::key_kind::KeyKind;
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::records::Moment;
 
 /// Timeout for checking whether the range has keys of the other kind (raw or transactional).
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,13 +35,7 @@ pub(super) async fn copy(
             batches.add(&key, &value, None)?;
         }
     } else {
-        let mut scan = data::connect(global).scan_with_expiry(range.clone());
-        while let Some(page) = scan.next_page().await.map_err(CopyError::read)? {
-            let now = Moment::now();
-            for (key, value, left) in page {
-                batches.add(&key, &value, left.map(|left| now.after(left)))?;
-            }
-        }
+        raw::copy(&Client::new(global), range.clone(), &mut batches).await?;
     }
     let mut exported = batches.finish()?;
     let other = if kind.txn {
@@ -67,7 +61,10 @@ async fn has_other_keys(global: &Global, range: Scan, kind: &KeyKind) -> Result<
     };
     if kind.txn {
         let page = data::connect(global)
-            .scan_with_expiry(first)
+            .scan_with_expiry(Scan {
+                keys_only: true,
+                ..first
+            })
             .next_page()
             .await?;
         return Ok(page.is_some_and(|page| !page.is_empty()));

@@ -4,14 +4,19 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use serde::Serialize;
+use tinykv_command::value::StoredValue;
 use tinykv_offline::{Damage, OfflineError, StoppedStore};
+use tinykv_types::portable::Chunk;
 
 use super::{Batches, CopyError, Exported, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
 use crate::records::Moment;
-use crate::text::Format;
+use crate::text::{Format, escaped};
+
+/// Maximum number of damaged collections that are named.
+const NAMED_MAX: u64 = 100;
 
 /// The summary of an export from a stopped store.
 #[derive(Debug, Serialize)]
@@ -78,29 +83,31 @@ pub(super) fn copy(
     is_transactional: bool,
     mut batches: Batches<'_>,
 ) -> Result<Exported, CopyError> {
-    let failed = |error: OfflineError| CopyError::Read(Failure::Refused(error.to_string()));
-    let mut add = |key: &[u8], value: &[u8], expires_at: Option<u64>| match batches.add(
-        key,
-        value,
-        expires_at.map(Moment::new),
-    ) {
-        Ok(()) => ControlFlow::Continue(()),
-        Err(error) => ControlFlow::Break(error),
-    };
+    let flow =
+        |added: Result<(), CopyError>| added.map_or_else(ControlFlow::Break, ControlFlow::Continue);
+    let mut damaged_collections = 0;
     let mut left_out = Vec::new();
     let read = if is_transactional {
-        let raw = store.read(lower, upper, |_, _, _| ControlFlow::Break(()));
+        let raw = store.read(lower, upper, |_, _| ControlFlow::Break(()));
         left_out.extend(
             raw.map_err(failed)?
                 .is_break()
                 .then(|| RAW_LEFT_OUT.to_owned()),
         );
-        store.read_transactional(lower, upper, |key, value| add(key, value, None))
+        store.read_transactional(lower, upper, |key, value| {
+            flow(batches.add(key, value, None))
+        })
     } else {
         let other = store.read_transactional(lower, upper, |_, _| ControlFlow::Break(()));
         let exists = other.map_err(failed)? != ControlFlow::Continue(0);
         left_out.extend(exists.then(|| TRANSACTIONAL_LEFT_OUT.to_owned()));
-        let read = store.read(lower, upper, |key, value, at| add(key, value, at));
+        let read = store.read(lower, upper, |key, value| {
+            let copied = copy_value(store, key, value, &mut batches).map(|loss| {
+                damaged_collections += u64::from(loss.is_some());
+                left_out.extend(loss.filter(|_| damaged_collections <= NAMED_MAX));
+            });
+            flow(copied)
+        });
         read.map(|flow| flow.map_continue(|()| 0))
     };
     match read.map_err(failed)? {
@@ -118,8 +125,51 @@ pub(super) fn copy(
     }
     Ok(Exported {
         left_out,
+        damaged_collections,
         ..batches.finish()?
     })
+}
+
+/// Writes a raw key. Returns a description of the part of a collection that is missing, if any.
+fn copy_value(
+    store: &StoppedStore,
+    key: &[u8],
+    value: &StoredValue,
+    batches: &mut Batches<'_>,
+) -> Result<Option<String>, CopyError> {
+    let Some(kind) = value.collection.map(|it| it.kind) else {
+        batches.add(key, &value.payload, value.expires_at.map(Moment::from))?;
+        return Ok(None);
+    };
+    let (mut offset, name) = (0, || format!("the {} `{}`", kind.name(), escaped(key)));
+    while let Some(chunk) = store.read_chunk(key, value, offset).map_err(failed)? {
+        let is_last = chunk.is_last;
+        offset = chunk.end();
+        batches.add_chunk(key, chunk)?;
+        if is_last {
+            let is_changing = store.is_changing(key).map_err(failed)?;
+            return Ok(
+                is_changing.then(|| format!("all or part of an unfinished change to {}", name()))
+            );
+        }
+    }
+    // An empty last record keeps the file valid for an import.
+    let end = Chunk {
+        kind,
+        expires_at: value.expires_at,
+        offset,
+        is_last: true,
+        elements: Vec::new(),
+    };
+    batches.add_chunk(key, end)?;
+    Ok(Some(format!(
+        "{} from element {offset} on, which is damaged",
+        name()
+    )))
+}
+
+fn failed(error: OfflineError) -> CopyError {
+    CopyError::Read(Failure::Refused(error.to_string()))
 }
 
 /// Prints the summary and any damage. Fails with exit code 1 if there is damage.
@@ -154,7 +204,7 @@ pub(super) fn conclude(
             );
         }
     }
-    match summary.damage.is_empty() {
+    match summary.damage.is_empty() && summary.exported.damaged_collections == 0 {
         true => Ok(()),
         false => Err(Failure::Quiet),
     }

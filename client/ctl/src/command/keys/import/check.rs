@@ -87,8 +87,12 @@ impl Checked {
             self.moved.add(&record.key, &record.value);
             if self.first.len() < SHOWN_MAX {
                 let (key, value, expires_at) = (&record.key, &record.value, record.expires_at);
-                self.first
-                    .push(WrittenRecord::new(key, Some(value), expires_at));
+                let kind = record.chunk().map(|chunk| chunk.kind.name());
+                let mut first =
+                    WrittenRecord::new(key, kind.is_none().then_some(value), expires_at);
+                first.kind = kind;
+                self.first.push(first);
+                let value = &kind.map_or(value.clone(), |kind| format!("({kind})").into());
                 let mut line = Vec::new();
                 crate::records::write_line(&mut line, key, value);
                 let line = String::from_utf8_lossy(&line);

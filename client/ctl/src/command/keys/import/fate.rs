@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use tinykv_client::{BatchError, TransactionError};
+use tinykv_redis::units::SendError;
 
 use super::read::Batch;
 use crate::failure::Failure;
@@ -47,6 +48,20 @@ impl Fate {
                 }
             }
             self.refused.get_or_insert_with(|| part.error.into());
+        }
+    }
+
+    /// Records that the collections with these keys are not completely written.
+    pub(super) fn on_unloaded(&mut self, keys: BTreeSet<Bytes>, error: SendError) {
+        let is_undetermined = matches!(error, SendError::Undetermined(_));
+        // Only undetermined keys are resent, and they stay so.
+        match is_undetermined || self.resent > 0 {
+            true => self.undetermined.extend(keys),
+            false => self.not_written.extend(keys),
+        }
+        match is_undetermined {
+            true => self.doubt = Some(error.to_string()),
+            false => self.refused = Some(error.into()),
         }
     }
 
@@ -96,6 +111,7 @@ mod tests {
                 line,
                 key: Bytes::from(key),
                 value: Bytes::from(line.to_string()),
+                is_chunk: false,
                 expires_at: None,
                 text_bytes: 4,
             });

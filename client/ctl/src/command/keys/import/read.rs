@@ -17,6 +17,9 @@ pub(super) const BATCH_RECORDS_MAX: usize = 512;
 /// Total size of keys and values at which a batch is full. The last record may exceed the limit.
 pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
 
+/// The receiver of records. See [`Reader::run`].
+pub(super) type Each<'a> = &'a mut dyn FnMut(Result<Record, Problem>, bool) -> ControlFlow<()>;
+
 /// Records that are written together, in input order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Batch {
@@ -81,34 +84,44 @@ pub(super) fn start(
     choices: Choices,
     plan: Plan,
 ) -> std::io::Result<mpsc::Receiver<ReaderEvent>> {
+    spawn(plan, move |each| {
+        match Reader::open(input, patience, &choices) {
+            Ok(reader) => reader.run(each),
+            Err(problem) => {
+                let _ends_anyway = each(Err(problem), false);
+                Outcome::default()
+            }
+        }
+    })
+}
+
+/// Like [`start`], for the records that `produce` passes to its argument.
+pub(super) fn spawn(
+    plan: Plan,
+    produce: impl FnOnce(Each<'_>) -> Outcome + Send + 'static,
+) -> std::io::Result<mpsc::Receiver<ReaderEvent>> {
     let (sender, receiver) = mpsc::channel(1);
     // The thread is not joined, because a read blocked on a terminal must not keep the process from
     // exiting.
     std::thread::Builder::new()
         .name("import-reader".to_owned())
-        .spawn(move || {
-            let reader = match Reader::open(input, patience, &choices) {
-                Ok(reader) => reader,
-                Err(problem) => {
-                    // A receiver that was dropped has already reported its own error.
-                    let _ = sender.blocking_send(ReaderEvent::Problem(problem));
-                    return;
-                }
-            };
-            read(reader, &sender, plan);
-        })?;
+        .spawn(move || read(produce, &sender, plan))?;
     Ok(receiver)
 }
 
-fn read(reader: Reader, sender: &mpsc::Sender<ReaderEvent>, plan: Plan) {
+fn read(produce: impl FnOnce(Each<'_>) -> Outcome, sender: &mpsc::Sender<ReaderEvent>, plan: Plan) {
     let mut batch = Batch::default();
     let mut count = 0;
     let send = |event| match sender.blocking_send(event) {
         Ok(()) => ControlFlow::Continue(()),
         Err(_gone) => ControlFlow::Break(()),
     };
-    let layout = reader.run(|read, may_wait| {
+    let layout = produce(&mut |read, may_wait| {
         let read = read.and_then(|record| match record.expires_at {
+            _ if plan.is_transactional && record.is_chunk => {
+                let what = "transactional keys cannot hold collections; import without --txn";
+                Err(Problem::at(record.line, None, what.to_owned()))
+            }
             Some(_) if plan.is_transactional => {
                 let what =
                     "transactional keys cannot expire; remove expires_at, or import without --txn";

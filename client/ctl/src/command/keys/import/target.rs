@@ -5,7 +5,9 @@ use std::time::Duration;
 use tinykv_client::{BatchError, RawClient, TransactionClient};
 
 use super::fate::Fate;
+use super::load::Loads;
 use super::read::Batch;
+use crate::command::keys::collections::Client;
 use crate::records::{Moment, Record};
 
 /// Maximum number of times to resend undetermined records. Each attempt may take a full call
@@ -15,7 +17,7 @@ const RESENDS_MAX: usize = 8;
 /// The client that writes the records.
 #[derive(Clone)]
 pub(super) enum Target {
-    Raw(RawClient),
+    Raw(Client),
     /// Each batch is one transaction.
     Transactional(TransactionClient),
 }
@@ -47,7 +49,15 @@ impl Target {
 
     async fn send(&self, records: &[Record], fate: &mut Fate) {
         match self {
-            Target::Raw(client) => fate.on_answer(put(client, records).await),
+            Target::Raw(client) if records.iter().any(|record| record.is_chunk) => {
+                let (strings, mut loads) = Loads::separate(records);
+                let (put, loaded) = tokio::join!(put(&client.raw, &strings), loads.write(client));
+                fate.on_answer(put);
+                if let Err(error) = loaded {
+                    fate.on_unloaded(loads.into_keys(), error);
+                }
+            }
+            Target::Raw(client) => fate.on_answer(put(&client.raw, records).await),
             Target::Transactional(client) => {
                 let committed = client.transaction(async |transaction| {
                     for record in records {

@@ -84,6 +84,7 @@ mod tests {
                 line: *line,
                 key: Bytes::from(vec![*key]),
                 value: Bytes::from(line.to_string()),
+                is_chunk: false,
                 expires_at: None,
                 text_bytes: 4,
             });

@@ -1,0 +1,164 @@
+//! Backups, restores and clones of collections.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tinykv_cluster::Cluster;
+use tinykv_cluster::resp::{Answer, Connection, command};
+use tinykv_env::Prng;
+
+use super::{KEYS, contents, export, fill, run, start};
+
+/// Runs a restore, and returns the numbers of new, overwritten and equal keys.
+fn restore(cluster: &Cluster, arguments: &str) -> [u64; 3] {
+    let outcome = cluster.json(&format!("restore b {arguments}"));
+    ["new", "overwritten", "equal"].map(|name| outcome[name].as_u64().expect(name))
+}
+
+/// Makes a backup, and returns its format.
+fn create(cluster: &Cluster) -> char {
+    let id = cluster.json("backup create b --wait")["id"].clone();
+    let path = cluster
+        .log_dir()
+        .join("b/backups")
+        .join(id.as_str().expect("an id"));
+    std::fs::read(path).expect("a manifest")["tinykv backup ".len()].into()
+}
+
+#[test]
+fn collections_come_back_from_a_backup_and_a_clone() {
+    let (cluster, mut redis) = start(3);
+    run(&mut redis, "SET k:plain text");
+    assert_eq!(create(&cluster), '1');
+    fill(&mut redis);
+    run(&mut redis, "HPEXPIREAT k:hash 4102444800000 FIELDS 1 f7");
+    let (before, exported) = (contents(&mut redis), export(&cluster));
+    assert_eq!(create(&cluster), '2');
+    assert_eq!(cluster.json("backup create b --wait")["written_bytes"], 0);
+    assert_eq!(cluster.json("backup verify b")["keys"], KEYS);
+    assert_eq!(restore(&cluster, "--dry-run"), [0, 0, KEYS]);
+
+    run(
+        &mut redis,
+        "RPOP k:list; SADD k:set more; HPERSIST k:hash FIELDS 1 f7; SET k:zset string; \
+                     XACK k:stream g 599-1; DEL k:plain k:empty; SADD k:plain text",
+    );
+    cluster.refused("restore b", "would overwrite 6 keys");
+    cluster.done(&["region", "split", "k:set", "--wait"]);
+    assert_eq!(restore(&cluster, "--yes"), [1, 6, 3]);
+    assert_eq!(contents(&mut redis), before);
+    assert_eq!(export(&cluster), exported);
+
+    // An interrupted restore leaves the first chunks of a key.
+    run(
+        &mut redis,
+        "LTRIM k:list 0 511; ZREMRANGEBYRANK k:zset 1024 -1",
+    );
+    assert_eq!(restore(&cluster, "--prefix k:"), [2, 0, 6]);
+    assert_eq!(export(&cluster), exported);
+
+    let clone = cluster.json("clone create trial")["placement"].clone();
+    let of_clone = cluster.done(&[
+        "export",
+        "--records",
+        "jsonl",
+        "-u",
+        clone.as_str().expect("an address"),
+    ]);
+    assert_eq!(of_clone, exported);
+
+    assert_eq!(restore(&cluster, "--prefix k:l --to z:l"), [1, 0, 0]);
+    assert_eq!(run(&mut redis, "LRANGE z:list 0 -1")[0], before[0]);
+    cluster.done(&["check"]);
+}
+
+#[test]
+fn the_sample_of_format_2_restores() {
+    let (cluster, _) = start(1);
+    cluster.done(&[
+        "restore",
+        concat!(env!("CARGO_MANIFEST_DIR"), "/compat/backups/2"),
+    ]);
+    assert_eq!(
+        export(&cluster),
+        include_str!("../../compat/backups/2.jsonl")
+    );
+}
+
+#[test]
+fn a_collection_may_fill_several_files_and_dumps() {
+    let (cluster, mut redis) = start(1);
+    let mut random = Prng::new(1);
+    let item: Vec<u8> = (0..1 << 17)
+        .flat_map(|_| random.next_u64().to_le_bytes())
+        .collect();
+    for len in 1..=36 {
+        redis
+            .send(&command(&[b"RPUSH", b"long", &item[len..]]))
+            .expect("sent");
+        assert_eq!(redis.read().expect("a reply"), Answer::Integer(len as i64));
+    }
+    create(&cluster);
+    assert_eq!(
+        cluster
+            .log_dir()
+            .join("b/data")
+            .read_dir()
+            .expect("files")
+            .count(),
+        2
+    );
+    assert_eq!(restore(&cluster, "--to z"), [1, 0, 0]);
+    assert_eq!(restore(&cluster, "--to z --dry-run"), [0, 0, 1]);
+    assert!(run(&mut redis, "LINDEX zlong 35") == [Answer::bulk(&item[36..])]);
+
+    // The export waits for its reader after the first of two dumps.
+    run(&mut redis, "LTRIM long 0 16");
+    let mut export = super::files::spawn(&cluster, "export --prefix long --records jsonl");
+    let output = export.stdout.as_mut().expect("piped");
+    std::io::Read::read_exact(output, &mut [0]).expect("it begins");
+    run(&mut redis, "LPOP long");
+    let ended = export.wait_with_output().expect("it ends");
+    assert_eq!(ended.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("changed during the export"));
+}
+
+#[test]
+fn a_backup_of_one_moment_has_each_moved_element_once() {
+    let (cluster, mut redis) = start(1);
+    cluster.done(&["region", "split", "k:b", "--wait"]);
+    let mut items: Vec<String> = (0..300).map(|it| format!("{it:0300}")).collect();
+    run(
+        &mut redis,
+        &format!("RPUSH k:a {}", items.split_off(150).join(" ")),
+    );
+    run(&mut redis, &format!("RPUSH k:c {}", items.join(" ")));
+    let mut mover = Connection::open(&cluster.resp()[0]).expect("a connection");
+    let is_done = AtomicBool::new(false);
+    let backups = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                run(&mut mover, "RPOPLPUSH k:a k:c");
+                run(&mut mover, "RPOPLPUSH k:c k:a");
+            }
+        });
+        let backups =
+            [(); 8].map(|()| cluster.ctl(&["backup", "create", "b", "--one-moment", "--wait"]));
+        is_done.store(true, Ordering::Relaxed);
+        backups
+    });
+    for backup in backups {
+        assert!(backup.status.success(), "{backup:?}");
+        let backup: serde_json::Value = serde_json::from_slice(&backup.stdout).expect("JSON");
+        restore(
+            &cluster,
+            &format!("{} --yes", backup["id"].as_str().expect("an id")),
+        );
+        let exported = export(&cluster);
+        let mut found: Vec<u32> = exported
+            .split('"')
+            .filter_map(|it| it.parse().ok())
+            .collect();
+        found.sort_unstable();
+        assert_eq!(found, Vec::from_iter(0..300));
+    }
+}
