@@ -1,5 +1,6 @@
 //! Tests unmodified third-party clients against clusters of real processes.
 
+mod applications;
 mod juicefs;
 mod oracle;
 mod pubsub;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use tinykv_cluster::scenario;
+use tinykv_cluster::scenario::{self, JobQueue};
 
 use crate::program;
 
@@ -38,6 +38,18 @@ enum Scenario {
         /// Duration of each measurement, in seconds
         #[arg(long, default_value_t = 5)]
         seconds: u64,
+    },
+    /// Check that job queues run each job once while their regions are split and their leaders killed
+    Jobs {
+        /// The libraries to run
+        #[arg(value_enum, default_values_t = [JobQueue::Bullmq, JobQueue::Celery])]
+        queues: Vec<JobQueue>,
+        /// Number of jobs for each library
+        #[arg(long, default_value_t = 20_000)]
+        count: usize,
+        /// Number of rounds, each of which kills a store
+        #[arg(long, default_value_t = 10)]
+        rounds: usize,
     },
     /// Check histories of MULTI, EXEC and WATCH while stores are killed and regions are split
     Transactions {
@@ -72,6 +84,17 @@ async fn run(args: Args) -> Result<(), String> {
                 holds,
                 "slow readers raise the p99 of others at most to ten times plus 100 ms",
             )
+        }
+        Scenario::Jobs {
+            queues,
+            count,
+            rounds,
+        } => {
+            for queue in queues {
+                let report = scenario::jobs(&binary, queue, count, rounds).await?;
+                program::tell("redis_jobs", &report, ledger)?;
+            }
+            Ok(())
         }
         Scenario::Transactions { seconds } => {
             let lasts = Duration::from_secs(seconds);

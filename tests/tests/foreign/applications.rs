@@ -1,0 +1,51 @@
+//! Tests unmodified libraries that build on Redis: job queues, a cache and rate limiters.
+
+use std::process::Command;
+
+use tinykv_cluster::operator::split;
+use tinykv_cluster::scenario::{self, JobQueue};
+
+use super::{PYTHON, SPLIT_LIMIT, assert_success, cluster, skip};
+use crate::{binary, within_limit};
+
+#[test]
+fn bullmq_runs_each_job_once_across_a_split_and_kills() {
+    run_jobs(JobQueue::Bullmq);
+}
+
+#[test]
+fn celery_runs_each_job_once_across_a_split_and_kills() {
+    run_jobs(JobQueue::Celery);
+}
+
+#[test]
+fn rq_django_redis_and_limits_work() {
+    let python = std::env::var(PYTHON).unwrap_or_else(|_| "python3".to_owned());
+    let probe = Command::new(&python)
+        .args(["-c", "import rq, django_redis, limits"])
+        .output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        let how = format!("{python} lacks them; run .ci/install and set {PYTHON}");
+        return skip("RQ, django-redis and limits", &how);
+    }
+    let cluster = cluster();
+    // RQ's jobs and its queues are in different regions.
+    within_limit(split(&cluster.placements(), &["rq:q"], SPLIT_LIMIT));
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/foreign/applications.py");
+    let output = Command::new(&python)
+        .arg(script)
+        .args(cluster.resp())
+        .output();
+    assert_success(&output.expect("it ran a moment ago"), &cluster);
+}
+
+fn run_jobs(queue: JobQueue) {
+    if !within_limit(async { Ok(queue.is_installed().await) }) {
+        let how =
+            format!("not found; run .ci/install and set {PYTHON} and TINYKV_TEST_NODE_MODULES");
+        return skip(&format!("{queue:?}"), &how);
+    }
+    let report = within_limit(scenario::jobs(binary(), queue, 200, 2));
+    println!("{report:?}");
+    assert_eq!((report.jobs, report.splits, report.kills), (200, 1, 2));
+}
