@@ -179,11 +179,18 @@ impl Bank {
                 // finish its work.
                 Errand::Raw(..) if !net.is_closing() && net.chance(30) => {}
                 Errand::Raw(key, request, _, done) => {
-                    relay(
-                        async { net.call_by(KeyView::Raw, key, *request).await.ok() },
-                        done,
-                    )
-                    .await
+                    // A failed call stalls the store like a dropped one, so none may fail once all
+                    // faults are healed.
+                    let call = async {
+                        loop {
+                            let call = net.call_by(KeyView::Raw, key.clone(), (*request).clone());
+                            match call.await {
+                                Err(_) if net.is_closing() => {}
+                                response => return response.ok(),
+                            }
+                        }
+                    };
+                    relay(call, done).await
                 }
             }
         });
