@@ -108,7 +108,15 @@ impl call::Call for RawUnitsRequest {
                     call.grants = grants_of(user);
                     call.id.nonce = own_nonce(user, call.id.nonce);
                 }
-                units.execute(to, Arc::new(call)).await?
+                match units.execute(to, Arc::new(call)).await {
+                    // The deadline is only that of one copy, so missing it must not end the call.
+                    Err(Failed::Region(RegionError::Refused { .. }))
+                        if units.shared.platform.now() >= deadline =>
+                    {
+                        return Err(queue::NO_TURN.into());
+                    }
+                    response => response?,
+                }
             }
             _ if user.is_some() => {
                 return Err(Refused::NotServed("a store's request from a client").into());
