@@ -4,7 +4,7 @@
 //! whose order matters are big-endian, and the others are varints.
 //!
 //! Sets, hashes and sorted sets begin with a section that is ordered by a 48-bit hash of the member and
-//! then by the member. The hash is the cursor of a scan, which is therefore valid on any store for ever.
+//! then by the member. The hash is the cursor of a scan, which therefore stays valid on any store.
 
 pub(crate) mod hash;
 pub(crate) mod list;

@@ -82,7 +82,7 @@ pub(crate) struct State {
     unit_log: Vec<Undo>,
 }
 
-/// What a stopped unit restores besides its undo log.
+/// The state that a stopped unit restores besides its undo log.
 pub(crate) struct Savepoint {
     slots: usize,
     random: Random,

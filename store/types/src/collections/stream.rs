@@ -39,7 +39,7 @@ pub(crate) struct Id(pub(crate) u128);
 /// An entry's id, with its fields and values in turn.
 pub(crate) type StreamEntry = (Id, Vec<Bytes>);
 
-/// What a stream remembers of entries that it may no longer have.
+/// The ids and counts that a stream keeps after entries are removed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct History {
     /// The id that new entries must exceed.

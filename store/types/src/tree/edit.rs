@@ -159,7 +159,7 @@ impl Tree {
             );
         }
         let (mut index, mut below) = node.locate(position);
-        // Between two children, only the separator tells where a new name belongs.
+        // Between two children, only the separator decides where a new name belongs.
         if below == 0
             && index > 0
             && name.is_some_and(|name| name < node.link(index).separator.bytes)

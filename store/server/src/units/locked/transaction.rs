@@ -176,7 +176,7 @@ impl Transaction {
             self.groups.pop();
             match answer {
                 Answer::Locked { time, found, .. } if (1..=part.len()).contains(&found.len()) => {
-                    // A script that derives new keys from the time would otherwise miss for ever.
+                    // A script that derives new keys from the time would otherwise miss endlessly.
                     if self.late_rounds <= TIMED_ROUNDS || found.iter().any(|it| it.1.is_some()) {
                         self.advance(time);
                     }

@@ -168,7 +168,7 @@ impl<'a> Read<'a> {
         }
         let entries = self.after(cx, &stream, group.last_id)?;
         if entries.is_empty() {
-            // A write here would make blocked readers wake each other for ever.
+            // A write here would make blocked readers wake each other endlessly.
             return Ok(None);
         }
         let (consumer, progress) = (
