@@ -127,6 +127,11 @@ impl Oracle {
                     protocol,
                     ..self.unit()
                 };
+                if sorts_after_range_error(&unit) {
+                    continue;
+                }
+                // Parsing a valid float clears the range error of an earlier unit.
+                self.server.call(&["ZADD", "absent", "XX", "1", "a"]);
                 self.compared += unit.commands.len() as u64;
                 let (ours, theirs) = (
                     self.evaluate(&mut workspace, unit.clone()),
@@ -276,4 +281,12 @@ impl Oracle {
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+}
+
+/// Returns whether a unit sorts after it has parsed a float that is out of range. Redis 7.0 then fails
+/// the sort, although its elements are valid.
+fn sorts_after_range_error(unit: &Unit) -> bool {
+    let mut words = unit.commands.iter().flatten();
+    words.any(|word| word == "1e400" || word == "1e-400")
+        && words.any(|word| word.starts_with(b"SORT"))
 }
