@@ -40,7 +40,7 @@ pub(super) use table::UNKNOWN;
 pub(super) use transaction::Watched;
 
 /// Maximum length in bytes of the text that an error echoes from a command.
-const TOLD_BYTES_MAX: usize = 128;
+const EXCERPT_BYTES_MAX: usize = 128;
 
 /// A command's action, or its error.
 type Plan = Result<Action, Reply>;
@@ -226,9 +226,9 @@ impl Arguments<'_> {
 
     /// Returns the error for an unknown subcommand.
     fn unknown_subcommand(&self) -> Reply {
-        let told = told(&self.words[0]);
+        let text = excerpt(&self.words[0]);
         let name = self.name.to_ascii_uppercase();
-        Reply::error(format!("unknown subcommand '{told}'. Try {name} HELP."))
+        Reply::error(format!("unknown subcommand '{text}'. Try {name} HELP."))
     }
 }
 
@@ -267,7 +267,7 @@ fn wrong_arity(name: &str) -> Reply {
 /// Returns the error for an unknown command, which echoes its first arguments.
 fn unknown(name: &[u8], arguments: &[Bytes]) -> Reply {
     if let Some(what) = missing::needs(name) {
-        let name = told(name);
+        let name = excerpt(name);
         return Reply::error(format!(
             "unknown command '{name}': TinyKV does not support {what}"
         ));
@@ -275,26 +275,26 @@ fn unknown(name: &[u8], arguments: &[Bytes]) -> Reply {
     if commands::find(name).is_some() {
         return Reply::error(format!(
             "unknown command '{}': this needs {}",
-            told(name),
+            excerpt(name),
             legacy::UPGRADE
         ));
     }
     let mut beginning = String::new();
     for argument in arguments {
-        if beginning.len() >= TOLD_BYTES_MAX {
+        if beginning.len() >= EXCERPT_BYTES_MAX {
             break;
         }
-        beginning.push_str(&format!("'{}' ", told(argument)));
+        beginning.push_str(&format!("'{}' ", excerpt(argument)));
     }
     Reply::error(format!(
         "unknown command '{}', with args beginning with: {beginning}",
-        told(name)
+        excerpt(name)
     ))
 }
 
 /// Returns a printable prefix of a word, for use in error messages.
-fn told(word: &[u8]) -> String {
-    let beginning = &word[..word.len().min(TOLD_BYTES_MAX)];
+fn excerpt(word: &[u8]) -> String {
+    let beginning = &word[..word.len().min(EXCERPT_BYTES_MAX)];
     String::from_utf8_lossy(beginning).replace(char::is_control, "?")
 }
 

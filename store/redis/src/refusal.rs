@@ -24,7 +24,7 @@ pub(super) fn of(error: &Error) -> Reply {
         Error::DefinitelyNot {
             reason: Reason::Refused { .. },
             ..
-        } => Reply::Refused(format!("ERR {}", told(&error.to_string()))),
+        } => Reply::Refused(format!("ERR {}", one_line(&error.to_string()))),
         _ => of_unit(error.clone().into()),
     }
 }
@@ -34,7 +34,7 @@ pub(super) fn of_unit(error: SendError) -> Reply {
     match error {
         SendError::Undetermined(story) => undetermined(&story),
         SendError::Unavailable(story) => try_again(&story),
-        SendError::Refused(story) => Reply::error(told(&story)),
+        SendError::Refused(story) => Reply::error(one_line(&story)),
     }
 }
 
@@ -67,7 +67,7 @@ pub(super) fn of_batch(error: &BatchError) -> Reply {
         true => undetermined(&error.to_string()),
         false => match (&error.failed[..], error.applied.is_empty()) {
             ([one, ..], true) => of(&one.error),
-            _ => Reply::Error(format!("PARTIAL {}", told(&error.to_string()))),
+            _ => Reply::Error(format!("PARTIAL {}", one_line(&error.to_string()))),
         },
     }
 }
@@ -81,15 +81,15 @@ fn of_conflict(conflict: Conflict) -> Reply {
 }
 
 fn undetermined(story: &str) -> Reply {
-    Reply::Error(format!("UNDETERMINED {}", told(story)))
+    Reply::Error(format!("UNDETERMINED {}", one_line(story)))
 }
 
 fn try_again(story: &str) -> Reply {
-    Reply::Error(format!("TRYAGAIN {}", told(story)))
+    Reply::Error(format!("TRYAGAIN {}", one_line(story)))
 }
 
 /// Joins an error message into one line and truncates it.
-fn told(story: &str) -> String {
+fn one_line(story: &str) -> String {
     let mut line = String::new();
     for part in story.lines().map(str::trim) {
         match line.chars().last() {

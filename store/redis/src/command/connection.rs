@@ -9,7 +9,7 @@ use tinykv_types::number;
 
 use super::server::{REDIS_VERSION, SERVER};
 use super::{
-    Action, Arguments, Mode, Plan, Protocol, Reply, Session, help, is_among, syntax_error, told,
+    Action, Arguments, Mode, Plan, Protocol, Reply, Session, excerpt, help, is_among, syntax_error,
 };
 use crate::reply::version_of;
 
@@ -135,7 +135,7 @@ pub(super) fn hello(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
                 words.next();
             }
             _ => {
-                let option = told(option);
+                let option = excerpt(option);
                 return Err(Reply::error(format!(
                     "Syntax error in HELLO option '{option}'"
                 )));
@@ -235,7 +235,7 @@ fn list(filter: &[Bytes], session: &Session) -> Result<String, Reply> {
             b"master" | b"replica" | b"slave" => Ok(String::new()),
             _ => Err(Reply::error(format!(
                 "Unknown client type '{}'",
-                told(kind)
+                excerpt(kind)
             ))),
         },
         [by, ids @ ..] if is_among(by, &["id"]) && !ids.is_empty() => {

@@ -22,7 +22,7 @@ use super::transaction::IMMEDIATE;
 use super::{
     About, Action, Arguments, Call, Mode, Plan, Reply, Session, Transaction, Unit, Watched,
 };
-use super::{admit, checked_key, help, integer, syntax_error, told};
+use super::{admit, checked_key, excerpt, help, integer, syntax_error};
 
 pub(crate) use steps::Form;
 pub(crate) use transaction::{Queue, Queued};

@@ -9,7 +9,7 @@ use tinykv_command::value::PlacementTime;
 
 use super::steps::{self, Form};
 use super::strings::{Timing, milliseconds};
-use super::{Action, Arguments, Call, Plan, Reply, Session, Unit, syntax_error, told};
+use super::{Action, Arguments, Call, Plan, Reply, Session, Unit, excerpt, syntax_error};
 
 pub(super) fn expire(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     expire_at(arguments, Timing::After(Unit::Seconds), session)
@@ -99,7 +99,12 @@ fn condition(options: &[Bytes]) -> Result<ExpiryCondition, Reply> {
             b"xx" => xx = true,
             b"gt" => gt = true,
             b"lt" => lt = true,
-            _ => return Err(Reply::error(format!("Unsupported option {}", told(option)))),
+            _ => {
+                return Err(Reply::error(format!(
+                    "Unsupported option {}",
+                    excerpt(option)
+                )));
+            }
         }
     }
     if nx && (xx || gt || lt) {

@@ -89,8 +89,8 @@ pub(super) fn queue(spec: &Spec, arguments: &Arguments<'_>, session: &mut Sessio
     let Some(queued) = queued else {
         session.spoil();
         let name = spec.name;
-        let told = format!("'{name}' cannot be part of a transaction, which is now aborted");
-        return Err(Reply::error(told));
+        let text = format!("'{name}' cannot be part of a transaction, which is now aborted");
+        return Err(Reply::error(text));
     };
     let size = arguments
         .words
