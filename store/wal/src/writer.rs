@@ -159,6 +159,7 @@ impl Wal {
             matches!(
                 record,
                 Record::Truncated { .. }
+                    | Record::Installed { .. }
                     | Record::Tombstone { .. }
                     | Record::ForgetTombstone { .. }
             )
