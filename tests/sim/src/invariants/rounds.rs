@@ -43,6 +43,8 @@ struct Reign {
     rounds: Vec<Round>,
     /// Each peer's store, and the last round that the peer acknowledged.
     echoed: BTreeMap<PeerId, (StoreId, Seq)>,
+    /// That round as it was when the peer first acknowledged it.
+    promised: BTreeMap<PeerId, Round>,
     /// The index of the last proposed split, and the lease's expiry at that time.
     split: Option<(LogIndex, Duration)>,
     /// The lease's expiry on the leader's own clock.
@@ -78,7 +80,12 @@ impl Rounds {
                 let reigns = self.reigns.get_mut(&group);
                 if let Some(reign) = reigns.and_then(|reigns| reigns.get_mut(&raft.term)) {
                     let (_, echoed) = reign.echoed.entry(raft.from).or_insert((store, Seq(0)));
-                    *echoed = (*echoed).max(reply.seq);
+                    if *echoed < reply.seq {
+                        *echoed = reply.seq;
+                        reign
+                            .promised
+                            .extend(reign.round(reply.seq).map(|it| (raft.from, it)));
+                    }
                 }
             }
             MessageBody::VoteRequest(request) if request.kind == VoteKind::Vote => {
@@ -112,6 +119,7 @@ impl Rounds {
             leader: raft.from,
             rounds: Vec::new(),
             echoed: BTreeMap::new(),
+            promised: BTreeMap::new(),
             split: None,
             lease: Duration::ZERO,
         });
@@ -121,6 +129,13 @@ impl Rounds {
                 sent_at: now,
                 vote_hold: append.round.vote_hold,
             });
+        } else if let Some(round) = reign
+            .rounds
+            .last_mut()
+            .filter(|it| it.seq == append.round.seq)
+        {
+            // A transfer repeats its last round, with a shorter hold if the leader has begun to use support.
+            round.vote_hold = round.vote_hold.min(append.round.vote_hold);
         }
         let known = reign.split.map_or(LogIndex(0), |(index, _)| index);
         let news = append.entries.iter();
@@ -147,7 +162,8 @@ impl Rounds {
                 continue;
             };
             let is_lifted = token.is_some_and(|token| token >= TransferToken { term: *term, seq });
-            let (Some(round), Some(clock)) = (reign.round(seq), self.clocks.get(&store)) else {
+            let (Some(round), Some(clock)) = (reign.promised.get(&voter), self.clocks.get(&store))
+            else {
                 continue;
             };
             let until = clock.true_instant(clock.local(round.sent_at) + round.vote_hold);
