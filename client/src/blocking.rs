@@ -23,12 +23,14 @@
 
 mod calls;
 mod scan;
+mod watch;
 mod worker;
 
 use crate::{Error, Options};
 use worker::Worker;
 
 pub use scan::Pairs;
+pub use watch::{Cache, Watcher};
 
 /// A blocking client for raw keys. Cloning is cheap. Clones share connections, routes and the
 /// network thread, and may be used by many threads at once.

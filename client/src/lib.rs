@@ -25,7 +25,7 @@
 //!
 //! [`blocking`] is the same client for programs without an async runtime.
 //!
-//! The components are listed from the core outwards. All but the last four use no I/O, clock or
+//! The components are listed from the core outwards. All but the last five use no I/O, clock or
 //! randomness, so the simulator drives them unchanged:
 //!
 //! * [`routing`]: the cache of regions and stores.
@@ -38,6 +38,7 @@
 //! * [`placement`]: the link to the placement driver, public only for TinyKV's own programs.
 //! * [`RawClient`], and [`blocking`] around it.
 //! * [`TransactionClient`], for transactions over all keys.
+//! * [`watch`]: change feeds and caches.
 
 pub mod routing;
 
@@ -63,6 +64,8 @@ mod raw;
 
 mod leader_calls;
 mod transaction;
+
+pub mod watch;
 
 pub mod blocking;
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_keys::{KeyView, check_key, check_value};
+use tinykv_proto::feed::Family;
 use tinykv_proto::kvrpcpb;
 
 use crate::Credentials;
@@ -23,6 +24,9 @@ use crate::retry::Target;
 use crate::route_fallback::RouteFallback;
 use crate::routing::{Peer, Point, Route};
 use crate::shell::{Driver, Rpc};
+use crate::simulation::Host;
+use crate::transaction::Keyspace;
+use crate::watch::Source;
 
 pub use atomic::{Condition, PutOptions, Swap};
 pub use expiry::{Expired, Expiry};
@@ -139,6 +143,18 @@ impl RawClient {
             )),
             options,
         }
+    }
+
+    pub(crate) fn simulated(host: Arc<dyn Host>, seed: u64, limit: Duration) -> RawClient {
+        RawClient {
+            driver: Arc::new(Driver::simulated(host, KeyView::Raw, seed)),
+            options: Options { deadline: limit },
+        }
+    }
+
+    pub(crate) fn feed_source(&self) -> Source {
+        let (driver, limit) = (Arc::clone(&self.driver), self.options.deadline);
+        Source::new(driver, Family::Raw, Keyspace::default(), limit)
     }
 
     /// Returns a clone of the client with different options.

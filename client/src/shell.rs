@@ -9,13 +9,16 @@ mod clock;
 mod connections;
 mod drive;
 mod exchange;
+mod feed;
 mod lookup;
 mod messages;
 mod parts;
 mod rpc;
+mod task;
 
 pub(crate) use clock::Clock;
 pub(crate) use connections::{Connections, has_cause, last_cause};
 pub(crate) use drive::Driver;
 pub(crate) use parts::PARTS_AT_ONCE;
 pub(crate) use rpc::Rpc;
+pub(crate) use task::Task;

@@ -1,4 +1,4 @@
-//! Lets the simulator run [`TransactionClient`](crate::TransactionClient) in virtual time.
+//! Lets the simulator run [`TransactionClient`](crate::TransactionClient) and watches in virtual time.
 //!
 //! A [`Host`] replaces the clock, the runtime, the connections and placement. Routing, retries, lock
 //! resolution and all forms of commit are the code that programs run.
@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use tinykv_proto::feed::{ReadFeedRequest, ReadFeedResponse};
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Request;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Response;
 
 use crate::retry::{Failure, LookupFailure, Target};
 use crate::routing::{Point, Route};
-use crate::{Timestamp, TransactionClient};
+use crate::{RawClient, Timestamp, TransactionClient};
 
 /// The environment of a simulated client.
 pub trait Host: Debug + Send + Sync {
@@ -33,10 +34,21 @@ pub trait Host: Debug + Send + Sync {
         target: &'a Target,
         request: Request,
     ) -> BoxFuture<'a, Result<Response, Failure>>;
+    /// Like `send`, for a read of a change feed. The target's timeout includes the read's wait.
+    fn read_feed<'a>(
+        &'a self,
+        target: &'a Target,
+        request: ReadFeedRequest,
+    ) -> BoxFuture<'a, Result<ReadFeedResponse, Failure>>;
 }
 
 /// Returns a client that runs on `host`. `seed` determines its jitter, and `limit` is the time limit of
 /// a call.
 pub fn transaction_client(host: Arc<dyn Host>, seed: u64, limit: Duration) -> TransactionClient {
     TransactionClient::simulated(host, seed, limit)
+}
+
+/// Like [`transaction_client`], for raw keys. It supports watches and the calls of batch streams.
+pub fn raw_client(host: Arc<dyn Host>, seed: u64, limit: Duration) -> RawClient {
+    RawClient::simulated(host, seed, limit)
 }

@@ -41,10 +41,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::simulation::Host;
+use crate::watch::Source;
 use crate::{Credentials, Options};
 use cluster::Cluster;
 use open::Mode;
 
+pub(crate) use cluster::Keyspace;
 pub use error::TransactionError;
 pub use history::{History, Hold};
 pub use inspect::{HeldLock, TransactionState};
@@ -126,6 +128,10 @@ impl TransactionClient {
     pub(crate) fn simulated(host: Arc<dyn Host>, seed: u64, limit: Duration) -> TransactionClient {
         let cluster = Cluster::simulated(host, seed, limit);
         TransactionClient { cluster }
+    }
+
+    pub(crate) fn feed_source(&self) -> Source {
+        self.cluster.feed_source()
     }
 
     /// Runs `body` in a transaction and commits it. After a conflict, `body` is run again in a new

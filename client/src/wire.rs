@@ -11,5 +11,5 @@ mod verdict;
 pub use ask::Ask;
 pub use convert::{context, failure, route};
 pub use transactional::decode_bounds;
-pub(crate) use transactional::{LOCK_LOST, TOO_OLD};
+pub(crate) use transactional::{LOCK_LOST, TOO_OLD, decode_error};
 pub use verdict::verdict;

@@ -5,6 +5,8 @@ import { bytes, clock, count, duration, key, latency, number, prefix } from "./t
 
 const DAY_MS = 86_400_000;
 const OPERATORS_MAX = 8;
+// A watcher that is further behind gets a warning.
+const LAG_MS_MAX = 10_000;
 
 const byId = (id) => document.getElementById(id);
 const choice = (name) => document.querySelector(`[name=${name}]:checked`).value;
@@ -99,6 +101,28 @@ function showOperators({ operators }) {
   }));
 }
 
+function showFeeds({ feeds }) {
+  byId("feeds").hidden = !feeds;
+  if (!feeds) return;
+  const lag = ({ lag_ms }) => (lag_ms < 1000 ? `${lag_ms} ms` : duration(lag_ms));
+  const mood = ({ lag_ms }) => (lag_ms > LAG_MS_MAX ? "warn" : "good");
+  if (feeds.lag_ms > LAG_MS_MAX) say("lag", `The slowest is ${lag(feeds)} behind`, "answer warn");
+  else say("lag", feeds.watchers ? "Yes" : "None is reading at the moment", "answer");
+  figures("feed-totals", [
+    ["watchers, counted per region", number(feeds.watchers)],
+    ["lag", lag(feeds), mood(feeds)],
+    ["regions with a journal", number(feeds.regions)],
+    ["size of journals", bytes(feeds.journal_bytes)],
+  ]);
+  update(byId("journals"), feeds.stores.map((store) => {
+    const more = store.regions - store.region_ids.length;
+    const regions = `${store.regions === 1 ? "region" : "regions"} ${store.region_ids.join(", ")}${more > 0 ? ` and ${number(more)} more` : ""}`;
+    const held = store.regions ? `${bytes(store.journal_bytes)} in ${regions} · oldest record ${duration(store.oldest_ms)}` : "no journal";
+    const name = [tag("b", "", `Store ${store.id} `), count(store.watchers, "watcher")];
+    return tag("li", "", bar(name, tag("span", `state ${mood(store)}`, `lag ${lag(store)}`)), tag("p", "quiet", held));
+  }));
+}
+
 function showCharts() {
   const [last, kind] = [samples.at(-1), choice("kind")];
   const to = last?.at_ms ?? Date.now();
@@ -185,7 +209,7 @@ function connect() {
     say("live", "live", "state good");
     say("cluster", `cluster ${state.cluster_id}`, "quiet");
     document.querySelector("main").className = "";
-    for (const show of [showHealth, showSafety, showDisks, showOperators]) show(state);
+    for (const show of [showHealth, showSafety, showDisks, showOperators, showFeeds]) show(state);
     if (state.samples.length) showCharts();
   });
 }

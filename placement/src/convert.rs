@@ -2,6 +2,7 @@
 //! module. It is public for callers that connect a coordinator to its stores without the gRPC
 //! service.
 
+mod feeds;
 mod ids;
 mod operators;
 mod remains;
@@ -22,6 +23,8 @@ use crate::view::{
     StoreStats, Unreached,
 };
 
+pub use feeds::feed_settings_to_proto;
+pub(crate) use feeds::feed_stats_to_proto;
 pub use ids::{split_ids_to_proto, timestamp_to_proto};
 pub use operators::manual_from_proto;
 pub use remains::{remains_from_proto, removed_to_proto};
@@ -179,6 +182,7 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
             bytes_per_s: heartbeat.region_split_flow,
         },
         unreached: unreached(&heartbeat.unreachable_stores),
+        feeds: heartbeat.feeds.as_ref().map(feeds::feed_stats_from_proto),
     }
 }
 

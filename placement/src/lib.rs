@@ -14,6 +14,7 @@
 //! * [`readiness`]: the processes' support for newer cluster versions.
 //! * [`convert`]: conversions to and from wire messages.
 //! * [`problems`]: detection of cluster problems.
+//! * [`feeds`]: the summary of change feeds.
 //! * `monitor`: samples of the last hour.
 //!
 //! [`core`] assembles a member. `leader_loop` starts and ends leaderships, plans, and allocates ids
@@ -39,6 +40,7 @@ pub mod convert;
 pub mod coordinator;
 pub mod core;
 pub mod deadlocks;
+pub mod feeds;
 pub mod ids;
 pub mod machine;
 mod members;

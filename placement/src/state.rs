@@ -51,7 +51,7 @@ pub use records::{MemberRecord, StoreLife, StoreRecord};
 pub use reply::{Refusal, Reply};
 pub use routes::{Replaced, Routes};
 pub use rows::{DecodeError, RestoreError, Row, RowChange};
-pub use settings::{STORE_HEARTBEAT_INTERVAL_MS, Settings};
+pub use settings::{FEEDS_FROM, STORE_HEARTBEAT_INTERVAL_MS, Settings};
 
 /// The lowest id that is allocated. Smaller ids are reserved for members of the placement group.
 pub const FIRST_ID: u64 = 1_000;
@@ -435,6 +435,7 @@ impl State {
     ) -> Result<Reply, Refusal> {
         settings
             .validate()
+            .and_then(|()| settings.check_version(self.cluster_version))
             .map_err(|what| Refusal::BadSettings { what })?;
         self.check_isolation(&settings)?;
         if self.settings != settings {

@@ -18,8 +18,8 @@ const OTHER_PAGES: [&str; 4] = [
 
 /// The letters that ids begin with, as in `D4` and `R10`. No other word in a comment may have this
 /// form.
-const LETTERS: [char; 13] = [
-    'A', 'B', 'C', 'D', 'F', 'K', 'L', 'M', 'P', 'R', 'T', 'U', 'X',
+const LETTERS: [char; 14] = [
+    'A', 'B', 'C', 'D', 'F', 'K', 'L', 'M', 'P', 'R', 'T', 'U', 'W', 'X',
 ];
 
 #[test]

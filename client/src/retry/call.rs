@@ -186,6 +186,11 @@ impl Call {
         self.deadline
     }
 
+    /// Moves the deadline by the time that a request has deliberately waited at a store.
+    pub(crate) fn extend(&mut self, waited: Duration) {
+        self.deadline = self.deadline.saturating_add(waited);
+    }
+
     /// Returns the next action.
     pub fn next(&mut self, routes: &Routes, now: Duration) -> Step {
         match &self.state {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_keys::KeyView;
-use tinykv_proto::pdpb::ErrorType;
+use tinykv_proto::pdpb::{ErrorType, GetRegionRequest};
 use tinykv_proto::{KEY_VIEW_ENCODED, KEY_VIEW_RAW};
 use tinykv_tls::Credentials;
 use tokio::time::sleep_until;
@@ -21,6 +21,7 @@ use tracing::{Instrument, debug, debug_span};
 use super::clock::{Clock, random_seed};
 use super::connections::Connections;
 use super::exchange::exchange;
+use super::feed::FeedPools;
 use super::lookup;
 use super::messages::Messages;
 use super::rpc::Rpc;
@@ -46,7 +47,8 @@ type Lookup<'a, T> = BoxFuture<'a, Result<T, LookupFailure>>;
 #[derive(Debug)]
 pub(crate) struct Driver {
     pub(crate) clock: Clock,
-    connections: Arc<Connections>,
+    pub(super) connections: Arc<Connections>,
+    pub(super) feed_pools: FeedPools,
     pub(crate) placement: Link,
     /// The view of region bounds that matches this client's keys.
     key_view: KeyView,
@@ -91,6 +93,7 @@ impl Driver {
             ),
             key_view,
             connections,
+            feed_pools: FeedPools::default(),
             own: fallback.as_deref().and_then(InProcess::of),
             fallback,
             routes: Mutex::new(Routes::new()),
@@ -99,12 +102,12 @@ impl Driver {
         }
     }
 
-    /// Creates a driver for transactional keys that runs in the simulator.
-    pub(crate) fn simulated(host: Arc<dyn Host>, seed: u64) -> Driver {
+    /// Creates a driver that runs in the simulator.
+    pub(crate) fn simulated(host: Arc<dyn Host>, key_view: KeyView, seed: u64) -> Driver {
         Driver {
             seeds: Mutex::new(Random::new(seed)),
             host: Some(host),
-            ..Driver::new(&[], KeyView::Encoded, None, Credentials::default())
+            ..Driver::new(&[], key_view, None, Credentials::default())
         }
     }
 
@@ -193,7 +196,10 @@ impl Driver {
     ) -> Result<Arc<Route>, Error> {
         call.set_request_id(id);
         loop {
-            let target = self.until_sent(&mut call).await?;
+            let mut target = self.until_sent(&mut call).await?;
+            let wait = messages.wait(&target);
+            let waiting_since = (!wait.is_zero()).then(|| self.now());
+            target.timeout += wait;
             let mut context = wire::context(&target, self.placement.cluster_id());
             context.task_id = id;
             messages.prepare(&target, context)?;
@@ -205,13 +211,7 @@ impl Driver {
             let (connections, own) = (&self.connections, self.own.as_ref());
             let answer = match &self.host {
                 None => exchange(connections, own, self.clock, &target, messages).await,
-                Some(host) => {
-                    let request = messages
-                        .take_command()
-                        .expect("simulated requests fit a stream");
-                    let response = host.send(&target, request).await;
-                    response.and_then(|response| messages.on_command_answered(response))
-                }
+                Some(host) => messages.simulate(host.as_ref(), &target).await,
             };
             match answer {
                 Ok(()) => {
@@ -220,6 +220,9 @@ impl Driver {
                 }
                 Err(failure) => {
                     debug!(region = %last.region, store = %last.store, %failure, "an attempt failed");
+                    if let Some(since) = waiting_since {
+                        call.extend(wait.min(self.now().saturating_sub(since)));
+                    }
                     call.on_failure(&mut self.routes.lock(), &failure, self.now());
                 }
             }
@@ -246,6 +249,15 @@ impl Driver {
     pub(crate) async fn placement_leader(&self, deadline: Duration) -> Result<Address, Error> {
         let found = self.placement.find_leader(deadline, None).await;
         found.map_err(|error| Error::before(LookupFailure::from(error).into()))
+    }
+
+    /// Returns the cluster's ID, and asks placement if it is not known yet.
+    pub(crate) async fn cluster_id(&self, deadline: Duration) -> Result<u64, Error> {
+        if self.placement.cluster_id() == 0 && self.host.is_none() {
+            self.ask_placement(GetRegionRequest::default(), deadline)
+                .await?;
+        }
+        Ok(self.placement.cluster_id())
     }
 
     /// Sends a request to placement, retrying through elections until the deadline.

@@ -35,6 +35,8 @@ pub(super) async fn exchange(
             }),
         };
     }
+    let pool = messages.pool();
+    let connections = pool.as_deref().unwrap_or(connections);
     let connected = timeout_at(clock.instant(deadline), connections.get(&target.address)).await;
     let connection = match connected {
         Ok(Ok(connection)) => connection,
@@ -49,7 +51,8 @@ pub(super) async fn exchange(
             });
         }
     };
-    if let Some(stream) = connection.stream()
+    if pool.is_none()
+        && let Some(stream) = connection.stream()
         && let Some(asked) = messages.take_command()
     {
         let called = stream.call(asked, clock.instant(deadline)).await;

@@ -1,8 +1,9 @@
 //! The request and response of a call, behind a trait object.
 //!
-//! The retry loop and the exchange with a store are the same for all 34 kinds of request. They work
+//! The retry loop and the exchange with a store are the same for all kinds of request. They work
 //! on [`Messages`], so they are compiled once.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -11,13 +12,15 @@ use tinykv_proto::kvrpcpb;
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_tls::Channel;
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 
 use super::batch_stream::REQUEST_BYTES_MAX;
+use super::connections::Connections;
 use super::rpc::{MakeRequest, Rpc};
 use crate::error::Error;
 use crate::retry::{Failure, Target};
 use crate::route_fallback::InProcess;
+use crate::simulation::Host;
 use crate::wire::verdict;
 
 /// The transport of a unary call.
@@ -30,6 +33,16 @@ pub(super) enum Via<'a> {
 
 /// Builds the request of each attempt, and keeps the response that ends the call.
 pub(super) trait Messages: Send {
+    /// Returns the connections to use instead of those of ordinary calls. They have no batch streams.
+    fn pool(&self) -> Option<Arc<Connections>> {
+        None
+    }
+
+    /// Returns how long the store may deliberately hold an attempt. It extends the time limits.
+    fn wait(&self, _target: &Target) -> Duration {
+        Duration::ZERO
+    }
+
     /// Builds the request of the next attempt. An error ends the call.
     fn prepare(&mut self, target: &Target, context: kvrpcpb::Context) -> Result<(), Error>;
 
@@ -46,6 +59,13 @@ pub(super) trait Messages: Send {
         via: Via<'a>,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Result<(), Failure>, Status>>;
+
+    /// Sends the prepared request in the simulator and keeps its response.
+    fn simulate<'a>(
+        &'a mut self,
+        host: &'a dyn Host,
+        target: &'a Target,
+    ) -> BoxFuture<'a, Result<(), Failure>>;
 }
 
 /// The messages of a call with requests of type `R`.
@@ -109,16 +129,45 @@ impl<R: Rpc> Messages for MessagesOf<'_, R> {
         via: Via<'a>,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Result<(), Failure>, Status>> {
-        let mut request = Request::new(self.request.take().expect("it is prepared first"));
-        // A direct call needs no header, because its context has the timeout. There, 0 ms means none.
-        if !matches!(via, Via::InProcess(InProcess::Direct(_))) || timeout.as_millis() == 0 {
-            request.set_timeout(timeout);
-        }
-        let sent = match via {
-            Via::Channel(channel) => R::unary(channel, request).boxed(),
-            Via::InProcess(InProcess::Service(store)) => R::within(store.clone(), request).boxed(),
-            Via::InProcess(InProcess::Direct(store)) => R::direct(store, request),
-        };
+        let request = self.request.take().expect("it is prepared first");
+        let sent = send_unary(request, via, timeout);
         Box::pin(async move { Ok(self.keep(sent.await?.into_inner())) })
     }
+
+    fn simulate<'a>(
+        &'a mut self,
+        host: &'a dyn Host,
+        target: &'a Target,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        simulate_command(self, host, target)
+    }
+}
+
+/// Sends a request as a unary call.
+pub(super) fn send_unary<R: Rpc>(
+    request: R,
+    via: Via<'_>,
+    timeout: Duration,
+) -> BoxFuture<'_, Result<Response<R::Response>, Status>> {
+    let mut request = Request::new(request);
+    // A direct call needs no header, because its context has the timeout. There, 0 ms means none.
+    if !matches!(via, Via::InProcess(InProcess::Direct(_))) || timeout.as_millis() == 0 {
+        request.set_timeout(timeout);
+    }
+    match via {
+        Via::Channel(channel) => R::unary(channel, request).boxed(),
+        Via::InProcess(InProcess::Service(store)) => R::within(store.clone(), request).boxed(),
+        Via::InProcess(InProcess::Direct(store)) => R::direct(store, request),
+    }
+}
+
+fn simulate_command<'a>(
+    messages: &'a mut dyn Messages,
+    host: &'a dyn Host,
+    target: &'a Target,
+) -> BoxFuture<'a, Result<(), Failure>> {
+    let request = messages
+        .take_command()
+        .expect("simulated requests fit a stream");
+    Box::pin(async move { messages.on_command_answered(host.send(target, request).await?) })
 }

@@ -8,7 +8,7 @@ use tinykv_proto::store::store_client::StoreClient;
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_proto::tikvpb::tikv_client::TikvClient;
-use tinykv_proto::{kvrpcpb, store};
+use tinykv_proto::{feed, kvrpcpb, store};
 use tinykv_tls::Channel;
 use tonic::{Request, Response, Status};
 
@@ -166,6 +166,7 @@ rpc!(store::RawTransactRequest, StoreClient.raw_transact);
 rpc!(store::RawWriteRequest, StoreClient.raw_write);
 rpc!(store::RawLockingRequest, StoreClient.raw_locking);
 rpc!(store::RawUnitsRequest, StoreClient.raw_units);
+rpc!(feed::ReadFeedRequest, StoreClient.read_feed);
 rpc!(kvrpcpb::GetRequest, TikvClient.kv_get, command: Get);
 rpc!(kvrpcpb::BatchGetRequest, TikvClient.kv_batch_get, command: BatchGet);
 rpc!(kvrpcpb::ScanRequest, TikvClient.kv_scan, command: Scan);

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use tinykv_keys::{KeyView, KeyspaceMode, keyspace_prefix};
+use tinykv_proto::feed::Family;
 use tinykv_proto::keyspacepb::LoadKeyspaceRequest;
 use tinykv_proto::kvrpcpb;
 use tokio::runtime::Handle;
@@ -17,11 +18,12 @@ use crate::error::{Error, Reason};
 use crate::routing::Point;
 use crate::shell::Driver;
 use crate::simulation::Host;
+use crate::watch::Source;
 
 /// The state shared by all transactions of a client.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    pub(crate) driver: Driver,
+    pub(crate) driver: Arc<Driver>,
     timestamps: Timestamps,
     keyspace: Keyspace,
     /// The time limit of a call.
@@ -37,10 +39,10 @@ enum Background {
 }
 
 /// The keyspace that contains a client's keys.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Keyspace {
     /// The prefix of every key; empty without a keyspace.
-    prefix: Bytes,
+    pub(crate) prefix: Bytes,
 }
 
 impl Cluster {
@@ -57,7 +59,7 @@ impl Cluster {
         };
         driver.locate(Point::At(Bytes::new()), deadline).await?;
         Ok(Arc::new(Cluster {
-            driver,
+            driver: Arc::new(driver),
             timestamps: Timestamps::default(),
             keyspace,
             limit: options.deadline,
@@ -68,7 +70,7 @@ impl Cluster {
     /// Creates the state of a client that runs in the simulator.
     pub(crate) fn simulated(host: Arc<dyn Host>, seed: u64, limit: Duration) -> Arc<Cluster> {
         Arc::new(Cluster {
-            driver: Driver::simulated(Arc::clone(&host), seed),
+            driver: Arc::new(Driver::simulated(Arc::clone(&host), KeyView::Encoded, seed)),
             timestamps: Timestamps::default(),
             keyspace: Keyspace::default(),
             limit,
@@ -102,6 +104,11 @@ impl Cluster {
 
     pub(crate) fn keyspace(&self) -> &Keyspace {
         &self.keyspace
+    }
+
+    pub(crate) fn feed_source(&self) -> Source {
+        let (driver, keyspace) = (Arc::clone(&self.driver), self.keyspace.clone());
+        Source::new(driver, Family::Transactional, keyspace, self.limit)
     }
 
     /// Spawns a background task that may outlive its caller. It ends with the runtime at the
@@ -173,6 +180,15 @@ impl Keyspace {
             true => key.slice(self.prefix.len()..),
             false => key.clone(),
         }
+    }
+
+    /// Strips the prefix from a bound within the keyspace. The keyspace's end becomes empty.
+    pub(crate) fn own_bound(&self, mut bound: Bytes) -> Bytes {
+        if !bound.starts_with(&self.prefix) {
+            return Bytes::new();
+        }
+        bound.advance(self.prefix.len());
+        bound
     }
 
     /// Strips the keyspace prefix from the key in an error.

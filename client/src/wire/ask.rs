@@ -3,7 +3,7 @@
 use prost::Message;
 use tinykv_proto::errorpb;
 use tinykv_proto::kvrpcpb::{self, KvPair};
-use tinykv_proto::store;
+use tinykv_proto::{feed, store};
 
 use crate::error::Conflict;
 use crate::retry::Access;
@@ -203,3 +203,6 @@ ask!(
     Write,
     |it| told(&it.error)
 );
+ask!(feed::ReadFeedRequest, feed::ReadFeedResponse, Read, |it| {
+    told(&it.error)
+});

@@ -111,7 +111,8 @@ pub fn decode_bounds(region: metapb::Region) -> metapb::Region {
     }
 }
 
-fn decode_error(mut error: errorpb::Error) -> errorpb::Error {
+/// Decodes the bounds of the regions in an error.
+pub(crate) fn decode_error(mut error: errorpb::Error) -> errorpb::Error {
     if let Some(changed) = &mut error.epoch_not_match {
         let regions = std::mem::take(&mut changed.current_regions);
         changed.current_regions = regions.into_iter().map(decode_bounds).collect();

@@ -5,6 +5,7 @@
 //! for a store's next requests. A [`Wire`] between client and server can be cut, silenced or
 //! closed, so connection failures are real.
 
+mod feed;
 mod pd;
 mod store;
 mod stream;
@@ -85,6 +86,7 @@ pub(crate) struct World {
     pub(crate) data: BTreeMap<Bytes, Bytes>,
     /// The keys' times to live, in milliseconds. Time does not advance in the fake.
     pub(crate) ttls: BTreeMap<Bytes, u64>,
+    pub(crate) journal: feed::Journal,
     pub(crate) regions: Vec<Region>,
     pub(crate) addresses: BTreeMap<u64, String>,
     pub(crate) faults: BTreeMap<u64, VecDeque<Fault>>,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tinykv_client::routing::{Point, Route, StoreId};
+use tinykv_client::watch::Watch;
 use tinykv_client::{DirectStore, Error, Options, OwnStore, RawClient, RouteFallback};
 use tinykv_proto::store::store_server::StoreServer;
 use tinykv_proto::tikvpb::tikv_server::TikvServer;
@@ -77,4 +78,15 @@ async fn handlers_are_called_directly_and_their_failures_are_classified() {
     fake.world().lead_from(2);
     let value = client.get("k").await.expect("the new leader is named");
     assert_eq!(value, Some(bytes("4")));
+}
+
+#[tokio::test]
+async fn a_watch_calls_the_handlers_directly() {
+    let mut fake = Fake::start().await;
+    let direct = DirectStore::new(StoreId(1), Arc::new(fake.node(1)));
+    let client = inside(&mut fake, Some(direct)).await;
+    let mut watcher = client.watch(Watch::key("k")).await.expect("a watch");
+    fake.world().record("k", "1");
+    assert_eq!(watcher.next().await.expect("a batch").changes[0].key, "k");
+    assert!(fake.world().seen.iter().all(|it| it.timeout.is_none()));
 }

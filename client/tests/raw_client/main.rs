@@ -10,6 +10,7 @@ mod splits;
 mod streams;
 mod updates;
 mod waiting;
+mod watches;
 
 #[expect(dead_code, reason = "the test makes a client of its own")]
 #[path = "../../examples/first_steps.rs"]

@@ -19,6 +19,7 @@ use tonic::{Request, Status};
 
 use super::{Leader, Service, millis};
 use crate::coordinator::Coordinator;
+use crate::feeds::Feeds;
 use crate::monitor::INTERVAL;
 use crate::problems::{self, Problem};
 use crate::schedule::{Operator, Speed};
@@ -71,6 +72,7 @@ impl Service {
             self.group().time_ms(),
             operators(&leadership.coordinator(), self.group().now()),
         );
+        let feeds = Feeds::of(&overview);
         let mut monitor = self.shared.monitor.lock();
         let (since, backups) = (
             monitor.date(&problems, now_ms).clone(),
@@ -95,6 +97,7 @@ impl Service {
             "backup_error": backups.error,
             "stores": overview.stores.iter().filter(|it| it.state != "tombstone").map(store).collect::<Vec<_>>(),
             "operators": operators,
+            "feeds": feeds,
             "samples": samples,
         });
         Ok(DashboardResponse {

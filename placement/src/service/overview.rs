@@ -10,7 +10,9 @@ use tonic::{Request, Response, Status};
 use super::audit::audited;
 use super::operators::list_running;
 use super::{Service, millis, respond};
-use crate::convert::{down_to_proto, pending_to_proto, region_to_proto, store_to_proto};
+use crate::convert::{
+    down_to_proto, feed_stats_to_proto, pending_to_proto, region_to_proto, store_to_proto,
+};
 use crate::monitor::Monitor;
 use crate::readiness::Readiness;
 use crate::schedule::{Cluster, ClusterModel};
@@ -244,6 +246,9 @@ fn list_stores(
             let state = view.store_state(*id, settings, now);
             let is_expected = state == StoreState::Joined;
             let silence = (!is_expected).then(|| millis(store.silence(now)));
+            let is_heard = matches!(state, StoreState::Up | StoreState::Offline);
+            // The regions of a silent store get other leaders, which report the same journals.
+            let feeds = store.stats.feeds.as_ref().filter(|_| is_heard);
             placement::StoreStatus {
                 store: Some(store_to_proto(&store.record)),
                 state: state.to_string(),
@@ -258,11 +263,10 @@ fn list_stores(
                 capacity_bytes: store.stats.capacity_bytes,
                 available_bytes: store.stats.available_bytes,
                 is_evicted: view.evicted.contains(id),
-                full_in_ms: monitor
-                    .full_in_ms(*id)
-                    .filter(|_| matches!(state, StoreState::Up | StoreState::Offline)),
+                full_in_ms: monitor.full_in_ms(*id).filter(|_| is_heard),
                 disk_bytes: store.stats.disk_bytes,
                 maintenance_failure: store.stats.maintenance_failure.clone(),
+                feeds: feeds.map(feed_stats_to_proto),
                 is_needed: persisted.is_needed(*id),
                 slow_score: store.stats.slow_score,
                 additions_max: store.allowance.additions_max(settings),

@@ -9,8 +9,8 @@ use tonic::Status;
 
 use super::{Service, failure, refusal, unavailable};
 use crate::convert::{
-    node_state, region_from_proto, remains_from_proto, removed_to_proto, stats_from_proto,
-    stats_to_proto, store_from_proto, store_to_proto,
+    feed_settings_to_proto, node_state, region_from_proto, remains_from_proto, removed_to_proto,
+    stats_from_proto, stats_to_proto, store_from_proto, store_to_proto,
 };
 use crate::readiness::{Knowledge, Process};
 use crate::state::{
@@ -241,6 +241,7 @@ impl Service {
             version_wanted,
             safe_point,
             cleared,
+            feeds: Some(feed_settings_to_proto(&settings)),
         })
     }
 

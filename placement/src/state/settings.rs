@@ -11,6 +11,9 @@ use super::rows::DecodeError;
 /// The interval between store heartbeats in milliseconds. Every heartbeat response includes it.
 pub const STORE_HEARTBEAT_INTERVAL_MS: u32 = 1_000;
 
+/// The first cluster version with change feeds and their settings.
+pub const FEEDS_FROM: u32 = 6;
+
 /// The settings that administrators can change while the cluster runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -60,6 +63,10 @@ pub struct Settings {
     pub split_merge_interval_ms: u64,
     /// Time for which old versions of transactional keys stay readable, in milliseconds.
     pub gc_life_ms: u64,
+    /// Time for which a watch can resume from a position, in milliseconds. 0 forbids change feeds.
+    pub watch_keep_ms: u64,
+    /// Maximum size of a region's journal in MiB. Beyond it, the oldest changes are removed early.
+    pub watch_region_mib_max: u32,
 }
 
 impl Default for Settings {
@@ -83,6 +90,8 @@ impl Default for Settings {
             hot_limit: 4,
             split_merge_interval_ms: 60 * 60 * 1_000,
             gc_life_ms: 10 * 60 * 1_000,
+            watch_keep_ms: 10 * 60 * 1_000,
+            watch_region_mib_max: 256,
         }
     }
 }
@@ -95,6 +104,9 @@ const COUNT_MAX: u32 = 10_000;
 
 /// Maximum value of a size setting in MiB: one TiB.
 const MIB_MAX: u32 = 1 << 20;
+
+/// Minimum of `watch_keep_ms` other than 0. A journal is renewed several times in that period.
+const WATCH_KEEP_MS_MIN: u64 = 100;
 
 /// A mutable reference to one setting, with its valid range.
 enum Place<'a> {
@@ -164,7 +176,7 @@ impl Place<'_> {
 
 impl Settings {
     /// The names of all settings, in display order.
-    pub const NAMES: [&str; 18] = [
+    pub const NAMES: [&str; 20] = [
         "replica_count",
         "disconnected_after_ms",
         "down_after_ms",
@@ -183,11 +195,17 @@ impl Settings {
         "split_merge_interval_ms",
         "hot_limit",
         "gc_life_ms",
+        "watch_keep_ms",
+        "watch_region_mib_max",
     ];
 
     /// Number of settings with fixed positions in the encoding. The rest are encoded by name, so
     /// that a release can name a setting that it does not support.
     const FIXED: usize = 7;
+
+    /// The settings that are encoded only if they differ from their defaults, so that releases
+    /// without them can still read the others.
+    const OPTIONAL: [&str; 3] = ["gc_life_ms", "watch_keep_ms", "watch_region_mib_max"];
 
     fn place(&mut self, name: &str) -> Option<Place<'_>> {
         let silence = 2 * u64::from(STORE_HEARTBEAT_INTERVAL_MS)..=MILLIS_MAX;
@@ -211,6 +229,8 @@ impl Settings {
             "merged_mib_max" => Place::Count(&mut self.merged_mib_max, 1..=MIB_MAX),
             "hot_limit" => Place::Count(&mut self.hot_limit, 0..=COUNT_MAX),
             "gc_life_ms" => Place::Millis(&mut self.gc_life_ms, 1_000..=MILLIS_MAX),
+            "watch_keep_ms" => Place::Millis(&mut self.watch_keep_ms, 0..=MILLIS_MAX),
+            "watch_region_mib_max" => Place::Count(&mut self.watch_region_mib_max, 1..=MIB_MAX),
             "split_merge_interval_ms" => {
                 Place::Millis(&mut self.split_merge_interval_ms, 0..=MILLIS_MAX)
             }
@@ -280,12 +300,32 @@ impl Settings {
                 self.merged_mib_max, self.merge_mib_max
             ));
         }
+        if (1..WATCH_KEEP_MS_MIN).contains(&self.watch_keep_ms) {
+            return Err(format!(
+                "watch_keep_ms must be at least {WATCH_KEEP_MS_MIN}, or 0 to forbid change feeds, not {}",
+                self.watch_keep_ms
+            ));
+        }
         if let Some(level) = self.isolation_level
             && !self.location_labels.contains(level.name())
         {
             return Err(format!(
                 "isolation_level must be none or one of the location_labels ({}), not `{level}`",
                 self.location_labels
+            ));
+        }
+        Ok(())
+    }
+
+    /// Checks that settings of later cluster versions have their defaults. A member of an older
+    /// release refuses to change them, and cannot read a state in which they are changed.
+    pub(super) fn check_version(&self, in_force: u32) -> Result<(), String> {
+        let feeds = |it: &Settings| (it.watch_keep_ms, it.watch_region_mib_max);
+        if in_force < FEEDS_FROM && feeds(self) != feeds(&Settings::default()) {
+            return Err(format!(
+                "the settings of change feeds need cluster version {FEEDS_FROM}, and {in_force} is \
+                 in force: once all processes have the new release, run `tinykv-ctl config set \
+                 cluster_version {FEEDS_FROM}`"
             ));
         }
         Ok(())
@@ -330,11 +370,8 @@ impl Settings {
         out.u32(self.transfers_max);
         out.u32(self.additions_per_store_max);
         let mut later = self.list().split_off(Settings::FIXED);
-        // Omit the default `gc_life_ms`, so that releases without that setting can still read the
-        // others.
-        later.retain(|(name, _)| {
-            *name != "gc_life_ms" || self.gc_life_ms != Settings::default().gc_life_ms
-        });
+        let defaults = Settings::default().list();
+        later.retain(|it| !(Settings::OPTIONAL.contains(&it.0) && defaults.contains(it)));
         out.list(later, |out, (name, value)| {
             out.bytes(name);
             out.bytes(value);

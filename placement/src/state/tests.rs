@@ -2,6 +2,7 @@
 
 mod copies;
 mod decoding;
+mod feeds;
 mod labels;
 mod restoring;
 mod routes;

@@ -95,6 +95,8 @@ pub struct StoreStats {
     pub splits: SplitThresholds,
     /// The stores that share regions with this one and are unreachable from it.
     pub unreached: Vec<Unreached>,
+    /// The change feeds of the regions that the store leads, if there are any.
+    pub feeds: Option<FeedStats>,
 }
 
 impl StoreStats {
@@ -102,6 +104,23 @@ impl StoreStats {
     pub fn cannot_write(&self) -> bool {
         self.is_out_of_space || self.stalled_ms.is_some()
     }
+}
+
+/// The change feeds of the regions that a store leads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FeedStats {
+    /// The number of regions with a journal.
+    pub regions: u64,
+    /// The regions with the largest journals, largest first.
+    pub largest: Vec<GroupId>,
+    /// The size of the journals in bytes, before compression.
+    pub journal_bytes: u64,
+    /// The age of the oldest record in milliseconds.
+    pub oldest_ms: u64,
+    /// The number of reads in progress. A watcher has one for each of its regions.
+    pub watchers: u64,
+    /// The age of the oldest record that a recent read had yet to receive, in milliseconds.
+    pub lag_ms: u64,
 }
 
 /// The thresholds at which a store splits a region automatically. 0 means disabled or not reported.

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 /// Every .proto file, relative to `proto`.
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
     "etcdserverpb.proto",
     "metapb.proto",
     "eraftpb.proto",
@@ -23,6 +23,7 @@ const FILES: [&str; 15] = [
     "tinykv/placement.proto",
     "tinykv/security.proto",
     "tinykv/store.proto",
+    "tinykv/feed.proto",
 ];
 
 /// The parts of a `KeyError`, which are boxed: every pair of an answer has room for one.

@@ -9,7 +9,7 @@
 //! | `b` | a transactional key and a transaction: the long value that the transaction wrote |
 //! | `e` | a raw key without keyspace, a generation and a number: a page of its collection |
 //! | `g` | a transactional key and a transaction: a marker that its long value was replaced |
-//! | `h` | reserved for a history of raw keys |
+//! | `h` | a family of keys, an anchor and a mark: a record of a journal. It has no [`Kind`] |
 //! | `i` | a raw key without keyspace and a call's id: the call's receipt |
 //! | `k` | a raw key with its keyspace prefix |
 //! | `l` | a transactional key: its lock |

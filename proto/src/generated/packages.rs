@@ -33,6 +33,9 @@ pub mod tinykv {
     pub mod explain {
         include!("tinykv.explain.rs");
     }
+    pub mod feed {
+        include!("tinykv.feed.rs");
+    }
     pub mod peer {
         include!("tinykv.peer.rs");
     }

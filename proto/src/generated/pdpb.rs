@@ -727,6 +727,41 @@ pub struct StoreHeartbeatRequest {
     /// The reason flushes or compactions are failing; empty if they succeed.
     #[prost(string, tag = "1014")]
     pub maintenance_failure: ::prost::alloc::string::String,
+    /// TinyKV: the store's change feeds; absent if it has none.
+    #[prost(message, optional, tag = "1015")]
+    pub feeds: ::core::option::Option<FeedStats>,
+}
+/// TinyKV: the change feeds of the regions that a store leads.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedStats {
+    /// The number of regions with a journal.
+    #[prost(uint64, tag = "1")]
+    pub regions: u64,
+    /// The ids of up to 16 of those regions, largest journals first.
+    #[prost(uint64, repeated, tag = "2")]
+    pub region_ids: ::prost::alloc::vec::Vec<u64>,
+    /// The size of the journals, in bytes before compression.
+    #[prost(uint64, tag = "3")]
+    pub journal_bytes: u64,
+    /// The age of the oldest record, in milliseconds since this store first saw it.
+    #[prost(uint64, tag = "4")]
+    pub oldest_ms: u64,
+    /// The number of reads in progress. A watcher has one for each of its regions.
+    #[prost(uint64, tag = "5")]
+    pub watchers: u64,
+    /// The age of the oldest unread record among the reads of the last ten seconds, in milliseconds.
+    #[prost(uint64, tag = "6")]
+    pub lag_ms: u64,
+}
+/// TinyKV: the cluster's settings for change feeds.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedSettings {
+    /// The setting `watch_keep_ms`.
+    #[prost(uint64, tag = "1")]
+    pub keep_ms: u64,
+    /// The setting `watch_region_mib_max`, in bytes.
+    #[prost(uint64, tag = "2")]
+    pub region_bytes_max: u64,
 }
 /// A store that another one cannot reach.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -798,6 +833,9 @@ pub struct StoreHeartbeatResponse {
     /// that only those transactions needed may be removed.
     #[prost(uint64, tag = "1008")]
     pub cleared: u64,
+    /// TinyKV: the settings for change feeds.
+    #[prost(message, optional, tag = "1009")]
+    pub feeds: ::core::option::Option<FeedSettings>,
 }
 /// A leader's report on its region.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -742,6 +742,9 @@ pub struct StoreStatus {
     /// The reason flushes or compactions are failing; empty if they succeed.
     #[prost(string, tag = "20")]
     pub maintenance_failure: ::prost::alloc::string::String,
+    /// The change feeds of the regions that the store leads; absent if it has none or is silent.
+    #[prost(message, optional, tag = "21")]
+    pub feeds: ::core::option::Option<super::super::pdpb::FeedStats>,
 }
 /// The status of a region.
 #[derive(Clone, PartialEq, ::prost::Message)]

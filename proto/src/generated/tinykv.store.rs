@@ -816,6 +816,31 @@ pub mod store_client {
                 .insert(GrpcMethod::new("tinykv.store.Store", "RawUnits"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
+        /// Reads one page of a change feed.
+        pub async fn read_feed(
+            &mut self,
+            request: impl tonic::IntoRequest<super::super::feed::ReadFeedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::feed::ReadFeedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Codec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tinykv.store.Store/ReadFeed",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tinykv.store.Store", "ReadFeed"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -939,6 +964,16 @@ pub mod store_server {
             request: tonic::Request<super::RawUnitsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RawUnitsResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Reads one page of a change feed.
+        async fn read_feed(
+            &self,
+            request: tonic::Request<super::super::feed::ReadFeedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::super::feed::ReadFeedResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -1483,6 +1518,51 @@ pub mod store_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RawUnitsSvc(inner);
+                        let codec = crate::unary::Codec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tinykv.store.Store/ReadFeed" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadFeedSvc<T: Store>(pub Arc<T>);
+                    impl<
+                        T: Store,
+                    > tonic::server::UnaryService<super::super::feed::ReadFeedRequest>
+                    for ReadFeedSvc<T> {
+                        type Response = super::super::feed::ReadFeedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::super::feed::ReadFeedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Store>::read_feed(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadFeedSvc(inner);
                         let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -24,6 +24,7 @@
 //!          27 ingest new         count:u32 bytes*
 //!          28 effects            (see `effects`)
 //!          29 drop pages         count:u32 garbage*
+//!          30 journal            (see `journal`)
 //! write     = ttl_ms:u64 bytes bytes
 //! swap      = 0 | 1 ttl_ms:u64 bytes
 //! optional  = 0 | 1 bytes
@@ -37,6 +38,7 @@
 //! never allocates more than the length of the input.
 
 mod effects;
+mod journal;
 mod locking;
 mod percolator;
 mod steps;
@@ -73,6 +75,7 @@ const INGEST: u8 = 26;
 const INGEST_NEW: u8 = 27;
 const EFFECTS: u8 = 28;
 const DROP_PAGES: u8 = 29;
+const JOURNAL: u8 = 30;
 
 /// An error decoding a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -142,6 +145,10 @@ impl Command {
             Operation::DropPages(list) => {
                 out.put_u8(DROP_PAGES);
                 put_each(out, list, effects::put_garbage);
+            }
+            Operation::Journal(command) => {
+                out.put_u8(JOURNAL);
+                journal::put(out, command);
             }
             Operation::Steps(list) => {
                 out.put_u8(STEPS);
@@ -223,6 +230,7 @@ impl Command {
                 Operation::DropPages(list) => {
                     4 + list.iter().map(effects::garbage_len).sum::<usize>()
                 }
+                Operation::Journal(command) => journal::len(command),
                 Operation::RaiseSafePoint(_) => 8,
                 Operation::DropBodies(list)
                 | Operation::Ingest(list)
@@ -287,6 +295,7 @@ impl Command {
             INGEST_NEW => Operation::IngestNew(input.list(Input::bytes)?),
             EFFECTS => Operation::Effects(Box::new(effects::get(&mut input)?)),
             DROP_PAGES => Operation::DropPages(input.list(effects::garbage)?),
+            JOURNAL => Operation::Journal(Box::new(journal::get(&mut input)?)),
             DESTROY => Operation::Destroy {
                 start: input.bytes()?,
                 end: input.bytes()?,

@@ -40,6 +40,9 @@ pub struct KeyChange {
     pub stored: Option<Bytes>,
     /// The pages that change with it.
     pub pages: Vec<PageChange>,
+    /// The names of Redis's keyspace events for the change, in order and separated by spaces. It may be
+    /// empty for a plain put or delete.
+    pub events: Bytes,
 }
 
 /// The new contents of a page.
@@ -113,6 +116,11 @@ impl Effects {
         let checked = self.checks.iter().map(|check| &check.key);
         checked.chain(self.changes.iter().map(|(key, _)| key))
     }
+}
+
+impl KeyChange {
+    /// Maximum length of [`KeyChange::events`] in bytes.
+    pub const EVENTS_BYTES_MAX: usize = 255;
 }
 
 impl Generation {

@@ -12,6 +12,7 @@
 //! encounters an unknown operation.
 
 pub mod effects;
+pub mod journal;
 pub mod limits;
 pub mod steps;
 pub mod value;
@@ -26,6 +27,7 @@ use tinykv_transaction::answer::{Answer, Refusal};
 
 use crate::value::{CollectionKind, PlacementTime, ValueError};
 use effects::{Effects, Garbage, Verdict};
+use journal::JournalCommand;
 use locking::{Blocker, Locking};
 use steps::{StepList, StepsOutcome};
 
@@ -105,7 +107,8 @@ pub enum Operation {
     /// that mark them as obsolete. The keys are those of the records.
     DropBodies(Vec<Bytes>),
     /// Ingests prebuilt engine tables atomically and replies with [`Reply::Stored`]. Ingests
-    /// nothing if raw keys may be locked, or if a transactional key has a lock or a version.
+    /// nothing if the region is watched, if raw keys may be locked, or if a transactional key has a
+    /// lock or a version.
     Ingest(Vec<Bytes>),
     /// Like `Ingest`, but also ingests nothing if one of the raw keys has a value.
     IngestNew(Vec<Bytes>),
@@ -113,6 +116,8 @@ pub enum Operation {
     Effects(Box<Effects>),
     /// Removes the pages of collections that no longer exist. Its keys are user keys.
     DropPages(Vec<Garbage>),
+    /// Starts, trims or ends the journals of a watched region.
+    Journal(Box<JournalCommand>),
 }
 
 impl Operation {
@@ -122,6 +127,9 @@ impl Operation {
     pub const PERCOLATOR_FROM: u32 = 4;
     /// The first cluster version in which all stores support [`Operation::Effects`] and collections.
     pub const EFFECTS_FROM: u32 = 6;
+
+    /// The first cluster version in which all stores support [`Operation::Journal`].
+    pub const JOURNAL_FROM: u32 = 6;
 
     /// Returns the lowest cluster version at which the operation may be proposed. A store that cannot
     /// decode a committed entry has to stop.
@@ -163,6 +171,7 @@ impl Operation {
             | Operation::DropBodies(_) => Operation::PERCOLATOR_FROM,
             Operation::Ingest(_) => 5,
             Operation::IngestNew(_) => 6,
+            Operation::Journal(_) => Operation::JOURNAL_FROM,
             Operation::Locking(
                 Locking::Open { .. }
                 | Locking::TryLock { .. }
@@ -206,6 +215,7 @@ impl Operation {
             | Operation::IngestNew(_)
             | Operation::Effects(_)
             | Operation::DropPages(_)
+            | Operation::Journal(_)
             | Operation::DropBodies(_) => Vec::new(),
         }
     }

@@ -1,6 +1,7 @@
 //! The codec keeps every command, shares its input and survives any input.
 
 mod effects;
+mod journal;
 
 use bytes::BytesMut;
 use proptest::collection::vec;
@@ -305,6 +306,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         5 => update(),
         7 => effects::operation(),
+        2 => journal::operation(),
         5 => transaction().prop_map(Operation::Steps),
         9 => percolator().prop_map(Operation::Percolator),
         6 => locking().prop_map(Operation::Locking),
@@ -426,7 +428,7 @@ fn a_newer_format_and_damage_are_named() {
 }
 
 /// The last kind of operation that each cluster version added, by its number in the encoding.
-const LAST_KINDS: [(u32, u8); 5] = [(1, 11), (3, 12), (4, 25), (5, 26), (6, 29)];
+const LAST_KINDS: [(u32, u8); 5] = [(1, 11), (3, 12), (4, 25), (5, 26), (6, 30)];
 
 /// The last kind of locking command that each cluster version added.
 const LAST_LOCKING_KINDS: [(u32, u8); 2] = [(4, 5), (6, 10)];

@@ -9,6 +9,7 @@
 mod effects;
 mod ingest;
 mod integer;
+mod journal;
 mod locking;
 mod percolator;
 mod shorthand;
@@ -26,7 +27,7 @@ use tinykv_keys::engine::{self, Kind};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{EntryId, GroupId};
 use tinykv_replica::{
-    ApplyContext, KeyRange, NeedsKeys, ReadError, Reader, Refusal, Region, RegionState,
+    ApplyContext, KeyRange, NeedsKeys, ReadError, Reader, Refusal, Region, RegionState, Reshape,
     StateMachine,
 };
 use tinykv_transaction::{Slot, Timestamp};
@@ -100,6 +101,7 @@ impl StateMachine for StoreMachine {
             Operation::DropPages(garbage) => {
                 effects::check(region, garbage.iter().map(|it| &it.key))
             }
+            Operation::Journal(command) => journal::check(region, command),
             Operation::Locking(command) => locking::check(region, command),
             Operation::Percolator(command) => percolator::check(region, command),
             Operation::Ingest(tables) | Operation::IngestNew(tables) => {
@@ -155,6 +157,10 @@ impl StateMachine for StoreMachine {
         }
     }
 
+    fn on_reshape(reshape: &Reshape<'_>, part: &Region) -> Vec<(Bytes, Bytes)> {
+        journal::hand_over(reshape, part)
+    }
+
     fn restore(&mut self, state: &RegionState, _reader: &dyn Reader) -> Result<(), ReadError> {
         MachineState::decode(&state.machine).map(|_| ())
     }
@@ -162,72 +168,97 @@ impl StateMachine for StoreMachine {
     fn apply(
         &mut self,
         region: &Arc<Region>,
-        _entry: EntryId,
-        Command { now, operation }: Command,
+        entry: EntryId,
+        command: Command,
         context: &mut ApplyContext<'_>,
     ) -> Result<Reply, NeedsKeys> {
-        let may_have_locks = state(context).may_have_locks();
-        if may_have_locks
-            && !planted(Mutant::RawLockOverwritten)
-            && let Err(obstacle) = locking::check_unlocked(&operation, context)
-        {
-            return obstacle.reply(operation);
+        let state = state(context);
+        if !state.has_journal() {
+            return execute(region, entry, command, &state, context);
         }
-        match operation {
-            Operation::Locking(ref command) => {
-                return match locking::execute(region, command, now, context) {
-                    Ok(answer) => Ok(Reply::Locking(answer)),
-                    Err(obstacle) => obstacle.reply(operation),
-                };
+        let events = journal::Events::of(region, &command.operation, context)?;
+        // A locked key was read earlier, so the present time says nothing about its previous value.
+        let was_locked = matches!(command.operation, Operation::Locking(_));
+        let reply = execute(region, entry, command, &state, context)?;
+        let time = if was_locked {
+            PlacementTime(0)
+        } else {
+            reached(context)
+        };
+        journal::record(region, entry, time, &events, context);
+        Ok(reply)
+    }
+}
+
+fn execute(
+    region: &Region,
+    entry: EntryId,
+    Command { now, operation }: Command,
+    state: &MachineState,
+    context: &mut ApplyContext<'_>,
+) -> Result<Reply, NeedsKeys> {
+    let may_have_locks = state.may_have_locks();
+    if may_have_locks
+        && !planted(Mutant::RawLockOverwritten)
+        && let Err(obstacle) = locking::check_unlocked(&operation, context)
+    {
+        return obstacle.reply(operation);
+    }
+    match operation {
+        Operation::Locking(ref command) => {
+            return match locking::execute(region, command, now, context) {
+                Ok(answer) => Ok(Reply::Locking(answer)),
+                Err(obstacle) => obstacle.reply(operation),
+            };
+        }
+        Operation::AdvanceTime => {
+            advance(now, context);
+        }
+        Operation::Put(write) => put(write, now, context),
+        Operation::Delete { key } => context.delete(key),
+        Operation::BatchPut(writes) => {
+            let skipped = usize::from(planted(Mutant::BatchTorn));
+            for write in writes.into_iter().skip(skipped) {
+                put(write, now, context);
             }
-            Operation::AdvanceTime => {
-                advance(now, context);
+        }
+        Operation::BatchDelete { keys } => {
+            for key in keys {
+                context.delete(key);
             }
-            Operation::Put(write) => put(write, now, context),
-            Operation::Delete { key } => context.delete(key),
-            Operation::BatchPut(writes) => {
-                let skipped = usize::from(planted(Mutant::BatchTorn));
-                for write in writes.into_iter().skip(skipped) {
-                    put(write, now, context);
-                }
+        }
+        Operation::DeleteRange { start, end } => {
+            let range = KeyRange { start, end };
+            if may_have_locks && let Some(locks) = space::raw_locks(&range) {
+                context.delete_range(locks);
             }
-            Operation::BatchDelete { keys } => {
-                for key in keys {
-                    context.delete(key);
-                }
-            }
-            Operation::DeleteRange { start, end } => {
-                let range = KeyRange { start, end };
-                if may_have_locks && let Some(locks) = space::raw_locks(&range) {
-                    context.delete_range(locks);
-                }
+            context.delete_range(range);
+        }
+        Operation::CompareAndSwap {
+            key,
+            expected,
+            swap,
+        } => return compare_and_swap(key, expected, swap, now, context),
+        Operation::Shorthand(update) => return shorthand::apply(&update, now, context),
+        Operation::Steps(list) => {
+            return steps::apply(list, now, context);
+        }
+        Operation::Percolator(command) => return percolator::execute(&command, context),
+        Operation::DropBodies(keys) => return percolator::drop_bodies(&keys, context),
+        Operation::Ingest(tables) => return ingest::execute(tables, now, context),
+        Operation::IngestNew(tables) => return ingest::execute_if_new(tables, now, context),
+        Operation::Destroy { start, end } => {
+            for range in space::transactional(region, &start, &end) {
                 context.delete_range(range);
             }
-            Operation::CompareAndSwap {
-                key,
-                expected,
-                swap,
-            } => return compare_and_swap(key, expected, swap, now, context),
-            Operation::Shorthand(update) => return shorthand::apply(&update, now, context),
-            Operation::Steps(list) => {
-                return steps::apply(list, now, context);
-            }
-            Operation::Percolator(command) => return percolator::execute(&command, context),
-            Operation::DropBodies(keys) => return percolator::drop_bodies(&keys, context),
-            Operation::Ingest(tables) => return ingest::execute(tables, now, context),
-            Operation::IngestNew(tables) => return ingest::execute_if_new(tables, now, context),
-            Operation::Destroy { start, end } => {
-                for range in space::transactional(region, &start, &end) {
-                    context.delete_range(range);
-                }
-                return Ok(Reply::Destroyed(space::behind(region, &end)));
-            }
-            Operation::Effects(effects) => return effects::apply(*effects, now, context),
-            Operation::DropPages(garbage) => effects::drop_pages(garbage, context),
-            Operation::RaiseSafePoint(safe_point) => raise_safe_point(safe_point, context),
+            return Ok(Reply::Destroyed(space::behind(region, &end)));
         }
-        Ok(Reply::Done)
+        Operation::Effects(effects) => return effects::apply(*effects, now, context),
+        Operation::DropPages(garbage) => effects::drop_pages(garbage, context),
+        Operation::RaiseSafePoint(safe_point) => raise_safe_point(safe_point, context),
+        Operation::Journal(command) => journal::execute(region, entry, &command, now, context),
     }
+    Ok(Reply::Done)
 }
 
 /// Returns whether a record is an expired value or receipt, or a version below the safe point. `state`

@@ -4,6 +4,7 @@
 //! * [`raw`] turns a request on raw keys into a command, and answers raw reads from a snapshot.
 //! * [`mvcc`] answers the reads of MVCC transactions from a snapshot.
 //! * [`batch`] reads several keys for both, from memory and then from disk.
+//! * [`journal`] reads the recorded changes of watched regions.
 //! * [`apply`] executes committed commands, under the driver of `tinykv-replica`.
 //!
 //! The crate is pure: it uses no file, thread, clock or randomness, and `.ci/check_workspace.py` checks
@@ -12,6 +13,7 @@
 
 pub mod apply;
 pub mod batch;
+pub mod journal;
 pub mod limits;
 pub mod mvcc;
 pub mod probe;

@@ -86,6 +86,9 @@ pub enum Refused {
     /// A request with Redis commands cannot be decoded, or is empty.
     #[error("the request is damaged, too large or from a newer release")]
     MalformedUnits,
+    /// A read of a change feed cannot be decoded.
+    #[error("the request lacks a known family, a kind of read, or a cursor as a store returned it")]
+    MalformedFeedRead,
     /// Redis commands need more keys or values of several regions than a transaction can hold.
     #[error("the commands need more than 8 MiB of keys or 64 MiB of values; send them in parts")]
     UnitTooLarge,

@@ -5,11 +5,13 @@
 //! keys are converted to ranges of engine keys within a region.
 
 use bytes::Bytes;
+use tinykv_command::journal::Family;
 use tinykv_keys::engine::{self, EngineRange, Kind, RegionMeta};
 use tinykv_keys::{Bounds, KeyView, memcomparable};
 use tinykv_raft::GroupId;
 use tinykv_replica::{KeyRange, Region};
 
+use crate::journal;
 use crate::limits::{self, BOUND_BYTES_MAX, Refused};
 
 /// Length of a keyspace prefix: `r` and three bytes of keyspace id.
@@ -154,15 +156,28 @@ pub fn behind(region: &Region, upper: &[u8]) -> Bytes {
     }
 }
 
-/// Returns all engine ranges that hold a region's data.
+/// Returns all engine ranges that a region's replicas hold, in order.
 pub fn ranges(region: &Region) -> Vec<KeyRange> {
+    let mut ranges = data_ranges(region);
+    ranges.extend(
+        Family::ALL
+            .into_iter()
+            .filter_map(|it| journal::region_range(it, region)),
+    );
+    ranges.sort_by(|one, other| one.start.cmp(&other.start));
+    ranges
+}
+
+/// Returns a region's engine ranges other than those of its journals.
+pub fn data_ranges(region: &Region) -> Vec<KeyRange> {
     let ranges = engine::region_ranges(&bounds(region));
     ranges.into_iter().map(key_range).collect()
 }
 
-/// Returns the ranges that count toward a region's size. Receipts do not, because they soon expire.
+/// Returns the ranges that count toward a region's size. Receipts and journals do not, because they
+/// soon expire.
 pub fn sized_ranges(region: &Region) -> Vec<KeyRange> {
-    let mut ranges = ranges(region);
+    let mut ranges = data_ranges(region);
     ranges.retain(|range| Kind::of(&range.start) != Some(Kind::Receipt));
     ranges
 }

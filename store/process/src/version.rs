@@ -15,7 +15,7 @@
 //! | 3 | 963b46b | log entries of several steps: transactions on the keys of one region; prefixes that are never split |
 //! | 4 | 963b46b | log entries and records of transactions over all regions; locks on raw keys; users and grants |
 //! | 5 | 963b46b | log entries that carry tables; a new format of tables needs a new version from here on |
-//! | 6 | the next one | log entries with tables that replace no value; the lag of placement's time; support between stores; Redis's collections, effects and receipts |
+//! | 6 | the next one | log entries with tables that replace no value; the lag of placement's time; support between stores; Redis's collections, effects and receipts; journals and their settings |
 //!
 //! # Raising the version
 //!

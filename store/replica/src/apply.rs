@@ -30,6 +30,8 @@ pub(crate) struct Overlay {
     filter: [u64; FILTER_WORDS],
     /// Range deletes and tables.
     ranges: Vec<usize>,
+    /// The write that [`Mutant::JournalInLaterBatch`] delays until the next command.
+    pub(crate) delayed: Option<Box<Write>>,
 }
 
 impl Overlay {
@@ -178,6 +180,11 @@ impl ApplyContext<'_> {
     /// Sets all engine keys of a table. The command must read none of them afterwards.
     pub fn ingest(&mut self, table: TableImage) {
         self.staged.writes.push(Write::Ingest(table));
+    }
+
+    /// Returns the command's writes so far, in order.
+    pub fn writes(&self) -> &[Write] {
+        &self.staged.writes
     }
 
     /// Returns the state machine's data in the region's state.

@@ -199,7 +199,7 @@ pub use event::{
 pub use lsm_reader::{LsmReader, Retry, read_pairs};
 pub use machine::{
     ApplyContext, KeyRange, Lookup, NeedsKeys, Observation, ObservationKind, ReadError, Reader,
-    StateMachine, Write,
+    Reshape, StateMachine, Write,
 };
 pub use merge::{Absorbed, Freeze, MergePhase, MergeStatus, MergeTarget, Merges};
 pub use outcome::{

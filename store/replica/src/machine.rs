@@ -65,6 +65,12 @@ pub trait StateMachine: Sized + Send + 'static {
         target.clone()
     }
 
+    /// Returns the pairs to write together with the first state of `part`, one of the regions that a
+    /// split or merge produces. Their keys must be in that region's ranges, and commands must not read them.
+    fn on_reshape(_reshape: &Reshape<'_>, _part: &Region) -> Vec<(Bytes, Bytes)> {
+        Vec::new()
+    }
+
     /// Reloads the machine after its whole state was replaced by creation, a restart, a merge or a
     /// snapshot. A machine that caches its (small) state reads it here. Other machines return `Ok`.
     fn restore(&mut self, state: &RegionState, reader: &dyn Reader) -> Result<(), ReadError>;
@@ -81,6 +87,17 @@ pub trait StateMachine: Sized + Send + 'static {
         command: Self::Command,
         context: &mut ApplyContext<'_>,
     ) -> Result<Self::Reply, NeedsKeys>;
+}
+
+/// A split or a merge that is being applied.
+#[derive(Clone, Copy, Debug)]
+pub struct Reshape<'a> {
+    /// The entry of the split, or the target's entry that commits the merge.
+    pub entry: EntryId,
+    /// The parent, or the target and the source.
+    pub before: &'a [&'a RegionState],
+    /// The resulting regions, in key order.
+    pub after: &'a [&'a Region],
 }
 
 /// A range of engine keys.

@@ -7,6 +7,7 @@ pub(crate) mod background;
 pub mod clock;
 pub mod cluster;
 pub mod convert;
+pub mod feeds;
 pub mod intervals;
 pub mod long_reads;
 pub mod placement;
@@ -21,6 +22,7 @@ use tinykv_replica::StoreId;
 
 use clock::PlacementClock;
 use cluster::ClusterState;
+use feeds::FeedState;
 use intervals::Intervals;
 use long_reads::LongReads;
 use platform::Platform;
@@ -42,6 +44,8 @@ pub struct StoreContext {
     pub cluster: Arc<ClusterState>,
     /// The oldest timestamps recently read on this store, which its heartbeats report.
     pub long_reads: Arc<LongReads>,
+    /// The settings and statistics of change feeds.
+    pub feeds: Arc<FeedState>,
     /// The signal that stops background tasks.
     pub stop: Stop,
     /// Reports a fatal error, such as placement belonging to another cluster.

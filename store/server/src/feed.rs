@@ -1,203 +1,280 @@
-//! The `tinykv.store.Changes` service: streams of the writes to a range of raw keys.
+//! Change feeds: serves pages of the journals of watched regions.
 //!
-//! Every replica reports what it applies. A watcher listens to all stores and keeps the first
-//! report of each log entry, so elections, splits and peer moves do not affect it. There is no
-//! history: a stream starts at the present.
+//! A watcher pulls pages from its own cursors, so the store keeps nothing for it between reads. `follow`
+//! serves a page from the local replica, without a lease, which lets an idle region hibernate. At the
+//! journal's end, a read waits on its `tail`. Reads that make a claim about the present are `confirmed`.
+//!
+//! Reads renew a journal. `upkeep` trims it and ends it, and `locks` finishes the transactions of dead
+//! clients in it. `stream` is the older service without history, which works at every cluster version.
 
+mod buffer;
+mod confirmed;
+mod convert;
+mod follow;
+pub(crate) mod locks;
+mod metrics;
+pub(crate) mod stream;
+mod tail;
+pub(crate) mod upkeep;
+mod waiters;
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
-use futures::{StreamExt, stream};
-use parking_lot::RwLock;
-use prost::Message;
-use tinykv_access::{Family, Level};
-use tinykv_command::value::StoredValue;
-use tinykv_lsm::{OriginId, TableImage};
-use tinykv_machine::space::Space;
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use tinykv_access::Level;
+use tinykv_command::Operation;
+use tinykv_command::journal::{Family, JournalCommand, Span};
+use tinykv_command::value::PlacementTime;
+use tinykv_keys::KeyView;
+use tinykv_machine::journal::retention::{Limits, Retention};
+use tinykv_mutants::{Mutant, planted};
 use tinykv_process::security::Session;
-use tinykv_proto::store::changes_server::Changes;
-use tinykv_proto::store::{AppliedEntry, KeyChange, WatchRequest, WatchResponse};
-use tinykv_replica::{KeyRange, Observed, Write};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::codegen::BoxStream;
+use tinykv_proto::feed::ending::Reason;
+use tinykv_proto::feed::{self as pb, ReadFeedRequest, ReadFeedResponse};
+use tinykv_proto::kvrpcpb::Context;
+use tinykv_raft::GroupId;
 use tonic::{Request, Response, Status};
 
-use crate::context::StoreContext;
+use crate::context::background::published;
+use crate::context::feeds::FeedState;
+use crate::context::platform::PlatformFuture;
+use crate::mvcc::MvccService;
+use crate::serve::access::Guarded;
+use crate::serve::call::{self, Call, Destination, Message, Service};
+use crate::serve::routing::RegionError;
+use crate::serve::{Calls, Failed, deadline};
+use convert::{Read, ending};
+use metrics::Metrics;
 
-const WATCHERS_MAX: usize = 16;
+pub use tail::Tails;
 
-/// Maximum bytes queued for one watcher. A watcher that falls further behind is disconnected.
-const BYTES_MAX: usize = 12 << 20;
+/// Maximum number of reads in progress. Further ones are refused as busy.
+const READS_MAX: i64 = 50_000;
 
-/// Memory used by a queued change in addition to its key and value, in bytes.
-const CHANGE_OVERHEAD: usize = 192;
-
-/// The open streams of a store.
-#[derive(Debug, Default)]
-pub(crate) struct Watchers(RwLock<Vec<Watcher>>);
-
-#[derive(Debug)]
-struct Watcher {
-    /// The watched range, in engine keys.
-    range: KeyRange,
-    /// The queue of entries, bounded by `room`.
-    entries: mpsc::UnboundedSender<(AppliedEntry, OwnedSemaphorePermit)>,
-    room: Arc<Semaphore>,
+/// Serves change feeds.
+#[derive(Clone)]
+pub struct FeedService {
+    mvcc: MvccService,
+    state: Arc<State>,
 }
 
-impl Watchers {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.read().is_empty()
-    }
-
-    pub(crate) fn on_applied(&self, observed: &Observed) {
-        self.0.write().retain(|watcher| watcher.tell(observed));
-    }
+struct State {
+    cluster: Arc<FeedState>,
+    tails: Arc<Tails>,
+    /// The ages of records as of the last upkeep, from which the lag of watchers is measured.
+    ages: Mutex<BTreeMap<GroupId, Arc<Retention>>>,
+    metrics: Metrics,
 }
 
-impl Watcher {
-    /// Queues the watched changes of an applied entry. Returns whether the stream stays open.
-    fn tell(&self, observed: &Observed) -> bool {
-        let mut changes = Vec::new();
-        for write in &observed.writes {
-            match write {
-                Write::Ingest(table) => changes.extend(self.ingested(table)),
-                write => changes.extend(self.change(write)),
-            }
-        }
-        if changes.is_empty() {
-            return !self.entries.is_closed();
-        }
-        let entry = AppliedEntry {
-            region_id: observed.group.0,
-            index: observed.entry.index.0,
-            changes,
+impl FeedService {
+    pub(crate) fn new(
+        mvcc: MvccService,
+        cluster: Arc<FeedState>,
+        tails: Arc<Tails>,
+    ) -> FeedService {
+        let state = State {
+            cluster,
+            tails,
+            ages: Mutex::default(),
+            metrics: Metrics::default(),
         };
-        let bytes = (entry.encoded_len() + entry.changes.len() * CHANGE_OVERHEAD).min(BYTES_MAX);
-        let room = Arc::clone(&self.room).try_acquire_many_owned(bytes as u32);
-        room.is_ok_and(|room| self.entries.send((entry, room)).is_ok())
+        FeedService {
+            mvcc,
+            state: Arc::new(state),
+        }
     }
 
-    fn ingested(&self, table: &TableImage) -> impl Iterator<Item = KeyChange> {
-        let [first, last] = table.bounds();
-        let is_watched = *first < self.range.end && self.range.start <= *last;
-        let pairs = is_watched
-            .then(|| table.pairs().ok())
-            .flatten()
-            .unwrap_or_default();
-        pairs
-            .into_iter()
-            .filter_map(|(key, stored)| self.change(&Write::Put(key, stored)))
+    pub(crate) fn register_metrics(&self, registry: &mut Registry) {
+        self.state.metrics.register(registry);
     }
 
-    /// Converts a write in the watched range into a change. Copies the bytes, because a slice would
-    /// keep its whole log entry in memory.
-    fn change(&self, write: &Write) -> Option<KeyChange> {
-        let user_key = |key: &Bytes| Bytes::copy_from_slice(&key[1..]);
-        let mut collection = String::new();
-        let (key, value, end_key) = match write {
-            Write::Put(key, _) | Write::Delete(key) if !self.range.contains(key) => return None,
-            Write::Put(key, stored) => {
-                let mut value = StoredValue::decode(stored).ok()?;
-                if let Some(head) = value.collection {
-                    (collection, value.payload) = (head.kind.name().to_owned(), Bytes::new());
-                }
-                (key, Some(Bytes::copy_from_slice(&value.payload)), None)
-            }
-            Write::Delete(key) => (key, None, None),
-            Write::Ingest(_) => unreachable!("it is taken apart"),
-            Write::DeleteRange(range) => {
-                let (start, end) = (
-                    (&range.start).max(&self.range.start),
-                    (&range.end).min(&self.range.end),
-                );
-                (start < end).then(|| (start, None, Some(user_key(end))))?
-            }
-        };
-        Some(KeyChange {
-            key: user_key(key),
-            value,
-            end_key,
-            collection,
-        })
-    }
-}
-
-/// The gRPC service.
-pub(crate) struct Feed {
-    pub(crate) context: StoreContext,
-    pub(crate) watchers: Arc<Watchers>,
-}
-
-#[tonic::async_trait]
-impl Changes for Feed {
-    async fn watch(
+    /// Serves a gRPC call. The future of [`call::serve`] holds several copies of its request, which would
+    /// be a third of the memory of a waiting read.
+    pub(crate) fn serve_grpc(
         &self,
-        mut request: Request<WatchRequest>,
-    ) -> Result<Response<BoxStream<WatchResponse>>, Status> {
-        let session = request
-            .extensions_mut()
-            .remove::<Session>()
-            .ok_or_else(|| Status::internal("the request has no session"))?;
-        let WatchRequest { start_key, end_key } = request.into_inner();
-        let checked = Space::Plain
-            .check_bound(&start_key)
-            .and(Space::Plain.check_bound(&end_key));
-        checked.map_err(|refused| Status::invalid_argument(refused.to_string()))?;
-        let range = KeyRange {
-            start: Space::Plain.lower_bound(&start_key),
-            end: Space::Plain.upper_bound(&end_key),
-        };
-        let authorize = move || {
-            session
-                .check_range(Level::Read, Family::Raw, &start_key, &end_key)
-                .map_err(|it| session.refused("watch", it))
-        };
-        authorize()?;
-        let positions = self
-            .context
-            .platform
-            .directory()
-            .all()
-            .into_iter()
-            .map(|region| AppliedEntry {
-                region_id: region.group().0,
-                index: self
-                    .context
-                    .platform
-                    .lsm()
-                    .applied(OriginId(region.group().0)),
-                changes: Vec::new(),
-            });
-        let (positions, (entries, waiting)) = (positions.collect(), mpsc::unbounded_channel());
-        let mut watchers = self.watchers.0.write();
-        watchers.retain(|watcher| !watcher.entries.is_closed());
-        if watchers.len() == WATCHERS_MAX {
-            return Err(Status::resource_exhausted(format!(
-                "this store has reached its limit of {WATCHERS_MAX} watchers"
-            )));
+        mut request: Request<ReadFeedRequest>,
+    ) -> PlatformFuture<'static, Result<Response<ReadFeedResponse>, Status>> {
+        let execution_ms = call::execution_ms(request.get_ref().context());
+        let deadline = self.deadline(deadline::patience(request.metadata(), execution_ms));
+        let service = self.on_behalf_of(request.extensions_mut().remove());
+        if let Err(denial) = service.authorize(request.get_ref()) {
+            return Box::pin(ready(Err(denial.into())));
         }
-        watchers.push(Watcher {
-            range,
-            entries,
-            room: Arc::new(Semaphore::new(BYTES_MAX)),
-        });
-        let later = UnboundedReceiverStream::new(waiting)
-            .ready_chunks(256)
-            .map(|ready| ready.into_iter().map(|it| it.0).collect());
-        let behind =
-            Status::resource_exhausted("the watcher fell behind: watch fewer keys, or read faster");
-        let stop = self.context.stop.clone();
-        let answers = stream::iter([positions])
-            .chain(later)
-            .map(move |entries| {
-                authorize()
-                    .map(|()| WatchResponse { entries })
-                    .map_err(Status::from)
-            })
-            .chain(stream::iter([Err(behind)]))
-            .take_until(async move { stop.requested().await });
-        Ok(Response::new(Box::pin(answers)))
+        let key_view = request.get_ref().key_view();
+        let respond = move |outcome: Result<ReadFeedResponse, Failed>| {
+            let response = outcome.or_else(|failed| failed.into_fields(key_view).map(Into::into));
+            response.map(Response::new)
+        };
+        match parse(request.into_inner(), deadline) {
+            Ok((to, family, read)) => {
+                Box::pin(async move { respond(service.answer(&to, family, read).await) })
+            }
+            Err(failed) => Box::pin(ready(respond(Err(failed)))),
+        }
     }
+
+    /// Serves a read if the caller may read its keys.
+    async fn answer(
+        &self,
+        to: &Destination,
+        family: Family,
+        read: Read,
+    ) -> Result<ReadFeedResponse, Failed> {
+        let span = read.span();
+        if let Some(denial) = self.denial(family, &span) {
+            return Ok(denial);
+        }
+        let mut response = match self.serve(to, family, read).await {
+            // A missed deadline must not end the watch.
+            Err(Failed::Region(RegionError::Refused { reason })) => return Err(busy(reason)),
+            served => served?,
+        };
+        response.time_ms = self.time().0;
+        // The grant may have been revoked during the wait (W6).
+        let response = self.denial(family, &span).unwrap_or(response);
+        self.state.metrics.on_response(&response);
+        Ok(response)
+    }
+
+    /// Returns the response for a caller that may not read the whole range.
+    fn denial(&self, family: Family, span: &Span) -> Option<ReadFeedResponse> {
+        let session = self.session().filter(|it| !it.guard().is_open())?;
+        let family = match family {
+            Family::Raw => tinykv_access::Family::Raw,
+            Family::Transactional => tinykv_access::Family::Transactional,
+        };
+        let checked = match planted(Mutant::FirstKeyGranted) {
+            false => session.check_range(Level::Read, family, &span.start, &span.end),
+            true => session.check_keys(Level::Read, family, [&span.start]),
+        };
+        let denial = session.refused(ReadFeedRequest::NAME, checked.err()?);
+        Some(ending(Reason::Denied, denial.to_string()))
+    }
+
+    async fn serve(
+        &self,
+        to: &Destination,
+        family: Family,
+        read: Read,
+    ) -> Result<ReadFeedResponse, Failed> {
+        let cluster = &self.shared.cluster;
+        if let Err(refused) = cluster.require(Operation::JOURNAL_FROM) {
+            return match cluster.knows_version() {
+                true => Ok(ending(Reason::NotUpgraded, refused.to_string())),
+                false => Err(busy("the store does not know the cluster version yet")),
+            };
+        }
+        let limits = self
+            .state
+            .cluster
+            .limits()
+            .filter(|_| self.time() > PlacementTime(0));
+        let limits = limits.ok_or(busy("the store does not know the cluster's settings yet"))?;
+        if limits.keep.is_zero() {
+            return Ok(ending(Reason::Disabled, "watch_keep_ms is 0".to_owned()));
+        }
+        let reading = self.state.metrics.start_read(READS_MAX);
+        let _reading = reading.ok_or(busy("the store has reached its limit of watchers"))?;
+        // Only a waiting read is common, so the others must not enlarge this future.
+        match read {
+            Read::Open { span, key } => Box::pin(self.open(to, family, span, key, limits)).await,
+            Read::LongValue { key, start } => Box::pin(self.long_value(to, key, start)).await,
+            Read::Follow {
+                page,
+                wait,
+                confirm,
+            } => {
+                self.follow(to, page, (!confirm).then_some(wait), limits)
+                    .await
+            }
+        }
+    }
+
+    /// Ensures that the region's journal lasts for at least `limits.keep`.
+    async fn renew(&self, to: &Destination, family: Family, limits: Limits) -> Result<(), Failed> {
+        let renewed = published(&*self.check_here(&to.target)?).renewed[family as usize];
+        let (now, interval_ms) = (self.time(), limits.renewal_interval().as_millis() as u64);
+        if renewed == PlacementTime(0) || renewed.plus_ms(interval_ms) <= now {
+            let renew = Operation::Journal(Box::new(JournalCommand::Renew(family)));
+            match Box::pin(self.write(&to.target, renew, now, to.deadline)).await {
+                // A renewal may be repeated.
+                Err(Failed::Region(RegionError::Undetermined { reason })) => {
+                    return Err(busy(reason));
+                }
+                written => written?,
+            };
+        }
+        Ok(())
+    }
+}
+
+impl Call for ReadFeedRequest {
+    type Service = FeedService;
+    const IS_TIMED: bool = false;
+
+    async fn execute(
+        self,
+        service: &FeedService,
+        deadline: Duration,
+    ) -> Result<ReadFeedResponse, Failed> {
+        let (to, family, read) = parse(self, deadline)?;
+        service.answer(&to, family, read).await
+    }
+}
+
+impl Message for ReadFeedRequest {
+    type Response = ReadFeedResponse;
+
+    fn context(&self) -> Option<&Context> {
+        self.context.as_ref()
+    }
+
+    fn key_view(&self) -> KeyView {
+        match self.family() {
+            pb::Family::Raw => KeyView::Raw,
+            pb::Family::Transactional => KeyView::Encoded,
+        }
+    }
+}
+
+impl Service for FeedService {
+    fn calls(&self) -> &Calls {
+        &self.mvcc
+    }
+
+    fn on_behalf_of(&self, session: Option<Session>) -> FeedService {
+        FeedService {
+            mvcc: self.mvcc.on_behalf_of(session),
+            state: Arc::clone(&self.state),
+        }
+    }
+}
+
+impl Deref for FeedService {
+    type Target = Calls;
+
+    fn deref(&self) -> &Calls {
+        &self.mvcc
+    }
+}
+
+fn parse(
+    request: ReadFeedRequest,
+    deadline: Duration,
+) -> Result<(Destination, Family, Read), Failed> {
+    let to = Destination::new(request.context.as_ref(), "", deadline)?;
+    let (family, read) = convert::request(request)?;
+    Ok((to, family, read))
+}
+
+fn busy(reason: &'static str) -> Failed {
+    Failed::Region(RegionError::Busy {
+        reason,
+        wait: Duration::from_millis(50),
+    })
 }

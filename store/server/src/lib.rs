@@ -9,7 +9,7 @@
 //! | folder | contents |
 //! | --- | --- |
 //! | [`process`] | settings, startup and shutdown, the gRPC services, the list of background tasks |
-//! | [`backup`], `feed` | backups, restores and clones; streams of writes |
+//! | [`backup`], [`feed`] | backups, restores and clones; change feeds |
 //! | [`units`] | Redis's commands, transactions and scripts |
 //! | [`raw`], [`mvcc`] | raw keys, steps and raw transactions; MVCC transactions |
 //! | [`regions`] | heartbeats, orders, splits and consistency checks |
@@ -33,7 +33,7 @@
 
 pub mod backup;
 pub mod context;
-mod feed;
+pub mod feed;
 pub mod mvcc;
 pub mod process;
 pub mod raw;

@@ -12,7 +12,7 @@ mod calls;
 pub(crate) mod commands;
 pub(crate) mod commits;
 pub(crate) mod deadlocks;
-mod errors;
+pub(crate) mod errors;
 pub(crate) mod gc;
 pub(crate) mod ordering;
 mod pessimistic;

@@ -55,7 +55,6 @@ use crate::raw::expiry::{self, Expiry};
 use crate::regions::consistency::{self, Checker};
 use crate::regions::{RegionsContext, load_split};
 use crate::serve::Calls;
-use crate::serve::call::Service;
 use config::{Settings, Switch};
 use hooks::StoreHooks;
 use resp::RespHost;
@@ -227,7 +226,8 @@ impl Store {
         let platform = platform(&servers);
         let memories = (&shares, memory.clone());
         let calls = Calls::new(Arc::new(platform), &context, serving.clone(), memories);
-        let services = Services::new(calls, &context, resp::unit_options(&settings));
+        let tails = Arc::clone(&hooks.tails);
+        let services = Services::new(calls, &context, resp::unit_options(&settings), tails);
         let (grpc_health, health_service) = tonic_health::server::health_reporter();
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
         let process = (listening_on, placement.credentials(), shares.budget);
@@ -241,7 +241,7 @@ impl Store {
         scrape::register(&mut registry, &node.handle());
         listeners.grpc.register(&mut registry);
         memory.register(&mut registry);
-        services.calls().register(&mut registry);
+        services.register(&mut registry);
         checker.register(&mut registry);
         load_splits.register(&mut registry);
         if let Some(listener) = listeners.resp {
@@ -345,6 +345,7 @@ fn store_context(
         clock: Arc::default(),
         cluster,
         long_reads: Arc::default(),
+        feeds: Arc::default(),
         stop,
         fatal,
     }
@@ -382,6 +383,7 @@ fn node_options(settings: &Settings, shares: &memory::Shares) -> NodeOptions {
 fn shard_config(settings: &Settings, store: StoreId) -> ShardConfig {
     let mut shard = ShardConfig::new(store, 0);
     shard.defers_commit_notices = true;
+    shard.observe = true;
     shard.hibernate_after_ticks = settings.hibernate_after_ticks(shard.tick);
     shard
 }

@@ -8,6 +8,7 @@ mod bitfield;
 mod bitmaps;
 mod blocking;
 mod combine;
+mod events;
 mod expiry;
 mod field_expiry;
 mod hashes;
@@ -207,7 +208,12 @@ fn dispatch(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
         .check_arity(words)
         .map_err(|text| coded(&text))?;
     check_grants(&cx.session, &command.spec, words)?;
-    (command.run)(cx, words)
+    let reply = (command.run)(cx, words)?;
+    if !cx.state.changed_keys().is_empty() {
+        events::record(cx.state, command.spec.name, words);
+        cx.check_written()?;
+    }
+    Ok(reply)
 }
 
 /// Checks the keys and the channel that a command names, so that a refusal does not depend on the data.

@@ -175,7 +175,8 @@ impl<'a> Context<'a> {
             .ok_or_else(|| self.damaged(key))
     }
 
-    fn check_written(&self) -> Outcome<()> {
+    /// Stops the unit if its changes exceed its budget.
+    pub(crate) fn check_written(&self) -> Outcome<()> {
         self.meter.check_written(
             self.state
                 .written_bytes

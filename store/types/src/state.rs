@@ -67,6 +67,10 @@ pub(crate) struct State {
     keys: BTreeMap<Bytes, Key>,
     /// The keys that the current unit has accessed.
     touched: Vec<Key>,
+    /// The keys that the current command has changed, in the order of their first change.
+    changed: Vec<Key>,
+    /// See [`State::name_events`].
+    named_events: BTreeMap<Key, &'static str>,
     /// Nodes as the source has them. A key has only one stored generation, so the number suffices.
     cache: BTreeMap<(Key, u64), Arc<Node>>,
     cache_bytes: usize,
@@ -99,6 +103,8 @@ struct Slot {
     touched_by: u64,
     /// The changed pages, each with the command that last changed it.
     pages: BTreeMap<PageId, (Page, u64)>,
+    /// The [`KeyChange::events`] so far, with the command that last changed them.
+    events: (Bytes, u64),
 }
 
 /// An earlier version of a record, with its serial number.
@@ -107,6 +113,7 @@ enum Undo {
     Value(Key, Value, u64),
     Page(Key, PageId, Option<(Page, u64)>),
     OwnExpiry(Key, u64),
+    Events(Key, (Bytes, u64)),
 }
 
 impl Value {
@@ -157,6 +164,8 @@ impl State {
             slots: Vec::new(),
             keys: BTreeMap::new(),
             touched: Vec::new(),
+            changed: Vec::new(),
+            named_events: BTreeMap::new(),
             cache: BTreeMap::new(),
             cache_bytes: 0,
             validity: (None, None),
@@ -181,6 +190,7 @@ impl State {
                 serial: 0,
                 touched_by: 0,
                 pages: BTreeMap::new(),
+                events: (Bytes::new(), 0),
             });
         }
         let is_first = std::mem::replace(&mut self.slots[key.0].touched_by, self.unit_serial)
@@ -217,6 +227,7 @@ impl State {
         let (old, serial) = self.swap_value(key, value, self.serial);
         if serial != self.serial {
             self.command_log.push(Undo::Value(key, old, serial));
+            self.changed.push(key);
         }
     }
 
@@ -224,7 +235,35 @@ impl State {
     /// command can be rolled back only together with its unit.
     pub(crate) fn maybe_release(&mut self, key: Key) {
         if self.slots[key.0].serial >= self.unit_serial {
-            self.swap_value(key, Value::Missing, self.serial);
+            let (_, serial) = self.swap_value(key, Value::Missing, self.serial);
+            if serial != self.serial {
+                self.changed.push(key);
+            }
+        }
+    }
+
+    pub(crate) fn changed_keys(&self) -> &[Key] {
+        &self.changed
+    }
+
+    /// Sets the keyspace events that the current command has if it changes the key.
+    pub(crate) fn name_events(&mut self, key: Key, events: &'static str) {
+        self.named_events.insert(key, events);
+    }
+
+    pub(crate) fn named_events(&self, key: Key) -> Option<&'static str> {
+        self.named_events.get(&key).copied()
+    }
+
+    pub(crate) fn events(&self, key: Key) -> &Bytes {
+        &self.slots[key.0].events.0
+    }
+
+    /// Replaces the events of a key. The current command must have succeeded.
+    pub(crate) fn change_events(&mut self, key: Key, events: Bytes) {
+        let old = self.swap_events(key, (events, self.serial));
+        if old.1 < self.unit_serial {
+            self.unit_log.push(Undo::Events(key, old));
         }
     }
 
@@ -288,6 +327,7 @@ impl State {
     }
 
     pub(crate) fn commit_command(&mut self) {
+        self.end_command();
         for undo in self.command_log.drain(..) {
             match undo {
                 Undo::Value(_, _, serial) | Undo::Page(_, _, Some((_, serial)))
@@ -299,10 +339,12 @@ impl State {
     }
 
     pub(crate) fn roll_back_command(&mut self) {
+        self.end_command();
         while let Some(undo) = self.command_log.pop() {
             match undo {
                 Undo::Value(key, value, serial) => drop(self.swap_value(key, value, serial)),
                 Undo::Page(key, id, page) => drop(self.swap_page(key, id, page)),
+                Undo::Events(key, events) => drop(self.swap_events(key, events)),
                 Undo::OwnExpiry(key, fingerprint) => {
                     self.own_expiries.remove(&(key, fingerprint));
                 }
@@ -368,6 +410,7 @@ impl State {
                 KeyChange {
                     stored,
                     pages: pages.collect(),
+                    events: slot.events.0,
                 },
             ));
         }
@@ -378,6 +421,11 @@ impl State {
             valid_until,
             valid_from,
         }
+    }
+
+    fn end_command(&mut self) {
+        self.changed.clear();
+        self.named_events.clear();
     }
 
     fn clear_cache(&mut self) {
@@ -393,6 +441,13 @@ impl State {
             std::mem::replace(&mut slot.serial, serial),
         );
         self.written_bytes += slot.value_bytes();
+        old
+    }
+
+    fn swap_events(&mut self, key: Key, new: (Bytes, u64)) -> (Bytes, u64) {
+        self.written_bytes += new.0.len();
+        let old = std::mem::replace(&mut self.slots[key.0].events, new);
+        self.written_bytes -= old.0.len();
         old
     }
 

@@ -31,6 +31,7 @@
 //! two safeguards protect the same guarantee, it removes both, and its description says so. It must
 //! be detected by its effect, never by an assertion about the mutant itself.
 
+mod guarantees;
 mod mutant;
 
 pub use mutant::Mutant;

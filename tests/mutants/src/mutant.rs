@@ -278,6 +278,46 @@ pub enum Mutant {
     WaitIgnoresSeen,
     /// A script may access any key, whatever its caller's grants.
     UndeclaredKeyUngranted,
+    /// A journal record is written in a later batch than its change.
+    JournalInLaterBatch,
+    /// A split or merge writes no hand-over into the journal that keys leave.
+    HandOverLeftOut,
+    /// A cursor that was handed over starts at its new journal's newest record.
+    ChildStartsAtNewest,
+    /// A merged region has a journal only if the merge's target had one.
+    JoinForgetsJournal,
+    /// A tail ignores the wake-ups that arrive while it reads, and those before it started.
+    SubscribedAfterSnapshot,
+    /// A commit that only locked a key is recorded as a change.
+    LockOnlyCommitReported,
+    /// A watched region ingests tables, which its journal does not record.
+    WatchedIngestAccepted,
+    /// The removal of an expired value is recorded on the replicas that still have the value.
+    ExpiredDeleteRecorded,
+    /// A page includes its cursor's own record.
+    PageRepeatsRecord,
+    /// A cursor passes a merge before the other region's cursor has reached it.
+    MergeNotAwaited,
+    /// A full page returns the cursor of a record that it does not include.
+    CursorAheadOfChanges,
+    /// A clone keeps its parent's journals.
+    CloneKeepsJournals,
+    /// A page is read although its cursor's record is gone.
+    CursorUnchecked,
+    /// A replica reports lost history without confirming that it is up to date.
+    GoneFromLaggingReplica,
+    /// Trimming removes the newest record of a region's own journal.
+    TrimTakesNewest,
+    /// A region's own journal counts as retired if it ends with a hand-over.
+    OwnJournalRemoved,
+    /// A tail continues although its last record is gone from the journal.
+    TailKeptOverSnapshot,
+    /// A resolved timestamp ignores the commits whose timestamps the leader chooses.
+    ResolvedWithoutCommits,
+    /// A resolved timestamp ignores locks.
+    ResolvedWithoutLocks,
+    /// A watcher needs a grant only on the first key of its range.
+    FirstKeyGranted,
 }
 
 impl Mutant {
@@ -404,127 +444,31 @@ impl Mutant {
         Mutant::StalePagesTrusted,
         Mutant::WaitIgnoresSeen,
         Mutant::UndeclaredKeyUngranted,
+        Mutant::JournalInLaterBatch,
+        Mutant::HandOverLeftOut,
+        Mutant::ChildStartsAtNewest,
+        Mutant::JoinForgetsJournal,
+        Mutant::SubscribedAfterSnapshot,
+        Mutant::LockOnlyCommitReported,
+        Mutant::WatchedIngestAccepted,
+        Mutant::ExpiredDeleteRecorded,
+        Mutant::PageRepeatsRecord,
+        Mutant::MergeNotAwaited,
+        Mutant::CursorAheadOfChanges,
+        Mutant::CloneKeepsJournals,
+        Mutant::CursorUnchecked,
+        Mutant::GoneFromLaggingReplica,
+        Mutant::TrimTakesNewest,
+        Mutant::OwnJournalRemoved,
+        Mutant::TailKeptOverSnapshot,
+        Mutant::ResolvedWithoutCommits,
+        Mutant::ResolvedWithoutLocks,
+        Mutant::FirstKeyGranted,
     ];
 
     /// Returns the mutant with this name, ignoring case.
     pub fn named(name: &str) -> Option<Mutant> {
         let mut all = Mutant::ALL.iter().copied();
         all.find(|mutant| format!("{mutant:?}").eq_ignore_ascii_case(name))
-    }
-
-    /// Returns the ids of the guarantees that the mutant breaks.
-    #[expect(clippy::too_many_lines, reason = "one flat match over all mutants")]
-    pub fn breaks(self) -> &'static str {
-        match self {
-            Mutant::VoteNotPersisted => "D1, R5",
-            Mutant::AckBeforeFsync | Mutant::OwnEntryBeforeFsync => "D1, R6",
-            Mutant::OldTermCommittedByCount => "R7",
-            Mutant::VoteForShorterLog => "R3",
-            Mutant::VotedTwice => "R1, R5",
-            Mutant::ConflictKept | Mutant::PreviousUnchecked => "R2",
-            Mutant::LearnerCounted => "R6, R8",
-            Mutant::HalfIsEnough => "R1, R6",
-            Mutant::JointHalfCounted => "R6, M11",
-            Mutant::ReadIndexReused => "R10, C2",
-            Mutant::ReadIndexBeforeOwnCommit | Mutant::ReadBeforeApplied => "R10",
-            Mutant::LeaseFromReceiveTime
-            | Mutant::LeaseWhileLeading
-            | Mutant::PromiseBroken
-            | Mutant::PromiseForgotten => "C2, M3",
-            Mutant::LeaseBeforeOwnEntry => "C2, R10",
-            Mutant::LeaseKeptInTransfer => "R12, M3",
-            Mutant::LeaseWithoutDrift => "C2, C3",
-            Mutant::SnapshotOverNewerState => "R9",
-            Mutant::EpochIgnoredAtApply => "M2, K6",
-            Mutant::EpochUnraised => "M1, M2",
-            Mutant::DecidedOnOldState => "C1, R4",
-            Mutant::IndexWithoutTerm => "F1, K1",
-            Mutant::ParentLeaseKeptInSplit | Mutant::ChildUnbound => "M3, M4",
-            Mutant::SplitOverTombstone => "M4, M7",
-            Mutant::DeadPeerRevived
-            | Mutant::TombstonesForgotten
-            | Mutant::TombstoneForgottenEarly => "M7",
-            Mutant::SnapshotLeavesOldKeys => "R4, L10",
-            Mutant::SnapshotBeforeSplitFlushed => "M4, D3",
-            Mutant::LogCutToApplied => "D1, D3",
-            Mutant::AppliedIndexAhead => "D3, L1",
-            Mutant::DoubtCalledRefusal => "F1, K2",
-            Mutant::ProposedAfterDeadline => "K4",
-            Mutant::OpenCommitOverlooked
-            | Mutant::OpenCommitForgotten
-            | Mutant::EarlierReadersForgotten
-            | Mutant::ReadersUnnoticed => "T1, C5",
-            Mutant::RawLockOverwritten => "C1, C6",
-            Mutant::BackupOverlooksLock | Mutant::BackupKeepsOutdatedFile => "B2",
-            Mutant::StaleRead => "C1",
-            Mutant::RawLockOverlooked => "C1, C6",
-            Mutant::LostRawLockPrepared => "C1, C6",
-            Mutant::RawRecordForgottenEarly => "C1, C6",
-            Mutant::CommitClosedEarly => "X1",
-            Mutant::MergedReadersForgotten => "X1",
-            Mutant::CommitOneTooLate => "X4",
-            Mutant::FutureBelieved => "X4",
-            Mutant::ComputedTimestampRaises => "X4",
-            Mutant::PastReadStopsEarly => "T1",
-            Mutant::MissingLockOverlooked => "X3",
-            Mutant::SettlingWaitsForItself => "X6",
-            Mutant::CollectedBeforeFlushed => "X5",
-            Mutant::CollectedRecordsSeen => "X5",
-            Mutant::CheckLeavesNoLock => "X3",
-            Mutant::OldReservationStays => "X3",
-            Mutant::BodyDroppedEarly => "X2, X5",
-            Mutant::ForgottenCalledRolledBack => "X3",
-            Mutant::SecondariesFirst => "X3",
-            Mutant::ReservationVerdictFinal => "X3",
-            Mutant::LogDirectoryUnsynced | Mutant::TreeDirectoryUnsynced => "D2",
-            Mutant::ManifestUnsynced => "D3, L5",
-            Mutant::LogUnsynced => "D1",
-            Mutant::FailedSyncRepeated => "D4",
-            Mutant::ShortageCalledFailedSync | Mutant::FullQuotaCalledFailedSync => "D4, D8",
-            Mutant::LogEndsAtWatermark => "D1, D5",
-            Mutant::CutOffComesBack => "D3, D5",
-            Mutant::RecycledBeforeCopied => "D3",
-            Mutant::TombstoneDroppedEarly | Mutant::FilterFalseNegative => "L2",
-            Mutant::SequenceRestarts => "L4",
-            Mutant::TimestampBoundUnpersisted | Mutant::IdsUnpersisted => "M9",
-            Mutant::TimestampsFromClock => "M9, C3",
-            Mutant::WallClockAdopted => "C3",
-            Mutant::StaleHeartbeatTaken => "M8, M1",
-            Mutant::AppliedTwice => "D3, L1",
-            Mutant::BatchTorn => "C1, L1",
-            Mutant::ResentInDoubt => "K2, K4",
-            Mutant::ScanSkipsBorder => "C4",
-            Mutant::FreezeForgotten => "M3, M5",
-            Mutant::MergedBeforeAllHaveIt
-            | Mutant::MergedWithoutSource
-            | Mutant::RolledBackUndecided
-            | Mutant::MergedDataDropped => "M5",
-            Mutant::RemovedMemberForgotten
-            | Mutant::LeavingMemberRefused
-            | Mutant::LeftWithoutSuccessor => "R11",
-            Mutant::CommitDoubtHidden => "K1, K8",
-            Mutant::StallIgnored => "A2",
-            Mutant::AsyncCommitTooEarly => "T1",
-            Mutant::LostPrewriteCalledRolledBack => "K8",
-            Mutant::CommittedLockRolledBack => "T2",
-            Mutant::BondIgnored => "C7",
-            Mutant::SupportHoldDropped => "C7",
-            Mutant::SupportEpochReused => "C7",
-            Mutant::BondKeptAfterTransfer => "C7, R12",
-            Mutant::SupportFromReceiveTime => "C7",
-            Mutant::SupportedLeaseKeptInSplit => "M4",
-            Mutant::MovedWriteTrusted => "D1, R6",
-            Mutant::EffectsUnchecked
-            | Mutant::ExpiredHeadCompared
-            | Mutant::EffectsIgnoreLock
-            | Mutant::FieldExpiryIgnored
-            | Mutant::UnitAnsweredEarly
-            | Mutant::LateKeyUnrecorded
-            | Mutant::ForgottenByOldList => "U1",
-            Mutant::ReceiptUnchecked | Mutant::RepeatWithoutReceipt => "U2",
-            Mutant::RevisionKept | Mutant::SweepIgnoresLock | Mutant::StalePagesTrusted => "U3",
-            Mutant::WaitIgnoresSeen => "U4",
-            Mutant::UndeclaredKeyUngranted => "U6",
-        }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use tinykv_replica::{Event, Heartbeat, PeerMessage, SnapshotSend, StoreId};
 use super::client::{Fates, Packet};
 use super::envelope::{Envelope, Hellos, travelled};
 use super::faults::Fault;
+use super::feeds::{Feeds, Source};
 use super::host::Work;
 use super::invariants::Invariants;
 use super::network::Network;
@@ -181,6 +183,8 @@ pub(super) struct Context {
     pub(super) errands: Vec<Errand>,
     /// The stores' settings, if the seed runs units.
     pub(super) units: Option<UnitSettings>,
+    /// The watchers, if the seed has any.
+    pub(super) feeds: Option<Arc<Feeds>>,
 }
 
 impl Context {
@@ -201,8 +205,16 @@ impl Context {
             hellos: Hellos::default(),
             errands: Vec::new(),
             units: None,
+            feeds: None,
             backups: tinykv_backup::Place::in_memory(),
         }
+    }
+
+    /// Returns whether the seed's only clients are watchers and their writers.
+    pub(super) fn has_only_feeds(&self) -> bool {
+        self.feeds
+            .as_ref()
+            .is_some_and(|it| it.source == Source::Writers)
     }
 
     pub(super) fn now(&self) -> Duration {

@@ -34,6 +34,7 @@ use tinykv_replica::{
     RegionEpoch, RegionState, ShardConfig, SnapshotInstall, StateMachine, StoreId, StoreLiveness,
     ValueFetch, WaiterId,
 };
+use tinykv_store::feed::Tails;
 use tinykv_wal::{Wal, WalError, WalOptions};
 
 use super::envelope::destination;
@@ -101,6 +102,8 @@ pub(super) struct Running<S: StateMachine> {
     reads: BTreeMap<WaiterId, (GroupId, Asked)>,
     /// The regions as seen by the process's services.
     pub(super) directory: Arc<Directory>,
+    /// The ends of the journals at which reads wait.
+    pub(super) tails: Arc<Tails>,
     /// The groups that this host leads, with their terms.
     pub(super) leads: BTreeMap<GroupId, Term>,
     /// Responses from the shard that have not been collected yet.
@@ -300,6 +303,9 @@ impl<S: StateMachine> Host<S> {
         }
         let now = self.local(context);
         let recovered = self.recover(context, now, factory);
+        if let Err(error) = &recovered {
+            context.detail(format_args!("store {} cannot start: {error}", self.id));
+        }
         let effects = recovered.map_err(|error| match self.engine_failure(&error) {
             Some(failure) => failure,
             None => HostError::Lacking,

@@ -103,6 +103,15 @@ const MUST_HIT: &[&str] = &[
     "undeclared_key_denied",
     "unit_refused",
     "tree_verified",
+    "cursor_handed_over",
+    "watch_resumed",
+    "watch_rewound",
+    "feed_listed_a_value",
+    "feed_resolved",
+    "feed_confirmed",
+    "feed_had_a_put",
+    "feed_had_a_delete",
+    "feed_had_a_range_delete",
 ];
 /// Rarer code paths, which only a large batch must hit.
 const MUST_HIT_RARELY: &[&str] = &[
@@ -160,6 +169,17 @@ const MUST_HIT_RARELY: &[&str] = &[
     "collection_restored",
     "unit_undetermined",
     "commit_raced_the_sweeper",
+    "feed_had_an_expiry",
+    "feed_had_a_long_value",
+    "feed_had_a_collection",
+    "watch_resumed_while_listing",
+    "restored_beside_watchers",
+    "history_gone_by_age",
+    "history_gone_by_size",
+    "long_value_gone",
+    "journal_trimmed",
+    "watched_lock_resolved",
+    "journals_ended_without_readers",
 ];
 /// Required faults that are not scheduled on their own, but accompany other events.
 const MUST_FIRE: [&str; 4] = ["garble", "crash_in_joint", "crash_in_job", "crash_in_start"];

@@ -108,6 +108,8 @@
 //! | U1, U2 | `units/history`: one serial order explains all replies and the final state |
 //! | U3 | `units/calls`: no unit meets damage; `units/records` at the end |
 //! | U4, U6 | `units/clients` |
+//! | W1, W2, W3, W5 | `feeds/transcript`: a watch delivers exactly the applied writes; liveness: it delivers all of them |
+//! | W4 | `feeds/journals`: a limit explains each loss of history |
 //! | X5 | `store/collection`: compactions drop nothing that a replay needs; R4: no decision depends on records that may have been collected |
 //!
 //! # Modules
@@ -118,12 +120,14 @@
 //!   process, and `runtime` polls their production tasks.
 //! - `client` is a simulated client, and `workload` generates its requests.
 //! - `transactions` and `units` are the clients of MVCC transactions and of Redis's commands.
+//! - `feeds` runs the client's `Watcher` in about one seed in five.
 //! - `invariants` checks safety, and `judge` checks that a batch of seeds has enough coverage.
 
 mod client;
 mod envelope;
 mod event;
 mod faults;
+mod feeds;
 mod host;
 mod invariants;
 mod judge;

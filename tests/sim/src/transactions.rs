@@ -38,11 +38,14 @@ use tinykv_proto::store::{
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
 
+use super::feeds::{Feeds, Source};
 use super::runtime::Tasks;
 use super::units::Application;
 use teller::Teller;
 
+pub(super) use client_host::ClientHost;
 pub(super) use net::{Net, Syscall};
+pub(super) use program::LONG_KEY_BYTES;
 
 /// The machine on which the tellers run.
 pub(super) struct Bank {
@@ -55,6 +58,8 @@ pub(super) struct Bank {
     tellers: usize,
     /// The clients of Redis's commands, which replace the tellers in some seeds.
     pub(super) application: Option<Arc<Application>>,
+    /// The watchers. Their writers replace the tellers in some seeds.
+    feeds: Option<Arc<Feeds>>,
     /// Calls in flight, by call number. `timers` holds the pending timers in the same way.
     answers: BTreeMap<u64, oneshot::Sender<Result<Bytes, Failure>>>,
     timers: BTreeMap<u64, oneshot::Sender<()>>,
@@ -83,6 +88,7 @@ impl Bank {
             findings: None,
             tellers,
             application: None,
+            feeds: None,
             answers: BTreeMap::new(),
             timers: BTreeMap::new(),
             last_timer: 0,
@@ -102,9 +108,34 @@ impl Bank {
         self
     }
 
+    /// Adds watchers of ranges between `keys`.
+    pub(super) fn add_feeds(
+        &mut self,
+        keys: Vec<String>,
+        source: Source,
+        random: &mut Prng,
+    ) -> Arc<Feeds> {
+        let feeds = Feeds::new(Arc::clone(&self.net), keys, source, random);
+        Arc::clone(self.feeds.insert(Arc::new(feeds)))
+    }
+
+    fn has_tellers(&self) -> bool {
+        self.application.is_none()
+            && self
+                .feeds
+                .as_ref()
+                .is_none_or(|it| it.source == Source::Clients)
+    }
+
     pub(super) fn open(&mut self, place: tinykv_backup::Place) {
+        if let Some(feeds) = self.feeds.clone() {
+            self.tasks.spawn(feeds.run(place.clone()));
+        }
         if let Some(application) = self.application.clone() {
             return self.tasks.spawn(application.run(place));
+        }
+        if !self.has_tellers() {
+            return;
         }
         if self.tellers == 0 {
             self.tellers = 1;
@@ -139,7 +170,7 @@ impl Bank {
     /// Stops the tellers, and starts the audit that determines each transaction's outcome.
     pub(super) fn close(&mut self) {
         self.net.close();
-        if self.application.is_none() {
+        if self.has_tellers() {
             self.tasks.spawn(self.teller().audit(self.tellers));
         }
     }
@@ -245,7 +276,7 @@ impl Bank {
         if let Some(application) = &self.application {
             return application.problem();
         }
-        if self.history.is_audited() {
+        if !self.has_tellers() || self.history.is_audited() {
             return None;
         }
         let at_work = self.tellers - self.history.left();
@@ -259,7 +290,8 @@ impl Bank {
     pub(super) fn check(&self) -> Result<Vec<Operation>, String> {
         match &self.application {
             Some(application) => application.check()?,
-            None => self.history.check()?,
+            None if self.has_tellers() => self.history.check()?,
+            None => {}
         }
         self.findings
             .iter()

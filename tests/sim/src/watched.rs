@@ -8,8 +8,11 @@ use bytes::Bytes;
 use tinykv_raft::{EntryId, GroupId};
 use tinykv_replica::{
     ApplyContext, KeyRange, NeedsKeys, ObservationKind, ReadError, Reader, Refusal, Region,
-    RegionState, StateMachine,
+    RegionState, Reshape, StateMachine,
 };
+
+/// The number of observations that the wrapper adds to those of the machine.
+pub(super) const ADDED_OBSERVATIONS: usize = 2;
 
 /// A production state machine whose commands and responses are observed.
 #[derive(Debug)]
@@ -49,6 +52,10 @@ impl<S: StateMachine<Reply: Debug>> StateMachine for Watched<S> {
 
     fn join(target: &Bytes, source: &Bytes) -> Bytes {
         S::join(target, source)
+    }
+
+    fn on_reshape(reshape: &Reshape<'_>, part: &Region) -> Vec<(Bytes, Bytes)> {
+        S::on_reshape(reshape, part)
     }
 
     fn restore(&mut self, state: &RegionState, reader: &dyn Reader) -> Result<(), ReadError> {

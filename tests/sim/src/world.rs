@@ -27,6 +27,7 @@ use super::Outcome;
 use super::client::{Client, Packet};
 use super::event::{Context, NOTICE_DELAY, SimEvent};
 use super::faults::Plan;
+use super::feeds::Source;
 use super::host::{Host, HostError, Hurt, Work};
 use super::network::{Network, Weather};
 use super::placement::{Contacts, Member};
@@ -108,8 +109,8 @@ impl World {
             (size, weather) = (focus.resize(size), Weather::FAIR);
         }
         let has_units = focus::has_units(seed, setup.profile);
-        if has_units {
-            size = size.for_units();
+        if has_units || focus::has_only_feeds(seed, setup.profile) {
+            size = size.with_placement();
         }
         let member_ids: Vec<StoreId> = (1..=size.members).map(StoreId).collect();
         let count = size.stores;
@@ -172,7 +173,31 @@ impl World {
             safety_until: FOUNDING_MAX,
             healed: None,
         };
-        if has_units { world.with_units() } else { world }
+        let world = if has_units { world.with_units() } else { world };
+        world.with_feeds(seed)
+    }
+
+    /// Adds watchers if the seed has any. Their writers may replace all other clients.
+    fn with_feeds(mut self, seed: u64) -> World {
+        let random = &mut self.context.random;
+        let source = if focus::has_only_feeds(seed, self.setup.profile) {
+            self.clients.clear();
+            self.bank = Some(Bank::new(0, Vec::new(), random.fork()));
+            Source::Writers
+        } else if !focus::may_add_watchers(seed) {
+            return self;
+        } else if self.context.units.is_some() {
+            Source::Units
+        } else {
+            Source::Clients
+        };
+        if let Some(bank) = &mut self.bank {
+            self.context.feeds = Some(bank.add_feeds(self.keys.clone(), source, random));
+            for store in &mut self.stores {
+                store.host.config.observe_writes = true;
+            }
+        }
+        self
     }
 
     /// Replaces all clients and their keys with those of [`units`].
@@ -243,6 +268,9 @@ impl World {
             return Err(format!(
                 "it proves little: {succeeded} operations succeeded"
             ));
+        }
+        if let Some(feeds) = &self.context.feeds {
+            feeds.check()?;
         }
         if let Some(bank) = &self.bank {
             self.history.extend(bank.check()?);

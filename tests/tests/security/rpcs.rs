@@ -80,6 +80,8 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
     (Process, "tinykv.store.Store", "RawLocking"),
     // `units.rs` checks the grants for its keys.
     (User, "tinykv.store.Store", "RawUnits"),
+    // `feeds.rs` checks the grants for its range.
+    (User, "tinykv.store.Store", "ReadFeed"),
     (Process, "tinykv.store.Bus", "Link"),
 ];
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use tinykv_keys::VALUE_BYTES_MAX;
 use tinykv_proto::errorpb;
+use tinykv_proto::feed::{ReadFeedRequest, ReadFeedResponse};
 use tinykv_proto::store::store_server::Store;
 use tinykv_proto::store::{self as pb, Condition, Conflict};
 use tonic::{Request, Response, Status};
@@ -12,6 +13,13 @@ use super::{Region, World};
 
 #[tonic::async_trait]
 impl Store for Node {
+    async fn read_feed(
+        &self,
+        request: Request<ReadFeedRequest>,
+    ) -> Result<Response<ReadFeedResponse>, Status> {
+        self.serve_feed(request).await
+    }
+
     /// Counts three keys at a time, so that clients have to resume.
     async fn raw_count(
         &self,

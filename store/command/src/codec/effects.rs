@@ -3,7 +3,7 @@
 //! ```text
 //! effects = count:u32 check* count:u32 (bytes change)* count:u32 receipt* valid_until:u64
 //! check   = bytes (0 | 1 digest:u128)
-//! change  = optional pages
+//! change  = [2 events:bytes] optional pages
 //! pages   = count:u32 (generation:u64 number:u64 optional)*
 //! receipt = bytes deadline:u64 nonce:u64 bytes
 //! garbage = bytes generation:u64 count:u32 number:u64*
@@ -19,6 +19,9 @@ use crate::effects::{
 };
 use crate::value::{Digest, PlacementTime};
 
+/// The tag of a change's events. It differs from both tags of an `optional`.
+const EVENTS: u8 = 2;
+
 impl Effects {
     /// Returns the encoded length in bytes.
     pub fn encoded_len(&self) -> usize {
@@ -33,7 +36,12 @@ impl Effects {
 impl KeyChange {
     /// Returns the encoded length in bytes.
     pub fn encoded_len(&self) -> usize {
-        1 + self.stored.as_ref().map_or(0, bytes_len) + pages_len(&self.pages)
+        let events = if self.events.is_empty() {
+            0
+        } else {
+            1 + bytes_len(&self.events)
+        };
+        events + 1 + self.stored.as_ref().map_or(0, bytes_len) + pages_len(&self.pages)
     }
 }
 
@@ -88,12 +96,21 @@ pub(super) fn get(input: &mut Input) -> Result<Effects, CommandError> {
 }
 
 pub(super) fn put_change(out: &mut BytesMut, change: &KeyChange) {
+    if !change.events.is_empty() {
+        out.put_u8(EVENTS);
+        put_bytes(out, &change.events);
+    }
     put_optional(out, change.stored.as_ref());
     put_pages(out, &change.pages);
 }
 
 pub(super) fn change(input: &mut Input) -> Result<KeyChange, CommandError> {
+    let events = match input.0.first() {
+        Some(&EVENTS) => input.u8().and_then(|_| input.bytes())?,
+        _ => Bytes::new(),
+    };
     Ok(KeyChange {
+        events,
         stored: input.optional()?,
         pages: input.list(page)?,
     })

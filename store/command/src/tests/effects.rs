@@ -42,7 +42,14 @@ pub(super) fn operation() -> impl Strategy<Value = Operation> {
             },
             response: stored.clone().unwrap_or_default(),
         };
-        let (receipts, change) = (vec![receipt; count], KeyChange { stored, pages });
+        let (receipts, change) = (
+            vec![receipt; count],
+            KeyChange {
+                events: stored.clone().unwrap_or_default(),
+                stored,
+                pages,
+            },
+        );
         let (owner, index) = (
             Owner {
                 primary: key.clone(),

@@ -1,5 +1,5 @@
 //! Ingestion of prebuilt tables from a log entry. Tables are ingested only if they conflict with no
-//! lock and no version.
+//! lock and no version, and if no journal would miss them.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use tinykv_command::Reply;
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::TableImage;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, NeedsKeys, Refusal, Region};
 
 use super::{advance, is_garbage, state};
@@ -15,7 +16,7 @@ use crate::space;
 
 /// Checks that each table is contained in one of the region's engine ranges.
 pub(super) fn check(region: &Arc<Region>, tables: &[Bytes]) -> Result<(), Refusal> {
-    let ranges = space::ranges(region);
+    let ranges = space::data_ranges(region);
     for bytes in tables {
         let table = TableImage::parse(bytes.clone()).map_err(|_| Refusal::Malformed {
             problem: "the bytes are not a valid table",
@@ -39,6 +40,9 @@ pub(super) fn execute(
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
+    if state(context).has_journal() && !planted(Mutant::WatchedIngestAccepted) {
+        return Ok(Reply::Stored(false));
+    }
     let tables: Vec<_> = tables
         .into_iter()
         .map(|it| TableImage::parse(it).expect("it was checked"))

@@ -13,9 +13,10 @@ use bytes::Bytes;
 use tinykv_command::steps::{StepError, StepOutcome, StepsOutcome};
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Conflict, Expiry, Reply, Shorthand};
+use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, NeedsKeys};
 
-use super::{advance, live, reached, take_steps, wrong_type};
+use super::{advance, live, reached, state, take_steps, wrong_type};
 
 pub(super) fn apply(
     update: &Shorthand,
@@ -24,7 +25,7 @@ pub(super) fn apply(
 ) -> Result<Reply, NeedsKeys> {
     let list = update.steps();
     let keys: Vec<Bytes> = list.keys().cloned().collect();
-    let before = context.multi_get(&keys)?;
+    let mut before = context.multi_get(&keys)?;
     let mut values = BTreeMap::new();
     for (key, stored) in keys.iter().zip(&before) {
         let value = match (live(stored.clone(), now, context), update) {
@@ -40,6 +41,12 @@ pub(super) fn apply(
     }
     if let Some(kind) = wrong_type(&list, &values) {
         return Ok(Reply::WrongType(kind));
+    }
+    // A journal must not record the removal of an expired value, which other replicas may lack.
+    if state(context).has_journal() && !planted(Mutant::ExpiredDeleteRecorded) {
+        for (key, stored) in keys.iter().zip(&mut before) {
+            stored.take_if(|_| !values.contains_key(key));
+        }
     }
     let old_len = values.values().next().map_or(0, |it| it.payload.len());
     let (StepsOutcome::Done(outcomes), mut writes) =

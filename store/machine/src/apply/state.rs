@@ -1,17 +1,20 @@
 //! The state that a region keeps in addition to its data.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use tinykv_command::journal::Family;
 use tinykv_command::locking::Serial;
 use tinykv_command::value::PlacementTime;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::ReadError;
 use tinykv_transaction::Timestamp;
 
 /// The state, other than data, on which a region's decisions depend. It is replicated with the
-/// region. Only `cleared` can decrease, and only in a merge.
+/// region. Only `cleared` and `renewed` can decrease: in a merge, and when journals end.
 ///
 /// ```text
 /// state = (nothing) | 1 time_ms:u64 | 2 time_ms:u64 safe_point:u64
 ///       | 3 time_ms:u64 safe_point:u64 locked:u64 cleared:u64
+///       | 4 time_ms:u64 safe_point:u64 locked:u64 cleared:u64 renewed_ms:u64 renewed_ms:u64
 /// ```
 ///
 /// The shortest form that holds all non-zero fields is written. A region thus writes nothing until
@@ -27,11 +30,13 @@ pub struct MachineState {
     pub locked: Serial,
     /// All locks up to and including this serial are released. At most `locked`.
     pub cleared: Serial,
+    /// For each [`Family`], the time of its journal's last renewal, or zero if it has no journal.
+    pub renewed: [PlacementTime; 2],
 }
 
 impl MachineState {
     /// Each format byte, with the number of fields in that format.
-    const FORMS: [(u8, usize); 3] = [(1, 1), (2, 2), (3, 4)];
+    const FORMS: [(u8, usize); 4] = [(1, 1), (2, 2), (3, 4), (4, 6)];
 
     /// Decodes the state machine's part of a region's state.
     ///
@@ -52,6 +57,7 @@ impl MachineState {
             safe_point: Timestamp(number(1)),
             locked: Serial(number(2)),
             cleared: Serial(number(3)),
+            renewed: [PlacementTime(number(4)), PlacementTime(number(5))],
         })
     }
 
@@ -62,6 +68,8 @@ impl MachineState {
             self.safe_point.0,
             self.locked.0,
             self.cleared.0,
+            self.renewed[0].0,
+            self.renewed[1].0,
         ];
         let says_all = |(_, count): &(u8, usize)| numbers[*count..].iter().all(|it| *it == 0);
         let form = MachineState::FORMS.into_iter().find(says_all);
@@ -77,6 +85,16 @@ impl MachineState {
         self.cleared < self.locked
     }
 
+    /// Returns whether the changes of a family's keys are recorded in a journal.
+    pub fn is_watched(self, family: Family) -> bool {
+        self.renewed[family as usize] > PlacementTime(0)
+    }
+
+    /// Returns whether any family is watched.
+    pub fn has_journal(self) -> bool {
+        self.renewed != [PlacementTime(0); 2]
+    }
+
     /// Returns the state of two merged regions, which is valid for the keys of both.
     pub(super) fn join(self, other: MachineState) -> MachineState {
         MachineState {
@@ -84,6 +102,10 @@ impl MachineState {
             safe_point: self.safe_point.max(other.safe_point),
             locked: self.locked.max(other.locked),
             cleared: self.cleared.min(other.cleared),
+            renewed: match planted(Mutant::JoinForgetsJournal) {
+                false => [0, 1].map(|at| self.renewed[at].max(other.renewed[at])),
+                true => self.renewed,
+            },
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod effects;
 mod ingest;
+mod journal;
 mod locking;
 mod model;
 mod percolator;

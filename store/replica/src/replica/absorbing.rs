@@ -12,7 +12,7 @@ use super::applying::Progress;
 use crate::command::AdminCommand;
 use crate::effects::DropReason;
 use crate::event::{LocalBody, MergeRequest, MergeWord, PeerBody, ReceivedSnapshot, SourceStopped};
-use crate::machine::{ReadError, StateMachine};
+use crate::machine::{ReadError, Reshape, StateMachine};
 use crate::merge::{self, MergeStatus};
 use crate::outcome::{Answer, MergeRefusal, Refusal};
 use crate::record::TombstoneRecord;
@@ -216,6 +216,14 @@ impl<S: StateMachine> Replica<S> {
         // neither.
         let remains = merge::remains(&source).encode();
         run.effects.apply.put(S::state_key(from), remains);
+        let reshape = Reshape {
+            entry,
+            before: &[&state, &source],
+            after: &[&merged.region],
+        };
+        for (key, value) in S::on_reshape(&reshape, &merged.region) {
+            run.effects.apply.put(key, value);
+        }
         self.change_state(merged, run);
         self.restore(run);
         // Until the merge is flushed, replaying it needs the source's log.

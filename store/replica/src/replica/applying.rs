@@ -11,7 +11,7 @@ use tinykv_raft::{Entry, EntryId, Payload};
 use super::{Parked, Replica};
 use crate::command::{AdminCommand, Decoded, decode_entry};
 use crate::effects::{Check, Observed, RegionChange, ValueFetch};
-use crate::machine::{ApplyContext, NeedsKeys, ReadError, Staged, StateMachine};
+use crate::machine::{ApplyContext, NeedsKeys, ReadError, Staged, StateMachine, Write};
 use crate::outcome::{Answer, Outcome, Refusal};
 use crate::region::{RegionEpoch, RegionState};
 use crate::run::Run;
@@ -263,6 +263,13 @@ impl<S: StateMachine> Replica<S> {
         state: &RegionState,
         run: &mut Run<'_, S::Reply>,
     ) {
+        if planted(Mutant::JournalInLaterBatch) {
+            let record = staged
+                .writes
+                .pop_if(|it| matches!(it, Write::Put(key, _) if key.starts_with(b"h")));
+            let earlier = std::mem::replace(&mut self.overlay.delayed, record.map(Box::new));
+            staged.writes.extend(earlier.map(|it| *it));
+        }
         let writes = if run.config.observe_writes {
             staged.writes.clone()
         } else {

@@ -17,7 +17,7 @@ use super::lifecycle::founding;
 use crate::command::AdminCommand;
 use crate::effects::RegionChange;
 use crate::event::Birth;
-use crate::machine::{ReadError, StateMachine};
+use crate::machine::{ReadError, Reshape, StateMachine};
 use crate::outcome::{Answer, BusyReason, Refusal};
 use crate::record::SplitPoint;
 use crate::region::{FIRST_ENTRY, Region, RegionEpoch, RegionState};
@@ -41,6 +41,20 @@ pub(super) struct Splitting {
     children: Vec<Arc<RegionState>>,
     /// Whether all birth records are durable and the children are ready.
     is_ready: bool,
+}
+
+impl Splitting {
+    /// Returns the pairs that the state machine writes with the first state of one part.
+    fn pairs<S: StateMachine>(&self, parent: &RegionState, part: &Region) -> Vec<(Bytes, Bytes)> {
+        let children = self.children.iter().map(|it| &it.region);
+        let after: Vec<&Region> = std::iter::once(&self.left).chain(children).collect();
+        let reshape = Reshape {
+            entry: self.entry,
+            before: &[parent],
+            after: &after,
+        };
+        S::on_reshape(&reshape, part)
+    }
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -156,6 +170,9 @@ impl<S: StateMachine> Replica<S> {
         run: &mut Run<'_, S::Reply>,
     ) -> Answer<S::Reply> {
         let state = self.state.as_ref().expect("a split is applied to a state");
+        for (key, value) in splitting.pairs::<S>(state, &splitting.left) {
+            run.effects.apply.put(key, value);
+        }
         let state = RegionState {
             region: splitting.left,
             ..state.as_ref().clone()
@@ -190,6 +207,14 @@ impl<S: StateMachine> Replica<S> {
             index: splitting.entry.index,
         };
         Some((point, splitting.children.clone()))
+    }
+
+    /// Returns the pairs to write with a child's first state. They are not written with the parent's, because
+    /// a replayed split must leave a destroyed or newer child untouched.
+    pub(crate) fn first_pairs_of(&self, child: &Region) -> Vec<(Bytes, Bytes)> {
+        let split = self.splitting.as_ref().zip(self.state.as_ref());
+        let (splitting, state) = split.expect("children are activated by a prepared split");
+        splitting.pairs::<S>(state, child)
     }
 
     /// Records that other local groups depend on this replica applying up to `index`. Until it has,

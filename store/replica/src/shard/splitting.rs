@@ -133,6 +133,10 @@ impl<S: StateMachine> Shard<S> {
         match self.replicas.get_mut(group) {
             Some(child) if child.life().awaits_split() && child.parent() == Some(point) => {
                 child.wake(beside_leader, run);
+                let parent = self.parent_at(point).expect("it is applying the split");
+                for (key, value) in parent.first_pairs_of(&state.region) {
+                    run.effects.apply.put(key, value);
+                }
                 self.newly_awake.insert(group);
                 self.touch(group);
             }

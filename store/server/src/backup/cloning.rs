@@ -3,17 +3,21 @@
 //!
 //! The new store keeps the regions that its parent led, and holds the only peer of each. Their
 //! states are kept in the file `INHERITED` until the peers are created at the first start.
+//!
+//! Journals are dropped: the clone starts its logs again, so its records would sort before inherited ones.
 
 use std::path::Path;
 
 use bytes::Bytes;
 use tinykv_env::{Env, OsEnv};
 use tinykv_lsm::{Ingest, Lsm, LsmOptions, Snapshot};
+use tinykv_machine::apply::MachineState;
 use tinykv_machine::space;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Role, damaged, read_checked, write_checked};
 use tinykv_proto::backup::ManageRequest;
-use tinykv_replica::{Birth, Peer, Region, RegionState, StoreId};
+use tinykv_replica::{Birth, Peer, ReadError, Region, RegionState, StoreId};
 
 use super::BackupService;
 use crate::context::StoreContext;
@@ -98,23 +102,70 @@ fn inherit(snapshot: &Snapshot, region: Region, store: StoreId) -> Result<Region
         peers: vec![Peer::voter(own.id, store)],
         ..region
     };
-    Ok(RegionState::new(
-        region,
-        true,
-        state.unwrap_or_default().machine,
-    ))
+    let machine = without_journals(state.unwrap_or_default().machine).map_err(Failure::storage)?;
+    Ok(RegionState::new(region, true, machine))
 }
 
-/// Returns the engine key ranges that are outside these regions.
+fn without_journals(machine: Bytes) -> Result<Bytes, ReadError> {
+    let state = MachineState::decode(&machine)?;
+    Ok(
+        match state.has_journal() && !planted(Mutant::CloneKeepsJournals) {
+            true => MachineState {
+                renewed: Default::default(),
+                ..state
+            }
+            .encode(),
+            false => machine,
+        },
+    )
+}
+
+/// Returns the engine key ranges that hold no data of these regions.
 fn outside(regions: &[Region]) -> Vec<(Bytes, Bytes)> {
     let mut borders = vec![Bytes::from_static(&[0]), Bytes::from_static(&[u8::MAX])];
     borders.extend(
         regions
             .iter()
-            .flat_map(space::ranges)
+            .flat_map(if planted(Mutant::CloneKeepsJournals) {
+                space::ranges
+            } else {
+                space::data_ranges
+            })
             .flat_map(|range| [range.start, range.end]),
     );
     borders.sort();
     let gaps = borders.chunks_exact(2).filter(|gap| gap[0] < gap[1]);
     gaps.map(|gap| (gap[0].clone(), gap[1].clone())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tinykv_command::journal::Family;
+    use tinykv_command::value::PlacementTime;
+    use tinykv_machine::journal;
+
+    use super::*;
+
+    #[test]
+    fn a_clone_inherits_no_journal() {
+        let unwatched = MachineState {
+            time: PlacementTime(5),
+            ..MachineState::default()
+        };
+        let watched = MachineState {
+            renewed: [PlacementTime(7); 2],
+            ..unwatched
+        };
+        assert_eq!(without_journals(watched.encode()), Ok(unwatched.encode()));
+        let regions = [RegionState::default().region];
+        for family in Family::ALL {
+            let range =
+                journal::region_range(family, &regions[0]).expect("the region has all keys");
+            assert!(
+                outside(&regions)
+                    .iter()
+                    .any(|(start, end)| *start <= range.start && range.end <= *end)
+            );
+        }
+    }
 }

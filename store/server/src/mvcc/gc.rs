@@ -82,7 +82,7 @@ async fn end_transactions(platform: &dyn Platform, safe_point: Timestamp) -> Opt
             return None;
         }
         for lock in found.locks {
-            end_one(platform, lock).await?;
+            resolve_lock(platform, lock, Timestamp::MAX).await?;
         }
         // Resume at the key that the region returns, because placement may not yet know of a split.
         if found.resume_key.is_empty() {
@@ -92,12 +92,18 @@ async fn end_transactions(platform: &dyn Platform, safe_point: Timestamp) -> Opt
     }
 }
 
-async fn end_one(platform: &dyn Platform, lock: pb::LockInfo) -> Option<()> {
+/// Resolves a lock, and rolls its transaction back if that has expired at `now`. Returns `None` if the lock
+/// may remain.
+pub(crate) async fn resolve_lock(
+    platform: &dyn Platform,
+    lock: pb::LockInfo,
+    now: Timestamp,
+) -> Option<()> {
     let is_reserved = lock.lock_type() == pb::Op::PessimisticLock;
     let call = RegionCall::CheckTxnStatus(pb::CheckTxnStatusRequest {
         primary_key: lock.primary_lock.clone(),
         lock_ts: lock.lock_version,
-        current_ts: u64::MAX,
+        current_ts: now.0,
         rollback_if_not_exist: true,
         verify_is_primary: true,
         ..pb::CheckTxnStatusRequest::default()

@@ -7,7 +7,8 @@ use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Observed, RegionChange};
 
 use crate::context::cluster::ClusterState;
-use crate::feed::Watchers;
+use crate::feed::Tails;
+use crate::feed::stream::Watchers;
 use crate::regions::changed::ChangedRegions;
 
 /// The cluster version from which stores support each other's leaders.
@@ -18,6 +19,7 @@ pub(super) struct StoreHooks {
     pub(super) cluster: Arc<ClusterState>,
     pub(super) changed_regions: Arc<ChangedRegions>,
     pub(super) watchers: Arc<Watchers>,
+    pub(super) tails: Arc<Tails>,
 }
 
 impl StoreHooks {
@@ -26,6 +28,7 @@ impl StoreHooks {
             cluster: Arc::clone(cluster),
             changed_regions: Arc::default(),
             watchers: Arc::default(),
+            tails: Arc::default(),
         }
     }
 }
@@ -33,6 +36,7 @@ impl StoreHooks {
 impl Hooks for StoreHooks {
     fn region_changed(&self, change: &RegionChange) {
         self.changed_regions.region_changed(change);
+        self.tails.region_changed(change);
     }
 
     fn damaged(&self, group: GroupId, peer: PeerId) {
@@ -48,6 +52,7 @@ impl Hooks for StoreHooks {
     }
 
     fn observed(&self, observed: &Observed) {
+        self.tails.observed(observed);
         self.watchers.on_applied(observed);
     }
 }

@@ -20,7 +20,7 @@ use super::services::Services;
 use crate::backup::cloning;
 use crate::backup::grpc::Backups;
 use crate::context::StoreContext;
-use crate::feed::Feed;
+use crate::feed::stream::Feed;
 use crate::serve::activity::{Activity, ActivityOptions, Samples};
 use crate::serve::call::Service;
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use prometheus_client::registry::Registry;
 use tinykv_process::security::Session;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
@@ -10,6 +11,7 @@ use super::{tikv_grpc, tinykv_grpc};
 use crate::backup::BackupService;
 use crate::context::StoreContext;
 use crate::context::platform::PlatformFuture;
+use crate::feed::{self, FeedService, Tails};
 use crate::mvcc::{MvccService, deadlocks, gc};
 use crate::raw::RawService;
 use crate::raw::locks::sweeper;
@@ -27,16 +29,23 @@ pub struct Services {
     raw: RawService,
     mvcc: MvccService,
     units: UnitService,
+    feeds: FeedService,
     pub(super) backup: BackupService,
     pub(super) splitter: Arc<Splitter>,
 }
 
 impl Services {
     /// Creates the features of a store on top of `calls`.
-    pub fn new(calls: Calls, context: &RegionsContext, options: UnitOptions) -> Services {
+    pub fn new(
+        calls: Calls,
+        context: &RegionsContext,
+        options: UnitOptions,
+        tails: Arc<Tails>,
+    ) -> Services {
         let (raw, mvcc) = (RawService::new(calls.clone()), MvccService::new(calls));
         let units = UnitService::new(raw.clone(), Arc::clone(&context.splitter), options);
         Services {
+            feeds: FeedService::new(mvcc.clone(), Arc::clone(&context.feeds), tails),
             backup: BackupService::new(raw.clone(), mvcc.clone(), units.clone()),
             raw,
             mvcc,
@@ -63,10 +72,11 @@ impl Services {
         context: &RegionsContext,
         split_size: u64,
         by_load: Thresholds,
-    ) -> [(&'static str, PlatformFuture<'static, ()>); 8] {
+    ) -> [(&'static str, PlatformFuture<'static, ()>); 10] {
         let shared = || StoreContext::clone(context);
         let heartbeats = store::run(context.clone(), split_size, by_load);
         let coordinated = Arc::clone(&self.raw.coordinated);
+        let upkeep = feed::upkeep::run(shared(), self.feeds.clone());
         let deadlocks = deadlocks::run(shared(), self.mvcc.clone());
         [
             ("orphans", Box::pin(orphans::run(context.clone()))),
@@ -77,6 +87,8 @@ impl Services {
             ("pages", Box::pin(garbage::run(shared()))),
             ("deadlocks", Box::pin(deadlocks)),
             ("sizes", Box::pin(sizes::run(context.clone(), split_size))),
+            ("journals", Box::pin(upkeep)),
+            ("watched locks", Box::pin(feed::locks::run(shared()))),
         ]
     }
 
@@ -89,6 +101,12 @@ impl Services {
         Services: AsRef<C::Service>,
     {
         call::serve(self.as_ref(), request)
+    }
+
+    /// Registers the metrics of calls and feeds.
+    pub(super) fn register(&self, registry: &mut Registry) {
+        self.calls().register(registry);
+        self.feeds.register_metrics(registry);
     }
 
     /// Returns the gRPC services for clients.
@@ -110,6 +128,7 @@ impl Service for Services {
             raw: self.raw.on_behalf_of(session.clone()),
             mvcc: self.mvcc.on_behalf_of(session.clone()),
             units: self.units.on_behalf_of(session.clone()),
+            feeds: self.feeds.on_behalf_of(session.clone()),
             backup: self.backup.on_behalf_of(session),
             splitter: Arc::clone(&self.splitter),
         }
@@ -131,6 +150,12 @@ impl AsRef<MvccService> for Services {
 impl AsRef<UnitService> for Services {
     fn as_ref(&self) -> &UnitService {
         &self.units
+    }
+}
+
+impl AsRef<FeedService> for Services {
+    fn as_ref(&self) -> &FeedService {
+        &self.feeds
     }
 }
 

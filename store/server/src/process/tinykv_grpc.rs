@@ -1,12 +1,15 @@
 //! The `tinykv.store.Store` gRPC service, for operations that TiKV's protocol lacks.
 
 use tinykv_machine::limits;
+use tinykv_proto::feed::{ReadFeedRequest, ReadFeedResponse};
 use tinykv_proto::store as pb;
 use tinykv_proto::store::store_server::{Store, StoreServer};
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
 
 use super::services::Services;
+use crate::context::platform::PlatformFuture;
+use crate::feed::FeedService;
 use crate::serve::call::Service;
 
 pub(crate) fn server(services: Services) -> StoreServer<Services> {
@@ -87,6 +90,14 @@ impl Store for Services {
         request: Request<pb::RawUnitsRequest>,
     ) -> Result<Response<pb::RawUnitsResponse>, Status> {
         self.serve(request).await
+    }
+
+    // Not an `async fn`, whose future would keep room for the request while the read waits.
+    fn read_feed<'a: 'b, 'b>(
+        &'a self,
+        request: Request<ReadFeedRequest>,
+    ) -> PlatformFuture<'b, Result<Response<ReadFeedResponse>, Status>> {
+        FeedService::serve_grpc(self.as_ref(), request)
     }
 
     async fn raw_transact(

@@ -75,7 +75,7 @@ impl Cutoffs {
             if machine.time > PlacementTime(0) {
                 cutoffs.regions.push(group);
             }
-            for range in space::ranges(&state.region) {
+            for range in space::data_ranges(&state.region) {
                 cutoffs.ranges.insert(range.start, (range.end, machine));
             }
         }

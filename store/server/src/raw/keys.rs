@@ -327,6 +327,7 @@ fn needs_time(operation: &Operation) -> NeedsTime {
         | Operation::RaiseSafePoint(_)
         | Operation::DropBodies(_)
         | Operation::DropPages(_)
+        | Operation::Journal(_)
         | Operation::Ingest(_)
         | Operation::IngestNew(_)
         | Operation::Destroy { .. }

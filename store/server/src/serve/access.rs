@@ -9,7 +9,7 @@ use tinykv_access::Grant;
 use tinykv_access::Level::{self, Admin, Read, Write};
 use tinykv_machine::space::Space;
 use tinykv_process::security::{Denial, Session};
-use tinykv_proto::{backup, kvrpcpb as pb, store};
+use tinykv_proto::{backup, feed, kvrpcpb as pb, store};
 
 use super::request::{self, bounded, order};
 use super::{Calls, convert};
@@ -146,6 +146,8 @@ guarded! { raw, |it, needs|
     store::RawLockingRequest => needs.0.check_process(),
     // Each key is checked when a command accesses it.
     store::RawUnitsRequest => needs.0.check_known(),
+    // The range is checked before and after the read waits.
+    feed::ReadFeedRequest => needs.0.check_known(),
     backup::ExportRegionRequest => needs.0.check_grant(&Grant::EVERYTHING),
     backup::RestoreFileRequest => needs.0.check_grant(&Grant::EVERYTHING),
 }

@@ -132,6 +132,7 @@ pub fn frees_space(operation: &Operation) -> bool {
         | Operation::RaiseSafePoint(_)
         | Operation::DropBodies(_)
         | Operation::DropPages(_)
+        | Operation::Journal(_)
         | Operation::Destroy { .. }
         | Operation::Delete { .. }
         | Operation::BatchDelete { .. }

@@ -6,7 +6,7 @@
 //! table.
 
 use tinykv_proto::kvrpcpb as pb;
-use tinykv_proto::{backup, errorpb, store};
+use tinykv_proto::{backup, errorpb, feed, store};
 
 use super::ErrorFields;
 
@@ -89,6 +89,7 @@ error_fields!(told:
     store::RawTransactResponse,
     store::RawWriteResponse,
     store::RawUnitsResponse,
+    feed::ReadFeedResponse,
     store::RawLockingResponse
     => { error: told.text, region_error: told.region_error }
 );

@@ -73,7 +73,8 @@ pub(crate) fn keys_written(operation: &Operation) -> u64 {
         Operation::AdvanceTime
         | Operation::RaiseSafePoint(_)
         | Operation::DropBodies(_)
-        | Operation::DropPages(_) => 0,
+        | Operation::DropPages(_)
+        | Operation::Journal(_) => 0,
         Operation::Effects(effects) => effects.changes.len(),
         Operation::Locking(Locking::Prepare(locks) | Locking::PrepareAt(_, locks)) => locks.len(),
         Operation::Locking(_) => 0,

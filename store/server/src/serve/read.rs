@@ -144,25 +144,7 @@ impl Calls {
         if let Some(granted) = self.grant_in_lease(entry, target, inside) {
             return Ok(granted);
         }
-        let outcome = self
-            .shared
-            .platform
-            .read(addressed(target, deadline), target.epoch)
-            .await;
-        match outcome {
-            Outcome::Ok(Answer::Read(_)) => {}
-            Outcome::Ok(_) => unreachable!("a read is answered by a grant"),
-            Outcome::DefinitelyNot(refusal) => {
-                return Err(Failed::Region(self.refused(refusal, target)));
-            }
-            // A read has no effects, so the client can simply retry it.
-            Outcome::Undetermined(_) => {
-                return Err(Failed::Region(RegionError::NotLeader {
-                    region: target.region,
-                    leader: None,
-                }));
-            }
-        }
+        self.read_index(target, deadline).await?;
         let snapshot = self.shared.platform.lsm().snapshot();
         // Check the region as published after the snapshot was taken. Any split, merge or peer
         // removal that changed the snapshot's data is visible here.
@@ -185,6 +167,28 @@ impl Calls {
             region,
             locked: published(entry).locked,
         })
+    }
+
+    /// Confirms leadership with a majority, and waits until all committed entries are applied.
+    pub(crate) async fn read_index(
+        &self,
+        target: &Target,
+        deadline: Duration,
+    ) -> Result<(), RegionError> {
+        let platform = &self.shared.platform;
+        match platform
+            .read(addressed(target, deadline), target.epoch)
+            .await
+        {
+            Outcome::Ok(Answer::Read(_)) => Ok(()),
+            Outcome::Ok(_) => unreachable!("a read is answered by a grant"),
+            Outcome::DefinitelyNot(refusal) => Err(self.refused(refusal, target)),
+            // A read has no effects, so the client can simply retry it.
+            Outcome::Undetermined(_) => Err(RegionError::NotLeader {
+                region: target.region,
+                leader: None,
+            }),
+        }
     }
 
     /// The fast path: takes a snapshot under the lease. Returns `None` if the lease does not cover

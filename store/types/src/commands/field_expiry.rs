@@ -44,6 +44,7 @@ pub(super) fn expire(cx: &mut Context<'_>, words: &[Bytes], timing: Timing) -> O
         if has_condition && !holds(&condition, old, new) {
             Ok(UNCHANGED)
         } else if new <= cx.state.now {
+            cx.state.name_events(hash.0.key, "hdel");
             hash.remove(cx, name).map(|_| DELETED)
         } else {
             change(cx, hash, name, Some(new))

@@ -14,12 +14,14 @@ use crate::tree::Direction;
 /// The work of printing a score that is not an integer.
 const FRACTION_WORK: u64 = 400;
 
+/// The options of `ZADD`.
+pub(super) const ADD_FLAGS: [&[u8]; 6] = [b"nx", b"xx", b"gt", b"lt", b"ch", b"incr"];
+
 /// Executes `ZADD` and `ZINCRBY`.
 pub(super) fn zadd(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    const FLAGS: [&[u8]; 6] = [b"nx", b"xx", b"gt", b"lt", b"ch", b"incr"];
-    let (mut given, mut rest) = ([false; FLAGS.len()], &words[2..]);
+    let (mut given, mut rest) = ([false; ADD_FLAGS.len()], &words[2..]);
     while let [word, after @ ..] = rest
-        && let Some(index) = FLAGS
+        && let Some(index) = ADD_FLAGS
             .iter()
             .position(|flag| word.eq_ignore_ascii_case(flag))
     {

@@ -152,7 +152,9 @@ pub(super) fn xadd(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     }
     let id = id.resolve(cx, stream.history().last_id)?;
     stream.append(cx, id, options.0)?;
-    trim.apply(cx, &mut stream)?;
+    if trim.apply(cx, &mut stream)? > 0 {
+        cx.state.name_events(stream.0.key, "xadd xtrim");
+    }
     stream.save(cx)?;
     Ok(Reply::text(&id))
 }

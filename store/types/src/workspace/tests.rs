@@ -1,6 +1,7 @@
 mod costs;
 mod damage;
 mod elements;
+mod events;
 mod units;
 
 use super::*;

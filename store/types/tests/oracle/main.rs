@@ -3,6 +3,7 @@
 //! Pages have 64 bytes, so that trees are deep. `TINYKV_ORACLE_COMMANDS` sets the number of commands, and
 //! `TINYKV_ORACLE_SEED` the seed.
 
+mod events;
 mod frame;
 mod generate;
 mod server;

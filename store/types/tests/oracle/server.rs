@@ -19,7 +19,7 @@ const NO_SKIPS: &str = "TINYKV_TEST_NO_SKIPS";
 pub(crate) struct Server {
     connection: BufReader<UnixStream>,
     _process: Process,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 /// A process that is killed when dropped.
@@ -68,15 +68,16 @@ impl Server {
                 .to_lowercase()
                 .contains("ready to accept")
         }));
-        let socket = UnixStream::connect(folder.path().join("socket")).expect("the server listens");
-        socket
-            .set_read_timeout(Some(Duration::from_secs(60)))
-            .expect("a valid timeout");
         Some(Server {
-            connection: BufReader::new(socket),
+            connection: connect(&folder),
             _process: process,
-            _folder: folder,
+            folder,
         })
+    }
+
+    /// Opens another connection.
+    pub(crate) fn connect(&self) -> BufReader<UnixStream> {
+        connect(&self.folder)
     }
 
     pub(crate) fn call(&mut self, words: &[&'static str]) -> Frame {
@@ -125,4 +126,12 @@ impl Drop for Process {
         // The process may have ended already.
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }
+}
+
+fn connect(folder: &TempDir) -> BufReader<UnixStream> {
+    let socket = UnixStream::connect(folder.path().join("socket")).expect("the server listens");
+    socket
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .expect("a valid timeout");
+    BufReader::new(socket)
 }

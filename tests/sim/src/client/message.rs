@@ -5,7 +5,7 @@ use bytes::Bytes;
 use prost::Message;
 use tinykv_client::retry::{Access, Failure};
 use tinykv_client::wire::{self, Ask};
-use tinykv_proto::{backup, kvrpcpb, store};
+use tinykv_proto::{backup, feed, kvrpcpb, store};
 use tinykv_store::process::services::Services;
 use tonic::Status;
 
@@ -133,6 +133,10 @@ methods!(
     PessimisticRollback: kvrpcpb::PessimisticRollbackRequest => |_| Answered::Done,
     PessimisticLock: kvrpcpb::PessimisticLockRequest => |_| Answered::Done,
     ResolveLock: kvrpcpb::ResolveLockRequest => |_| Answered::Done,
+    Remove: store::RawRemoveRequest => |_| Answered::Done,
+    Expire: store::RawExpireRequest => |_| Answered::Done,
+    Destroy: kvrpcpb::DeleteRangeRequest => |_| Answered::Done,
+    Feed: feed::ReadFeedRequest => |_| Answered::Done,
     Export: backup::ExportRegionRequest => |_| Answered::Done,
     Restore: backup::RestoreFileRequest => |_| Answered::Done,
 );

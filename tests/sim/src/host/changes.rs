@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tinykv_node::hooks::Hooks;
 use tinykv_raft::{EntryId, GroupId, PeerId, Term};
 use tinykv_replica::{
     Event, LeaseCell, LocalBody, LocalMessage, Observed, ReadGrant, RegionChange, RegionState,
@@ -11,6 +12,7 @@ use tinykv_replica::{
 
 use super::super::event::Context;
 use super::super::invariants::{Asked, Leading, Progress};
+use super::super::watched::ADDED_OBSERVATIONS;
 use super::{Host, HostError, Running};
 
 /// An applied log entry.
@@ -30,6 +32,7 @@ impl<S: StateMachine> Host<S> {
         let store = self.id;
         if let Some(running) = &self.running {
             running.directory.apply(change);
+            running.tails.region_changed(change);
         }
         match change {
             RegionChange::Region { peer, state } => {
@@ -80,6 +83,30 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
+    /// Checks an applied entry, and wakes the reads of its journal.
+    pub(super) fn on_observed(
+        &self,
+        context: &mut Context,
+        observed: &Observed,
+    ) -> Result<(), String> {
+        let (id, group, entry) = (self.id, observed.group, observed.entry);
+        context.detail(format_args!(
+            "store {id} group {group} applied {entry:?}: {:?}",
+            observed.events
+        ));
+        context.invariants.on_applied(id, observed)?;
+        if let Some((feeds, running)) = context.feeds.as_ref().zip(self.running.as_ref())
+            && self.config.observe_writes
+        {
+            feeds.on_applied(context.now(), observed, running.leads.get(&group).copied())?;
+            // Further wake-ups would hide a lost one.
+            if observed.events.len() > ADDED_OBSERVATIONS {
+                running.tails.observed(observed);
+            }
+        }
+        Ok(())
+    }
+
     fn on_region(
         &mut self,
         context: &mut Context,
@@ -91,6 +118,9 @@ impl<S: StateMachine> Host<S> {
             return Ok(());
         };
         context.invariants.on_region(self.id, peer, region)?;
+        if let Some(feeds) = &context.feeds {
+            feeds.on_region(region);
+        }
         let before = running.regions.insert(region.id, Arc::clone(state));
         running.changed.push(region.id);
         if region.is_joint() {

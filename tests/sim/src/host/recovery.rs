@@ -114,6 +114,7 @@ impl<S: StateMachine> Host<S> {
             leads: BTreeMap::new(),
             outcomes: Vec::new(),
             changed: Vec::new(),
+            tails: Arc::default(),
             next_snapshot: self.life << 32,
             flushed: FlushedIndexes::default(),
             idle_since: None,

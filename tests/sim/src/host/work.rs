@@ -299,15 +299,9 @@ impl<S: StateMachine> Host<S> {
                 }
             }
             Effect::GrantLease(lease) => self.on_lease(context, lease)?,
-            Effect::Observe(observed) => {
-                let (id, group, entry) = (self.id, observed.group, observed.entry);
-                context.detail(format_args!(
-                    "store {id} group {group} applied {entry:?}: {:?}",
-                    observed.events
-                ));
-                let seen = context.invariants.on_applied(id, &observed);
-                seen.map_err(HostError::Violation)?;
-            }
+            Effect::Observe(observed) => self
+                .on_observed(context, &observed)
+                .map_err(HostError::Violation)?,
             Effect::Persist(write) => running.wal_queue.push((number, write)),
             Effect::FetchEntries(request) => self.fetch_entries(context, request),
             Effect::FetchValues(fetch) => self.fetch_values(context, fetch),

@@ -48,7 +48,8 @@ impl Store {
     pub(super) fn refresh_collection(&self, context: &mut Context) {
         let Some(life) = &self.life else { return };
         let (_, cleared) = life.reporting.cluster.history();
-        if (cleared.is_point() || context.units.is_some()) && context.random.chance(REFRESH_ONE_IN)
+        if (cleared.is_point() || context.units.is_some() || context.has_only_feeds())
+            && context.random.chance(REFRESH_ONE_IN)
         {
             let lsm = &life.platform.lsm;
             let _the_cutoffs_may_stay = self.collection.expiry.refresh(lsm);

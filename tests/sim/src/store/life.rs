@@ -90,7 +90,8 @@ impl Life {
             condition: Mutex::default(),
             writes: Arc::default(),
             backups: context.backups.clone(),
-            has_slow_pool: context.units.is_some(),
+            has_slow_pool: context.units.is_some() || context.has_only_feeds(),
+            feed_settings: context.feeds.as_ref().map(|it| it.settings),
         });
         let failure = Arc::new(Mutex::new(None));
         let noted = Arc::clone(&failure);
@@ -102,6 +103,7 @@ impl Life {
             clock: Arc::new(PlacementClock::default()),
             cluster: Arc::new(ClusterState::new(open(env, host.id).record())),
             long_reads: Arc::default(),
+            feeds: Arc::default(),
             stop: Stop::new(),
             fatal: Fatal::new(move |failure| {
                 *noted.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
@@ -116,7 +118,7 @@ impl Life {
             .map_or_else(UnitOptions::default, UnitSettings::options);
         Life {
             runtime: Runtime::new(syscalls),
-            services: Services::new(calls, &reporting, options),
+            services: Services::new(calls, &reporting, options, Arc::clone(&running.tails)),
             reporting,
             platform,
             failure,
@@ -144,6 +146,9 @@ impl Life {
             let (id, life) = (host.id, host.life);
             self.runtime
                 .run(context, host, Caller::Store { id, life }, note);
+            if let Some(feeds) = &context.feeds {
+                feeds.on_clock(context.now(), self.reporting.clock.at(host.local(context)));
+            }
         }
         let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
         failure.take()

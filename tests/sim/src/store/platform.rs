@@ -64,6 +64,8 @@ pub(super) struct SimPlatform {
     pub(super) backups: tinykv_backup::Place,
     /// Whether some results of the pool arrive late, so that other requests overtake them.
     pub(super) has_slow_pool: bool,
+    /// The settings that replace placement's in a seed with watchers.
+    pub(super) feed_settings: Option<pdpb::FeedSettings>,
 }
 
 /// A process's periodically refreshed view of its connections and its disk.
@@ -373,7 +375,10 @@ impl ClusterCalls for SimPlatform {
         heartbeat: pdpb::StoreHeartbeatRequest,
     ) -> Called<'_, pdpb::StoreHeartbeatResponse> {
         self.call(Question::StoreHeartbeat(heartbeat), |reply| match reply {
-            Reply::StoreHeartbeat(it) => accepted(it.header.clone().as_ref(), it),
+            Reply::StoreHeartbeat(mut it) => {
+                it.feeds = it.feeds.map(|sent| self.feed_settings.unwrap_or(sent));
+                accepted(it.header.clone().as_ref(), it)
+            }
             _ => None,
         })
     }

@@ -13,6 +13,7 @@ use tinykv_client::simulation::Host;
 use tinykv_client::wire::Ask;
 use tinykv_isolation::history::History;
 use tinykv_keys::KeyView;
+use tinykv_proto::feed::{ReadFeedRequest, ReadFeedResponse};
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::Notify;
@@ -25,7 +26,7 @@ use crate::client::Asked;
 const DEATH_ONE_IN: u64 = 40;
 
 /// Connects the client to the simulated network, and records what its requests reveal.
-pub(super) struct ClientHost {
+pub(crate) struct ClientHost {
     net: Arc<Net>,
     history: Arc<History>,
     is_dead: AtomicBool,
@@ -35,7 +36,7 @@ pub(super) struct ClientHost {
 }
 
 impl ClientHost {
-    pub(super) fn new(net: Arc<Net>, history: Arc<History>) -> ClientHost {
+    pub(crate) fn new(net: Arc<Net>, history: Arc<History>) -> ClientHost {
         ClientHost {
             net,
             history,
@@ -46,7 +47,7 @@ impl ClientHost {
     }
 
     /// Resolves when the process has died.
-    pub(super) async fn died(&self) {
+    pub(crate) async fn died(&self) {
         self.died.notified().await;
     }
 
@@ -207,6 +208,14 @@ impl Host for ClientHost {
         request: RegionCall,
     ) -> BoxFuture<'a, Result<RegionAnswer, Failure>> {
         Box::pin(self.exchange(target, request))
+    }
+
+    fn read_feed<'a>(
+        &'a self,
+        _: &'a Target,
+        request: ReadFeedRequest,
+    ) -> BoxFuture<'a, Result<ReadFeedResponse, Failure>> {
+        panic!("the workload does not watch: {request:?}")
     }
 }
 

@@ -329,7 +329,7 @@ impl Net {
             *is_duplicated = true;
             self.send_late(to, packet.clone());
         }
-        self.exchange::<R>(target, packet).await
+        wire::verdict::<R>(self.exchange::<R>(target, packet).await?)
     }
 
     /// Sends one attempt, which arrives at most once.
@@ -341,6 +341,15 @@ impl Net {
     where
         R: Ask + Into<Asked>,
     {
+        wire::verdict::<R>(self.round_trip(target, request).await?)
+    }
+
+    /// Like `send_once`, but leaves a region error or a refusal in the response.
+    pub(crate) async fn round_trip<R: Ask + Into<Asked>>(
+        &self,
+        target: &Target,
+        request: R,
+    ) -> Result<R::Response, Failure> {
         let packet = request.into().packet(self.mark(), wire::context(target, 0));
         self.exchange::<R>(target, packet).await
     }
@@ -358,12 +367,11 @@ impl Net {
                 return Err(Failure::TimedOut { after: target.timeout });
             }
         };
-        let response = R::Response::decode(answer).expect("what was encoded can be decoded");
-        wire::verdict::<R>(response)
+        Ok(R::Response::decode(answer).expect("what was encoded can be decoded"))
     }
 
     /// Asks placement for the route of a key.
-    pub(super) async fn locate(
+    pub(crate) async fn locate(
         &self,
         key_view: KeyView,
         key: &Bytes,

@@ -20,7 +20,7 @@ use super::text;
 const CALL_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// A transaction that also deletes a key of this length is too large for an asynchronous commit.
-const LONG_KEY_BYTES: usize = 4_100;
+pub(crate) const LONG_KEY_BYTES: usize = 4_100;
 
 impl From<TransactionError> for GaveUp {
     fn from(_: TransactionError) -> GaveUp {

@@ -133,6 +133,7 @@ impl World {
                 false => self.problem_of_placement(&regions),
             }
         });
+        let torn = torn.or_else(|| self.context.feeds.as_ref()?.problem());
         torn.or_else(|| regions.keys().find_map(|group| self.difference(*group)))
     }
 
@@ -217,7 +218,7 @@ impl World {
         None
     }
 
-    /// Describes a difference between the replicas of a group, or a record that units left behind.
+    /// Describes a difference between the replicas of a group, or a record that units or feeds left behind.
     fn difference(&self, group: GroupId) -> Option<String> {
         let Some(leader) = self.leader(group) else {
             return Some(format!("group {group} has no leader"));
@@ -247,9 +248,16 @@ impl World {
                 }
             }
         }
-        self.context
+        let of_units = self
+            .context
             .units
-            .and_then(|_| problem_of_records(&wanted.pairs))
+            .and_then(|_| problem_of_records(&wanted.pairs));
+        of_units.or_else(|| {
+            self.context
+                .feeds
+                .as_ref()?
+                .problem_of_records(&wanted.pairs)
+        })
     }
 }
 

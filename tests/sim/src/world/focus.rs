@@ -22,6 +22,8 @@ pub(super) enum Focus {
     SnapshotAfterSplit,
     /// The coordinator of units loses its region, and races with the next leader and its sweeper.
     DeposedCoordinator,
+    /// Regions split and merge again while watchers are still reading their earlier journals.
+    HandOvers,
 }
 
 /// Returns whether the seed's clients send Redis's commands.
@@ -34,12 +36,23 @@ pub(super) fn has_units(seed: u64, profile: Profile) -> bool {
     }
 }
 
+/// Returns whether the seed's only clients are watchers and their writers.
+pub(super) fn has_only_feeds(seed: u64, profile: Profile) -> bool {
+    profile.has_everything() && seed % 10 == 8
+}
+
+/// Returns whether watchers join the seed's other clients, provided that it has a bank.
+pub(super) fn may_add_watchers(seed: u64) -> bool {
+    matches!(seed % 10, 1 | 3 | 6)
+}
+
 impl Focus {
     /// Returns the seed's focus, if it has one.
     pub(super) fn of(seed: u64, profile: Profile) -> Option<Focus> {
         match seed % SEEDS_PER_FOCUS {
             _ if !profile.has_everything() => None,
             12 | 37 if has_units(seed, profile) => Some(Focus::DeposedCoordinator),
+            8 | 38 => Some(Focus::HandOvers),
             20 => Some(Focus::CommitAfterMerge),
             40 => Some(Focus::SnapshotAfterSplit),
             _ => None,
@@ -53,6 +66,7 @@ impl Focus {
             Focus::CommitAfterMerge => (1, 2),
             Focus::SnapshotAfterSplit => (0, 16),
             Focus::DeposedCoordinator => (1, 5),
+            Focus::HandOvers => (1, 4),
         };
         Size {
             stores: 3,
@@ -68,6 +82,9 @@ impl Focus {
     pub(super) fn faults(self) -> &'static [&'static str] {
         match self {
             Focus::CommitAfterMerge => &["split", "transfer_leader", "merge", "merge"],
+            Focus::HandOvers => &[
+                "split", "split", "split", "merge", "merge", "merge", "merge", "merge",
+            ],
             Focus::SnapshotAfterSplit => &["split", "split", "crash"],
             Focus::DeposedCoordinator => &[
                 "transfer_leader",

@@ -28,8 +28,8 @@ pub(super) struct Size {
 }
 
 impl Size {
-    /// Adds placement, whose time units need, and starts with several regions.
-    pub(super) fn for_units(self) -> Size {
+    /// Adds placement, whose time units and feeds need, and starts with several regions.
+    pub(super) fn with_placement(self) -> Size {
         Size {
             members: self.members.max(1),
             first_regions: self.first_regions.min(3) + 1,

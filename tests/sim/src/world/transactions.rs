@@ -25,6 +25,9 @@ impl World {
             if let Some(application) = &bank.application {
                 application.report(&mut self.context);
             }
+            if let Some(feeds) = self.context.feeds.clone() {
+                feeds.report(&mut self.context);
+            }
             if syscalls.is_empty() {
                 return;
             }

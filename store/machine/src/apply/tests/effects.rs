@@ -40,6 +40,7 @@ fn page(number: u64) -> PageChange {
 /// Returns effects that create the hash, for a call whose deadline is 1000.
 fn creation(nonce: u64) -> Effects {
     let change = KeyChange {
+        events: Bytes::new(),
         stored: Some(head().encode()),
         pages: vec![page(0)],
     };

@@ -66,6 +66,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             time_ms: context.clock.at(now).0,
             cleared: context.cluster.cleared_here().0,
             read_from_ms: context.long_reads.earliest_ms(now),
+            feeds: context.feeds.stats(),
         };
         let answer = platform.store_heartbeat(heartbeat).await;
         if answer.is_ok() && (told.is_some() || baseline.is_new()) {
@@ -128,6 +129,7 @@ fn is_final(error: &CallError) -> bool {
 fn hear(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) -> Duration {
     let time = PlacementTime(answer.time_ms);
     context.clock.observe(time, context.platform.now());
+    context.feeds.set_limits(answer.feeds.as_ref());
     let before = context.cluster.wanted_replicas();
     context.cluster.set_wanted_replicas(answer.wanted_replicas);
     if context.cluster.wanted_replicas() != before {

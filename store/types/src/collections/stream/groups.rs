@@ -162,7 +162,10 @@ impl Stream {
         let number = match self.consumer(cx, group, name)? {
             Some(consumer) if consumer.seen_ms == seen_ms => return Ok(consumer),
             Some(consumer) => consumer.number,
-            None => self.new_number(),
+            None => {
+                cx.state.name_events(self.0.key, "xgroup-createconsumer");
+                self.new_number()
+            }
         };
         self.0.put(
             cx,

@@ -1,0 +1,61 @@
+//! The settings of change feeds, which older releases must never meet.
+
+use super::*;
+
+fn set(name: &str, value: &str) -> Command {
+    Command::ChangeSetting {
+        name: name.into(),
+        value: value.into(),
+    }
+}
+
+fn at_version(version: u32) -> State {
+    let (mut state, cluster_id) = (State::default(), 77);
+    apply(
+        &mut state,
+        Command::Found {
+            cluster_id,
+            version,
+        },
+    );
+    state
+}
+
+#[test]
+fn an_older_cluster_neither_changes_nor_stores_them() {
+    let mut state = at_version(FEEDS_FROM - 1);
+    for name in ["watch_keep_ms", "watch_region_mib_max"] {
+        let refusal = refused(&mut state, set(name, "500")).to_string();
+        assert!(
+            refusal.contains("config set cluster_version 6"),
+            "{refusal}"
+        );
+    }
+    let mut changes = Vec::new();
+    state.apply(set("hot_limit", "1"), &mut changes);
+    let [RowChange::Put(row)] = &changes[..] else {
+        panic!("{changes:?}");
+    };
+    let stored = String::from_utf8_lossy(&row.value);
+    assert!(stored.contains("hot_limit") && !stored.contains("watch"));
+}
+
+#[test]
+fn an_upgraded_cluster_checks_and_restores_them() {
+    let mut state = at_version(FEEDS_FROM);
+    refused(&mut state, set("watch_keep_ms", "99"));
+    refused(&mut state, set("watch_region_mib_max", "0"));
+    for (name, value) in [
+        ("watch_keep_ms", "100"),
+        ("watch_keep_ms", "0"),
+        ("watch_region_mib_max", "1"),
+    ] {
+        let mut changes = Vec::new();
+        state.apply(set(name, value), &mut changes);
+        let Some(RowChange::Put(row)) = changes.pop() else {
+            panic!("{name} is not stored");
+        };
+        let restored = State::restore([row]).expect("a valid row");
+        assert!(restored.settings().list().contains(&(name, value.into())));
+    }
+}
