@@ -2,6 +2,7 @@
 
 mod applications;
 mod juicefs;
+mod notifications;
 mod oracle;
 mod pubsub;
 mod redis;

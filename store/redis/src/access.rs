@@ -12,6 +12,7 @@ use tinykv_types::unit::Grants;
 
 use crate::command::{Access, Call, ChannelQuery, Command, Item, Work};
 use crate::keyspace::Keyspace;
+use crate::notifications::ConfigCall;
 use crate::pubsub::Kind;
 use crate::reply::Reply;
 
@@ -57,7 +58,10 @@ pub(super) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
         Call::Count(keyspace) | Call::RandomKey(keyspace) => all_like(Read, *keyspace, None),
         Call::CountBehind(_) => all_like(Read, Keyspace::All, None),
         Call::Flush(keyspace) => all_like(Write, *keyspace, None),
-        Call::Script(_) | Call::Channels(ChannelQuery::Patterns) => Ok(()),
+        Call::Config(ConfigCall::Set(_)) => all_like(Write, Keyspace::All, None),
+        Call::Config(ConfigCall::Get(_))
+        | Call::Script(_)
+        | Call::Channels(ChannelQuery::Patterns) => Ok(()),
         Call::Channels(ChannelQuery::Names(_, pattern)) => {
             all_like(Read, Keyspace::All, pattern.as_ref())
         }

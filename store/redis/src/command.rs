@@ -16,6 +16,7 @@ mod table;
 
 mod channels;
 mod commands;
+mod config;
 mod connection;
 mod keys;
 mod scripting;
@@ -31,7 +32,7 @@ use super::pubsub::Kind;
 use super::reply::{Protocol, Reply};
 
 pub(super) use call::{About, Access, Call, Page, Unit};
-pub(super) use channels::{ChannelQuery, SUBSCRIBE};
+pub(super) use channels::{ChannelQuery, SUBSCRIBE, subscription_of};
 pub(super) use direct::{command_of, raw_key};
 pub(super) use job::{Command, Item, Job, Transaction, Work, memory_of};
 pub(super) use server::{Facts, Sections};

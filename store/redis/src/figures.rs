@@ -21,6 +21,8 @@ pub(super) struct Figures {
     refused: Counter,
     /// Number of connections that wait in a blocking command.
     blocked: Gauge,
+    /// Number of keys whose expiry this store awaits.
+    pub(super) expiry_timers: Gauge,
     commands: Family<Named, Counter>,
     /// The sum of `commands`.
     commands_total: AtomicU64,
@@ -68,6 +70,12 @@ impl Figures {
             "tinykv_resp_connections_refused",
             refused,
             self.refused.clone(),
+        );
+        let timers = "Keys whose expiry this store awaits for keyspace notifications";
+        registry.register(
+            "tinykv_resp_expiry_timers",
+            timers,
+            self.expiry_timers.clone(),
         );
         let commands = "Commands of Redis's protocol, by name";
         registry.register("tinykv_resp_commands", commands, self.commands.clone());

@@ -20,6 +20,7 @@
 //! * `perform`, `look`, `keyspace`, `scan`, `cursors`, `internal`: execute calls through the client.
 //! * `jobs`, [`units`], `library`: execute units, blocking commands and scripts.
 //! * [`pubsub`]: delivers messages to the subscribers of all stores.
+//! * `notifications`: reports the changes and expiries of keys to this store's subscribers.
 //! * `legacy`: executes commands on strings without units.
 //! * `reply`, `refusal`: replies and errors, in RESP2 or, after `HELLO 3`, RESP3.
 //! * `limits`, `turn`, `connection`, `clients`, `figures` and [`RespServer`]: manage the sockets.
@@ -51,6 +52,7 @@ mod command;
 
 mod pipeline;
 
+mod notifications;
 pub mod pubsub;
 
 mod jobs;
@@ -110,6 +112,7 @@ use limits::{
     CALLS_MAX, CONNECTIONS_MAX, MESSAGE_SLACK_BYTES, ROOM_LOOK_INTERVAL, VERSION_WAIT_MAX,
     WAITS_MAX,
 };
+use notifications::Notifier;
 use perform::Stores;
 use pubsub::Kind;
 use reply::{Protocol, Reply};
@@ -325,6 +328,14 @@ impl RespServer {
         {
             sleep(ROOM_LOOK_INTERVAL).await;
         }
+        let notifier = Notifier {
+            client: self.stores.client.clone(),
+            hub: self.stores.hub.clone(),
+            clock: self.shared.clock.clone(),
+            bytes_max: self.bytes_max,
+            timer_count: self.figures.expiry_timers.clone(),
+        };
+        tasks.spawn("keyspace notifications", notifier.run(stop.clone()).boxed());
         let mut handshakes = FuturesUnordered::new();
         loop {
             tokio::select! {

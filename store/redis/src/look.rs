@@ -49,6 +49,7 @@ pub(super) async fn perform(stores: &Stores, call: Call) -> Outcome {
             .map(|()| Reply::Simple("OK"))
             .map_err(refused),
         Call::Script(call) => stores.library.perform(call, &stores.hub).await,
+        Call::Config(call) => call.perform(stores).await,
         Call::Channels(query) => channels(&stores.hub, query)
             .await
             .map_err(|it| Reply::error(it.to_string())),

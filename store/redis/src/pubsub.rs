@@ -20,14 +20,17 @@
 //! * `frame`, `codec`: what stores send each other.
 //! * `peer`: the queue and the link for one other store.
 //! * `mailbox`, `subscriptions`: this store's subscribers and their unread pushes.
+//! * `listeners`: the subscribers of keyspace notifications.
 //! * `broker`: the protocol. Like the modules above, it does no I/O.
-//! * `hub`, `subscriber`, `links`, `metrics`: the handles of connections, and the task for the links.
+//! * `hub`, `subscriber`, `reloads`, `links`, `metrics`: the handles of connections, and the task for the
+//!   links.
 
 mod limits;
 
 mod codec;
 mod frame;
 
+mod listeners;
 mod mailbox;
 mod peer;
 mod subscriptions;
@@ -37,12 +40,14 @@ mod broker;
 mod hub;
 mod links;
 mod metrics;
+mod reloads;
 mod subscriber;
 
 pub use frame::{BadFrame, Kind, Origin, StoreId};
 pub use hub::Hub;
 pub use limits::{FRAME_BYTES_MAX, Refusal};
 pub use links::Network;
+pub(crate) use listeners::{KEYEVENT, KEYSPACE, Reload, is_notified};
 pub use mailbox::Closed;
 pub use peer::LinkError;
 pub use subscriber::Subscriber;

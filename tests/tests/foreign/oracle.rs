@@ -19,7 +19,7 @@ const COMMANDS: u64 = 20_000;
 const AT_ONCE: usize = 50;
 
 /// A private Redis server in a temporary directory.
-struct Oracle {
+pub(super) struct Oracle {
     process: Child,
     dir: PathBuf,
     address: String,
@@ -27,18 +27,18 @@ struct Oracle {
 
 impl Oracle {
     /// Starts a server on a free port. Returns `None` if `redis-server` is not installed.
-    fn start() -> Option<Oracle> {
+    pub(super) fn start() -> Option<Oracle> {
         let probe = Command::new("redis-server").arg("--version").output();
         if !probe.is_ok_and(|output| output.status.success()) {
             skip("redis-server", "not found; Debian has it in redis-server");
             return None;
         }
-        let name = format!("tinykv-oracle-{}", std::process::id());
-        let dir = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&dir).expect("a directory");
         let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
         let address = free.expect("a free port");
         let port = address.port().to_string();
+        let name = format!("tinykv-oracle-{}-{port}", std::process::id());
+        let dir = std::env::temp_dir().join(name);
+        std::fs::create_dir_all(&dir).expect("a directory");
         let process = Command::new("redis-server")
             .args([
                 "--bind",
@@ -61,7 +61,7 @@ impl Oracle {
         })
     }
 
-    fn connect(&mut self) -> Connection {
+    pub(super) fn connect(&mut self) -> Connection {
         loop {
             match Connection::open(&self.address) {
                 Ok(connection) => return connection,

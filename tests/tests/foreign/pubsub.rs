@@ -185,28 +185,28 @@ fn a_subscriber_that_never_reads_is_closed_alone() {
     assert_reaches(&mut publisher, &mut [&mut reading]);
 }
 
-fn three_stores() -> Cluster {
+pub(super) fn three_stores() -> Cluster {
     within_limit(scenario::start(
         Cluster::new(binary(), 1, 3).expect("a plan"),
     ))
 }
 
-fn connect(cluster: &Cluster, store: usize) -> Connection {
+pub(super) fn connect(cluster: &Cluster, store: usize) -> Connection {
     Connection::open(&cluster.resp()[store]).expect("it listens")
 }
 
-fn call(connection: &mut Connection, line: &str) -> Answer {
+pub(super) fn call(connection: &mut Connection, line: &str) -> Answer {
     let words: Vec<&str> = line.split(' ').collect();
     connection.call(&words).expect("a reply")
 }
 
-fn strings(line: &str) -> Answer {
+pub(super) fn strings(line: &str) -> Answer {
     Answer::Array(line.split_terminator(' ').map(Answer::bulk).collect())
 }
 
 /// Opens a connection with one subscription.
 #[track_caller]
-fn subscribe(cluster: &Cluster, store: usize, line: &str) -> Connection {
+pub(super) fn subscribe(cluster: &Cluster, store: usize, line: &str) -> Connection {
     let mut connection = connect(cluster, store);
     let confirmation = line
         .split(' ')
@@ -220,7 +220,7 @@ fn subscribe(cluster: &Cluster, store: usize, line: &str) -> Connection {
 }
 
 #[track_caller]
-fn assert_push(subscriber: &mut Connection, line: &str) {
+pub(super) fn assert_push(subscriber: &mut Connection, line: &str) {
     assert_eq!(subscriber.read().expect("a push"), strings(line));
 }
 
@@ -236,7 +236,7 @@ fn assert_reaches(publisher: &mut Connection, subscribers: &mut [&mut Connection
 }
 
 /// Returns the number of pushes that arrive before the server closes the connection.
-fn count_until_closed(subscriber: &mut Connection) -> usize {
+pub(super) fn count_until_closed(subscriber: &mut Connection) -> usize {
     let mut count = 0;
     loop {
         match subscriber.read().map_err(|error| error.kind()) {
@@ -248,14 +248,14 @@ fn count_until_closed(subscriber: &mut Connection) -> usize {
 }
 
 /// Waits until a store's metrics have this line.
-fn until_metric(cluster: &Cluster, store: usize, line: &str) {
+pub(super) fn until_metric(cluster: &Cluster, store: usize, line: &str) {
     println!("waiting for {line} on store {store}");
     let address = cluster.address(Node::Store(store));
     let has_line = |page: String| page.lines().any(|it| it == line);
     until(async || http::get(address, "/metrics").await.is_ok_and(has_line));
 }
 
-fn until(mut holds: impl AsyncFnMut() -> bool) {
+pub(super) fn until(mut holds: impl AsyncFnMut() -> bool) {
     within_limit(async {
         let mut poll = tokio::time::interval(Duration::from_millis(50));
         while !holds().await {

@@ -60,6 +60,21 @@ def locks(client, other):
     check(client.getdel("k023"), b"of another", "another's lock")
 
 
+def notifications(client):
+    client.config_set("notify-keyspace-events", "Egx")
+    check(client.config_get("notify-*"), {"notify-keyspace-events": "gxE"}, "the setting")
+    with client.pubsub() as events:
+        events.subscribe("__keyevent@0__:del", "__keyevent@0__:expired")
+        for _ in range(2):
+            check(events.get_message(timeout=PATIENCE)["type"], "subscribe", "a confirmation")
+        client.set("session", "", ex=1000)
+        client.delete("session")
+        client.set("session", "", px=20)
+        for channel in (b"__keyevent@0__:del", b"__keyevent@0__:expired"):
+            message = events.get_message(timeout=PATIENCE)
+            check((message["channel"], message["data"]), (channel, b"session"), "a notification")
+
+
 def cache_of_django(address):
     from django.conf import settings
     from django.core.cache import caches
@@ -82,6 +97,7 @@ def cache_of_django(address):
 
 host, port = sys.argv[1].rsplit(":", 1)
 client, other = (redis.Redis(host=host, port=int(port), socket_timeout=PATIENCE) for _ in range(2))
+notifications(client)
 pipelines(client)
 watches(client, other)
 locks(client, other)

@@ -9,7 +9,10 @@ use super::{PATIENCE, Secured};
 
 /// Further rows of the table in `redis`. They share connections, which saves a handshake for each.
 const TABLE: &[(Rank, &str)] = &[
-    (User, "role, wait 0 0, pubsub numpat, eval return 0"),
+    (
+        User,
+        "role, wait 0 0, pubsub numpat, eval return 0, config get *",
+    ),
     (
         Reader,
         "hget a/h f, hmget a/h f, hgetall a/h, hkeys a/h, hvals a/h, hlen a/h, hexists a/h f, hstrlen a/h f, \
@@ -51,7 +54,8 @@ const TABLE: &[(Rank, &str)] = &[
         "move a/1 1, copy a/1 a/2 db 1, select 1; get a/1; select 0, select 1; keys a/*; select 0, \
          sunionstore a/t b/s, lmove a/l b/l left left, psubscribe a*; punsubscribe, pubsub channels, \
          multi; flushall; exec, multi; set a/1 1; dbsize; exec, eval \"redis.call('get','c/1')\" 0, \
-         eval \"redis.call('keys','*')\" 0",
+         eval \"redis.call('keys','*')\" 0, config set notify-keyspace-events E$, \
+         multi; config set notify-keyspace-events E$; exec, subscribe __keyevent@0__:set; unsubscribe",
     ),
 ];
 
@@ -96,7 +100,49 @@ async fn grants_cover_declared_and_undeclared_keys_and_waiting_clients() {
     let anonymous = Credentials::certificate(secured.tls());
     let answers = exchange(&anonymous, address, "hlen a/h\r\nsubscribe a/c\r\nquit\r\n").await;
     assert_eq!(answers.matches("-NOAUTH").count(), 2, "{answers}");
+    notifications_follow_grants(&secured, address).await;
     revocation_ends_waiting(&secured, address).await;
+}
+
+/// All keys are in one region, so their events keep their order.
+async fn notifications_follow_grants(secured: &Secured, address: &str) {
+    let (reader, admin) = (secured.certificate("reader"), secured.certificate("admin"));
+    let change = async |verb: &str, prefix: &str| {
+        secured
+            .done(&format!("user {verb} reader read --prefix {prefix}"))
+            .await;
+        let request = format!("get {prefix}\r\nquit\r\n");
+        let is_known = async || {
+            exchange(&reader, address, &request)
+                .await
+                .contains("-NOPERM")
+                == (verb == "revoke")
+        };
+        secured.until(verb, is_known).await;
+    };
+    change("grant", "__key").await;
+    change("grant", "a.lent").await;
+    let mut stream = reader.open(address).await.expect("a connection");
+    stream
+        .write_all(b"subscribe __keyevent@0__:set\r\n")
+        .await
+        .expect("write");
+    stream.flush().await.expect("flush");
+    let mut read_through = async |end: &str| {
+        let mut text = String::new();
+        while !text.ends_with(end) {
+            let byte = tokio::time::timeout(PATIENCE, stream.read_u8()).await;
+            text.push(byte.expect("in time").expect("it is open").into());
+        }
+        ["a.lent", "a.secret"].map(|key| text.contains(key))
+    };
+    read_through(":1\r\n").await;
+    let writes = "mset a.lent 1 a.secret 1 a/last 1\r\nquit\r\n";
+    exchange(&admin, address, writes).await;
+    assert_eq!(read_through("a/last").await, [true, false]);
+    change("revoke", "a.lent").await;
+    exchange(&admin, address, writes).await;
+    assert_eq!(read_through("a/last").await, [false, false]);
 }
 
 async fn revocation_ends_waiting(secured: &Secured, address: &str) {

@@ -12,6 +12,7 @@ use super::legacy::{Form, Queue};
 use super::{ChannelQuery, Job, Watched};
 use crate::keyspace::Keyspace;
 use crate::library::ScriptCall;
+use crate::notifications::ConfigCall;
 
 /// A request to the stores. Its keys are raw keys, and all lengths are already validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +72,8 @@ pub(crate) enum Call {
     },
     /// Manages the stored scripts.
     Script(ScriptCall),
+    /// Reads or changes the setting of keyspace notifications.
+    Config(ConfigCall),
     /// Asks all stores about their subscriptions.
     Channels(ChannelQuery),
     /// Executes a job.
@@ -232,6 +235,7 @@ impl Call {
             | Call::CountBehind(_)
             | Call::Keys(..)
             | Call::Script(_)
+            | Call::Config(_)
             | Call::Channels(_)
             | Call::Job(_)
             | Call::RandomKey(_)

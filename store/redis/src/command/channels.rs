@@ -76,6 +76,15 @@ pub(super) fn pubsub(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
     Ok(Action::Call(Call::Channels(query)))
 }
 
+/// Returns the kind and the names of a command that starts subscriptions.
+pub(crate) fn subscription_of(words: &[Bytes]) -> Option<(Kind, &[Bytes])> {
+    let (name, names) = words.split_first()?;
+    let command = SUBSCRIBE
+        .iter()
+        .find(|it| name.eq_ignore_ascii_case(it.as_bytes()))?;
+    Some((kind(command), names))
+}
+
 /// Refuses a command that a subscriber may not send in RESP2.
 pub(super) fn check_listening(name: &str, session: &Session) -> Result<(), Reply> {
     let allowed = [SUBSCRIBE, UNSUBSCRIBE, ["ping", "quit", "reset"]];

@@ -1,13 +1,10 @@
 //! Server commands, which report on the store.
 
-use tinykv_keys::Database;
 use tinykv_process::settings::VERSION;
-use tinykv_types::glob;
 
-use super::{Action, Arguments, Call, Mode, Plan, Reply, Session};
+use super::{Action, Arguments, Call, Plan, Reply, Session};
 use crate::Multi;
 use crate::limits::CONNECTIONS_MAX;
-use crate::splitter::ARGUMENT_BYTES_MAX;
 
 /// The server name reported by `HELLO`.
 pub(super) const SERVER: &str = "tinykv";
@@ -21,11 +18,11 @@ pub(super) fn dbsize(_: &Arguments<'_>, session: &mut Session) -> Plan {
 }
 
 pub(super) fn role(_: &Arguments<'_>, _: &mut Session) -> Plan {
-    answer(Reply::Array(vec![
+    Ok(Action::Answer(Reply::Array(vec![
         Reply::text("master"),
         Reply::Integer(0),
         Reply::Array(Vec::new()),
-    ]))
+    ])))
 }
 
 pub(super) fn wait(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
@@ -185,51 +182,4 @@ impl Facts {
             ("Cluster", fixed(&[("cluster_enabled", "0")])),
         ]
     }
-}
-
-pub(super) fn config(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    match (arguments.subcommand().as_str(), &arguments.words[1..]) {
-        ("get", []) => Err(Reply::error(
-            "wrong number of arguments for 'config|get' command",
-        )),
-        ("get", patterns) => {
-            let settings = settings(session.mode).into_iter().filter(|(name, _)| {
-                patterns
-                    .iter()
-                    .any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
-            });
-            let settings = settings.map(|(name, value)| (name, Reply::text(value)));
-            answer(Reply::Map(settings.collect()))
-        }
-        ("set" | "rewrite" | "resetstat", _) => Err(Reply::error(
-            "settings cannot be changed here; they are flags of the process: tinykv-store --help",
-        )),
-        _ => Err(arguments.unknown_subcommand()),
-    }
-}
-
-/// Returns the Redis settings that are meaningful for this server.
-fn settings(mode: Mode) -> [(&'static str, String); 10] {
-    let databases = if mode == Mode::Legacy {
-        1
-    } else {
-        Database::COUNT
-    };
-    [
-        // Every write is durable on a majority before it is acknowledged.
-        ("appendonly", "yes".to_owned()),
-        ("appendfsync", "always".to_owned()),
-        ("save", String::new()),
-        ("databases", databases.to_string()),
-        ("notify-keyspace-events", String::new()),
-        ("maxclients", CONNECTIONS_MAX.to_string()),
-        ("maxmemory", "0".to_owned()),
-        ("maxmemory-policy", "noeviction".to_owned()),
-        ("timeout", "0".to_owned()),
-        ("proto-max-bulk-len", ARGUMENT_BYTES_MAX.to_string()),
-    ]
-}
-
-fn answer(reply: Reply) -> Plan {
-    Ok(Action::Answer(reply))
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Arguments, Plan, Reply, Session, wrong_arity};
-use super::{channels, commands, connection, keys, scripting, server, transaction};
+use super::{channels, commands, config, connection, keys, scripting, server, transaction};
 
 /// The name under which the metrics count unknown commands.
 pub(crate) const UNKNOWN: &str = "unknown";
@@ -157,6 +157,6 @@ pub(super) const ALWAYS: &[Spec] = table! {
         "time" 1 CONNECTION NO_KEY server::time, "Returns this store's current time";
         "info" -1 CONNECTION NO_KEY server::info, "Returns information and statistics about this store";
         "command" -1 CONNECTION NO_KEY commands::command, "Returns information about the supported commands";
-        "config" -2 CONNECTION NO_KEY server::config, "Returns the supported Redis settings (GET only)";
+        "config" -2 CONNECTION NO_KEY config::config, "Returns the supported Redis settings, and sets notify-keyspace-events";
     }
 };

@@ -99,7 +99,9 @@ impl Connection<'_> {
         let changes_connection = command::changes_connection(&words[0]);
         let must_wait = changes_connection
             && self.session.mode != Mode::Legacy
-            && (self.pipeline.len() > 0 || self.needs_greeting(&words));
+            && (self.pipeline.len() > 0
+                || self.needs_greeting(&words)
+                || self.awaits_notifications(&words));
         if must_wait || self.session.unsettled.is_some() {
             self.held = defer(words);
         } else if changes_connection && self.session.may_log_in() && access::claim(&words).is_some()

@@ -6,18 +6,32 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 
 use super::Connection;
-use crate::access;
-use crate::pubsub::Kind;
+use crate::pubsub::{Kind, is_notified};
 use crate::reply::Reply;
+use crate::{access, command};
 
 const KINDS: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
 
 impl Connection<'_> {
+    /// Returns whether a command subscribes to keyspace notifications, and must wait until the store can
+    /// deliver them.
+    pub(super) fn awaits_notifications(&mut self, words: &[Bytes]) -> bool {
+        command::subscription_of(words).is_some_and(|(kind, names)| {
+            names.iter().any(|name| is_notified(kind, name))
+                && !(self.session.is_queueing() || self.session.is_lost)
+                && access::check_subscription(kind, names, &self.caller).is_ok()
+                && self.subscriber.listen(&self.caller).is_none()
+        })
+    }
+
     pub(super) fn subscribe(&mut self, command: &str, kind: Kind, names: &[Bytes]) {
         if let Err(denial) = access::check_subscription(kind, names, &self.caller) {
-            return self.refuse(command, denial);
-        }
-        if let Err(refusal) = self.subscriber.subscribe(kind, names) {
+            self.refuse(command, denial);
+        } else if names.iter().any(|name| is_notified(kind, name))
+            && let Some(Err(refusal)) = self.subscriber.listen(&self.caller)
+        {
+            self.pipeline.push_answer(refusal, None);
+        } else if let Err(refusal) = self.subscriber.subscribe(kind, names) {
             self.pipeline
                 .push_answer(Reply::error(refusal.to_string()), None);
         }
@@ -27,6 +41,7 @@ impl Connection<'_> {
 
     /// Updates the session and `CLIENT LIST` after a change of the connection's state.
     pub(super) fn announce(&mut self) {
+        self.subscriber.update_listener(&self.caller);
         self.session.subscriptions = KINDS.map(|kind| self.subscriber.count(kind));
         self.server.shared.clients.update(&self.session);
     }

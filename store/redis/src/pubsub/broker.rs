@@ -210,6 +210,13 @@ impl Broker {
         match request {
             Request::Greet | Request::FlushScripts => Answer::Done,
             Request::Publish(message) => Answer::Recipients(subscriptions.deliver(message)),
+            Request::Reload => {
+                subscriptions.listeners.on_change();
+                self.execute(&Request::CountOutdated)
+            }
+            Request::CountOutdated => {
+                Answer::Recipients(subscriptions.listeners.is_outdated().into())
+            }
             Request::List(kind, pattern) => subscriptions.list(*kind, pattern.as_ref()),
             Request::Count(kind, names) => {
                 let count = |name: &bytes::Bytes| subscriptions.subscriber_count(*kind, name);

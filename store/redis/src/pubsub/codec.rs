@@ -77,6 +77,8 @@ impl Field for Request {
                 names.write(out);
             }
             Request::FlushScripts => out.put_u8(6),
+            Request::Reload => out.put_u8(7),
+            Request::CountOutdated => out.put_u8(8),
         }
     }
 
@@ -92,6 +94,8 @@ impl Field for Request {
             4 => Request::List(Kind::read(input)?, Some(Bytes::read(input)?)),
             5 => Request::Count(Kind::read(input)?, Vec::read(input)?),
             6 => Request::FlushScripts,
+            7 => Request::Reload,
+            8 => Request::CountOutdated,
             _ => return None,
         })
     }

@@ -70,6 +70,10 @@ pub(super) enum Request {
     Count(Kind, Vec<Bytes>),
     /// Empties the cache of scripts.
     FlushScripts,
+    /// Reports that `notify-keyspace-events` has changed. It is answered like `CountOutdated`.
+    Reload,
+    /// Counts the stores that have yet to apply that change.
+    CountOutdated,
 }
 
 /// The answer of one store to a request, or the sum of several.
@@ -77,7 +81,7 @@ pub(super) enum Request {
 pub(super) enum Answer {
     /// There is nothing to report.
     Done,
-    /// The number of subscriptions that received a message.
+    /// The number of subscriptions that received a message, or of outdated stores.
     Recipients(u64),
     /// The listed names, in ascending order.
     Names(Vec<Bytes>),
@@ -92,10 +96,15 @@ impl Kind {
 }
 
 impl Request {
+    /// Returns whether a store must get the request however long it was silent. The last of a kind suffices.
+    pub(super) fn is_lasting(&self) -> bool {
+        matches!(self, Request::FlushScripts | Request::Reload)
+    }
+
     /// Returns the approximate memory of the request, which exceeds its encoded size.
     pub(super) fn bytes(&self) -> usize {
         let contents = match self {
-            Request::Greet | Request::FlushScripts => 0,
+            Request::Greet | Request::FlushScripts | Request::Reload | Request::CountOutdated => 0,
             Request::Publish(message) => message.channel.len() + message.payload.len(),
             Request::List(_, pattern) => pattern.as_ref().map_or(0, Bytes::len),
             Request::Count(_, names) => names.iter().map(listed_bytes).sum(),

@@ -31,6 +31,8 @@ struct Shared {
     state: Mutex<State>,
     /// Signals that a batch may be due.
     work: Notify,
+    /// Signals that the listeners may need a reload.
+    reload: Notify,
     /// Whether the other stores have been greeted.
     is_ready: AtomicBool,
     flush_scripts: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -54,6 +56,7 @@ impl Hub {
                 wakers: BTreeMap::new(),
             }),
             work: Notify::new(),
+            reload: Notify::new(),
             is_ready: AtomicBool::new(false),
             flush_scripts: OnceLock::new(),
         }))
@@ -153,6 +156,11 @@ impl Hub {
         self.0.work.notified().await;
     }
 
+    /// Waits until the listeners may need a reload.
+    pub(super) async fn reload_requested(&self) {
+        self.0.reload.notified().await;
+    }
+
     /// Calls `action` under the lock, and then wakes the callers and subscribers that it concerned.
     pub(super) fn with<T>(&self, action: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.0.state.lock();
@@ -166,7 +174,11 @@ impl Hub {
         while let Some((ticket, answer)) = state.broker.next_answer() {
             answers.extend(state.callers.remove(&ticket).map(|it| (it, answer)));
         }
+        let needs_reload = state.broker.subscriptions.listeners.needs_reload();
         drop(state);
+        if needs_reload {
+            self.0.reload.notify_one();
+        }
         wakers.into_iter().for_each(Waker::wake);
         for (caller, answer) in answers {
             // The caller's connection may have closed.
@@ -175,7 +187,8 @@ impl Hub {
         result
     }
 
-    fn submit<T>(
+    /// Sends a request to all stores, and passes the sum of their answers to `finish`.
+    pub(super) fn submit<T>(
         &self,
         request: &Request,
         finish: impl FnOnce(Answer) -> T + Send + 'static,

@@ -22,7 +22,7 @@ const SLOTS_KEPT: usize = 16;
 /// The reason a subscriber's connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Closed {
-    /// The store has missed messages of another store.
+    /// The store has missed messages of another store, or keyspace events.
     #[error("the store has missed published messages")]
     Gap,
     /// The subscriber has too many unread pushes.

@@ -114,7 +114,7 @@ impl Peer {
     }
 
     pub(super) fn push(&mut self, ticket: Ticket, request: &Request) {
-        if self.is_responsive() || matches!(request, Request::Publish(_) | Request::FlushScripts) {
+        if self.is_responsive() || matches!(request, Request::Publish(_)) || request.is_lasting() {
             self.bytes += request.bytes();
             self.queue.push_back((ticket, request.clone()));
             self.enforce_limit();
@@ -247,16 +247,19 @@ impl Peer {
         }
     }
 
-    /// Empties the queue, apart from the last flush of scripts, and schedules the report of the gap.
+    /// Empties the queue, apart from the lasting requests, and schedules the report of the gap.
     fn drop_queue(&mut self) {
-        let dropped = std::iter::from_fn(|| self.pop());
-        let flush = dropped
-            .filter(|(_, it)| *it == Request::FlushScripts)
-            .last();
+        let mut kept = VecDeque::new();
+        while let Some((ticket, request)) = self.pop() {
+            if request.is_lasting() {
+                kept.retain(|(_, earlier)| *earlier != request);
+                kept.push_back((ticket, request));
+            }
+        }
         self.queue = VecDeque::new();
         if self.health != Health::Unsupported {
-            self.bytes = flush.as_ref().map_or(0, |(_, request)| request.bytes());
-            self.queue.extend(flush);
+            self.bytes = kept.iter().map(|(_, request)| request.bytes()).sum();
+            self.queue = kept;
             self.needs_probe = true;
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
+use tinykv_process::security::Session;
 use tinykv_types::reply::Protocol;
 
 use super::frame::Kind;
@@ -11,6 +12,7 @@ use super::hub::Hub;
 use super::limits::Refusal;
 use super::mailbox::Closed;
 use super::subscriptions::{SubscriberId, Subscriptions};
+use crate::reply::Reply;
 
 /// The subscriptions and unread pushes of one connection. It neither allocates nor locks before its
 /// first subscription command. Dropping it ends the subscriptions.
@@ -24,6 +26,8 @@ pub struct Subscriber {
     /// The number of subscriptions after the last call, by [`Kind`].
     counts: [usize; 3],
     may_reply: bool,
+    /// Whether the result of [`Subscriber::listen`] has yet to be reported.
+    awaits_admission: bool,
 }
 
 impl Hub {
@@ -34,6 +38,7 @@ impl Hub {
             id: None,
             counts: [0; 3],
             may_reply: true,
+            awaits_admission: false,
         }
     }
 }
@@ -45,6 +50,27 @@ impl Subscriber {
     /// The limit that would be exceeded. No name is subscribed to then.
     pub fn subscribe(&mut self, kind: Kind, names: &[Bytes]) -> Result<(), Refusal> {
         self.update(|all, id| all.subscribe(id, kind, names))
+    }
+
+    /// Prepares a subscription to keyspace notifications. Returns `None` until the store has reloaded, which
+    /// [`Subscriber::poll`] reports.
+    pub(crate) fn listen(&mut self, caller: &Session) -> Option<Result<(), Reply>> {
+        let admission = self.update(|all, id| {
+            all.listeners.put(id, caller.clone());
+            all.listeners.admission(id)
+        });
+        self.awaits_admission = admission.is_none();
+        admission
+    }
+
+    /// Updates a listener's identity, or stops listening if no subscription needs it.
+    pub(crate) fn update_listener(&mut self, caller: &Session) {
+        if self.id.is_some() {
+            self.update(|all, id| match all.get(id).notified {
+                0 => all.listeners.remove(id),
+                _ => all.listeners.put(id, caller.clone()),
+            });
+        }
     }
 
     /// Ends the subscriptions to the names, or all of this kind if `names` is empty, and queues the
@@ -94,7 +120,7 @@ impl Subscriber {
         self.may_reply
     }
 
-    /// Waits until the subscriber is closed or, if `wants_pushes` is set, has something to drain.
+    /// Waits until the subscriber is closed or admitted or, if `wants_pushes` is set, has something to drain.
     ///
     /// # Errors
     /// The reason to drop the connection without further output.
@@ -107,9 +133,14 @@ impl Subscriber {
             return Poll::Pending;
         };
         self.hub.with(|state| {
-            let entry = state.broker.subscriptions.get(id);
+            let all = &state.broker.subscriptions;
+            let entry = all.get(id);
             match entry.closed {
                 Some(reason) => Poll::Ready(Err(reason)),
+                None if self.awaits_admission && all.listeners.admission(id).is_some() => {
+                    self.awaits_admission = false;
+                    Poll::Ready(Ok(()))
+                }
                 None if wants_pushes && !entry.mailbox.is_empty() => Poll::Ready(Ok(())),
                 None => {
                     state.wakers.insert(id, context.waker().clone());

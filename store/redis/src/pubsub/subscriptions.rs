@@ -12,7 +12,9 @@ use super::limits::{
     LISTING_BYTES_MAX, MAILBOX_BYTES_MAX, MATCH_STEPS_MAX, NAME_BYTES_MAX, PATTERNS_MAX, Refusal,
     SUBSCRIPTIONS_MAX, UNREAD_BYTES_MIN,
 };
+use super::listeners::{Listeners, Reload, is_notified};
 use super::mailbox::{Closed, Mailbox, Push};
+use crate::reply::Reply;
 
 /// The memory of a subscription apart from its name.
 const SUBSCRIPTION_COST_BYTES: usize = 256;
@@ -26,6 +28,7 @@ pub(super) struct SubscriberId(u64);
 pub(super) struct Subscriptions {
     subscribers: BTreeMap<SubscriberId, Entry>,
     last_id: SubscriberId,
+    pub(super) listeners: Listeners,
     /// The subscribers of each name, by [`Kind`]. No set is empty.
     names: [BTreeMap<Bytes, BTreeSet<SubscriberId>>; 3],
     /// The memory of all subscriptions.
@@ -34,7 +37,7 @@ pub(super) struct Subscriptions {
     unread_bytes: usize,
     /// The limit for each of the two.
     bytes_max: usize,
-    /// The subscribers that were closed, or whose mailbox is no longer empty.
+    /// The subscribers that were closed or admitted, or whose mailbox is no longer empty.
     woken: Vec<SubscriberId>,
     /// The number of subscribers closed so far, by [`Closed`].
     closed: [u64; 3],
@@ -45,6 +48,8 @@ pub(super) struct Subscriptions {
 pub(super) struct Entry {
     /// Its subscriptions, by [`Kind`].
     pub(super) names: [BTreeSet<Bytes>; 3],
+    /// The number of them that could receive a keyspace notification.
+    pub(super) notified: usize,
     pub(super) mailbox: Mailbox,
     /// Once this is set, the subscriber has no subscriptions and gets no pushes.
     pub(super) closed: Option<Closed>,
@@ -93,6 +98,7 @@ impl Subscriptions {
             // A copy does not keep the command's buffer alive.
             let copy = Bytes::copy_from_slice(name);
             if entry.closed.is_none() && entry.names[kind as usize].insert(copy.clone()) {
+                entry.notified += usize::from(is_notified(kind, name));
                 self.name_bytes += subscription_bytes(name);
                 self.names[kind as usize]
                     .entry(copy)
@@ -142,9 +148,24 @@ impl Subscriptions {
     pub(super) fn deliver(&mut self, message: &Message) -> u64 {
         let (channel, payload) = (&message.channel, &message.payload);
         if message.is_sharded {
-            return self.push(Kind::Shard, channel, &[b"smessage", channel, payload]);
+            return self.push(Kind::Shard, channel, &[b"smessage", channel, payload], None);
         }
-        let mut count = self.push(Kind::Channel, channel, &[b"message", channel, payload]);
+        self.deliver_unsharded(channel, payload, None)
+    }
+
+    /// Like [`Subscriptions::deliver`]. A message about a raw key reaches only the listeners that may read it.
+    pub(super) fn deliver_unsharded(
+        &mut self,
+        channel: &[u8],
+        payload: &[u8],
+        about: Option<&[u8]>,
+    ) -> u64 {
+        let mut count = self.push(
+            Kind::Channel,
+            channel,
+            &[b"message", channel, payload],
+            about,
+        );
         let (mut matching, mut slow, mut steps) = (Vec::new(), Vec::new(), MATCH_STEPS_MAX);
         for (pattern, subscribers) in &self.names[Kind::Pattern as usize] {
             match matches_within(pattern, channel, &mut steps) {
@@ -160,6 +181,7 @@ impl Subscriptions {
                 Kind::Pattern,
                 pattern,
                 &[b"pmessage", pattern, channel, payload],
+                about,
             );
         }
         count
@@ -171,6 +193,18 @@ impl Subscriptions {
         for id in subscribed.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.close(id, Closed::Gap);
         }
+    }
+
+    /// Closes every connection that expects keyspace notifications.
+    pub(super) fn close_listeners(&mut self) {
+        for id in self.listeners.admitted() {
+            self.close(id, Closed::Gap);
+        }
+    }
+
+    pub(super) fn finish_reload(&mut self, reload: Reload, result: &Result<(), Reply>) {
+        self.woken
+            .extend(self.listeners.finish_reload(reload, result));
     }
 
     /// Lists the names that have subscribers and match the pattern.
@@ -253,12 +287,15 @@ impl Subscriptions {
     }
 
     /// Queues a push for the subscribers of a name, and returns their number.
-    fn push(&mut self, kind: Kind, name: &[u8], strings: &[&[u8]]) -> u64 {
+    fn push(&mut self, kind: Kind, name: &[u8], strings: &[&[u8]], about: Option<&[u8]>) -> u64 {
         let Some(subscribers) = self.names[kind as usize].get(name) else {
             return 0;
         };
         let (push, count, mut is_full) = (Push::message(strings), subscribers.len(), false);
         for id in subscribers {
+            if about.is_some_and(|raw_key| !self.listeners.may_read(*id, raw_key)) {
+                continue;
+            }
             let mailbox = &mut entry(&mut self.subscribers, *id).mailbox;
             self.woken.extend(mailbox.is_empty().then_some(*id));
             mailbox.push(&push, &mut self.unread_bytes);
@@ -298,6 +335,7 @@ impl Subscriptions {
 
     fn clear(&mut self, id: SubscriberId) {
         self.reset(id);
+        self.listeners.remove(id);
         let mailbox = &mut entry(&mut self.subscribers, id).mailbox;
         mailbox.clear(&mut self.unread_bytes);
     }
@@ -309,6 +347,7 @@ impl Subscriptions {
         if subscribers.is_empty() {
             names.remove(name);
         }
+        entry(&mut self.subscribers, id).notified -= usize::from(is_notified(kind, name));
         self.name_bytes -= subscription_bytes(name);
     }
 }

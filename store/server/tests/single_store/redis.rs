@@ -263,7 +263,12 @@ async fn open_transactions_and_watches_outlast_the_raise_to_version_6() {
         let setting = Setting::new().await;
         setting.placement.0.version.store(5, Ordering::Relaxed);
         let mut redis = Redis::start_in(setting).await;
-        for command in ["LPUSH l x", "SUBSCRIBE c", "EVAL return 0"] {
+        for command in [
+            "LPUSH l x",
+            "SUBSCRIBE c",
+            "EVAL return 0",
+            "CONFIG SET notify-keyspace-events Egx",
+        ] {
             redis.refuses(command, "config set cluster_version 6").await;
         }
         redis.refuses("SELECT 1", "DB index is out of range").await;

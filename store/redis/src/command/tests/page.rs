@@ -24,7 +24,7 @@ const DIFFERENCES: &str = "
 | `UNDETERMINED` | this error means that the write may or may not be applied. A plain `SET` or `MSET` can return it when a leader changes; other commands on keys are retried for at least 10 s first |
 | pipelines | plain `SET`, `MSET` and reads of strings on different keys may take effect in any order |
 | blocking pops | keys of several regions are tried region by region, so a later key can win a race. A client that has closed its side of the connection pops nothing. Beyond 2,048 waits on one store, further clients poll once a second |
-| `MULTI` | atomic, even [across regions](redis.md#keys-in-several-regions). It has a [size limit](configuration.md#requests), and rejects `AUTH`, `HELLO` and subscriptions. A flush cuts the transaction in two. `SCAN`, `INFO`, `PUBSUB` and `SCRIPT` run after the commit |
+| `MULTI` | atomic, even [across regions](redis.md#keys-in-several-regions). It has a [size limit](configuration.md#requests), and rejects `AUTH`, `HELLO` and subscriptions. A flush cuts the transaction in two. `SCAN`, `INFO`, `CONFIG`, `PUBSUB` and `SCRIPT` run after the commit |
 | `KEYS`, `DBSIZE`, `RANDOMKEY` | not isolated from other clients. In a script or in a transaction that writes, they fail if the matching keys take more than about 16 MiB |
 | `WATCH` | a string that was changed and changed back, or a key that was created and removed, counts as unchanged |
 | `EVAL` | caches its script on the connected store only |

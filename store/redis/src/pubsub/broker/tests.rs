@@ -133,6 +133,8 @@ fn damaged_and_misdirected_frames_are_rejected() {
     frame.items.extend([
         Request::Greet,
         Request::FlushScripts,
+        Request::Reload,
+        Request::CountOutdated,
         Request::List(Kind::Channel, None),
         Request::List(Kind::Pattern, Some(CHANNEL)),
         Request::Count(Kind::Shard, vec![CHANNEL]),
