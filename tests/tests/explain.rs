@@ -6,6 +6,7 @@ mod calls;
 mod dashboard;
 mod reasons;
 mod transcript;
+mod watch;
 
 use std::time::Duration;
 

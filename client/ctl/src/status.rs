@@ -1,6 +1,7 @@
 //! Fetches the placement driver's cluster overview and converts it to printable values.
 
 mod backups;
+pub(crate) mod feeds;
 
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use tinykv_client::Address;
 use tinykv_client::placement::{CallError, Link};
+use tinykv_placement::feeds::Feeds;
 use tinykv_placement::problems::{self, Problem};
 use tinykv_proto::placement::{
     OperatorStatus, OverviewRequest, OverviewResponse, RegionStatus, StoreStatus,
@@ -51,6 +53,8 @@ pub(crate) struct Overview {
     pub(crate) regions_without_majority: u64,
     pub(crate) operators: Vec<Operator>,
     pub(crate) backups: Backups,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) feeds: Option<Feeds>,
     #[serde(skip)]
     pub(crate) region_list: Vec<Region>,
 }
@@ -262,6 +266,7 @@ impl Overview {
             regions_without_majority: answer.regions_without_majority,
             operators: answer.operators.iter().map(Operator::of).collect(),
             backups: Backups::of(answer.backups.clone()),
+            feeds: Feeds::of(answer),
             region_list,
         }
     }

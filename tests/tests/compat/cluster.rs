@@ -39,6 +39,9 @@ async fn opens(version: &Path) -> Result<(), String> {
         let sample = version.with_file_name("backups/2");
         let told = cluster.ctl(&["restore", &sample.to_string_lossy()]).stderr;
         assert!(String::from_utf8_lossy(&told).contains("need cluster version 6"));
+        cluster.done(&["watch", "key", "--limit", "0"]);
+        cluster.refused("watch key --values", "cluster_version 6");
+        cluster.refused("config set watch_keep_ms 0", "cluster_version 6");
     }
     compare(&cluster, &expected)?;
 

@@ -12,7 +12,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 use opentelemetry_proto::tonic::trace::v1::Span;
 use tinykv_client::Bytes;
 use tinykv_cluster::operator::split;
-use tinykv_cluster::{Node, health, http};
+use tinykv_cluster::{Cluster, Node, health, http};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -111,7 +111,18 @@ async fn the_id_in_an_error_leads_to_the_slow_log_and_to_a_trace() {
 
 #[tokio::test]
 async fn a_watcher_sees_each_write_once_through_a_split_and_a_crash() {
+    watch_through_a_split_and_a_crash(planned(1, 3)).await;
+}
+
+#[tokio::test]
+async fn a_watcher_without_feeds_also_sees_each_write_once() {
     let mut cluster = planned(1, 3);
+    cluster.start(Node::Placement(0)).expect("started");
+    cluster.until(&["config", "set", "watch_keep_ms", "0"], |_| true);
+    watch_through_a_split_and_a_crash(cluster).await;
+}
+
+async fn watch_through_a_split_and_a_crash(mut cluster: Cluster) {
     cluster.start_stores(3);
     let client = client(&cluster);
     client.put("w/before", "unseen").await.expect("written");

@@ -40,6 +40,10 @@ async function drive(page) {
   await shows("#fills", "needs 15 minutes");
   assert.equal(await page.locator("img").count(), 0);
   await tell("measure");
+  assert(await page.isHidden("#feeds"));
+  await tell("watch");
+  await shows("#feed-totals", /per region[1-9].*lag\d.*journal[1-9]/);
+  await shows("#journals", /Store \d+ \d+ watcher.* in regions? \d+/);
   await shoot("healthy");
   const paint = await page.evaluate(() => performance.getEntriesByName("first-contentful-paint")[0]?.startTime);
   await tell(`first paint after ${Math.round(paint)} ms, live after ${Math.round(live)} ms`);

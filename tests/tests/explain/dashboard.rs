@@ -16,7 +16,7 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 
-use super::{PATIENCE, client, planned, size};
+use super::{PATIENCE, client, ctl, planned, size};
 
 /// The first key of the busiest region.
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
@@ -86,12 +86,17 @@ async fn the_page_answers_an_operators_questions() {
         BufReader::new(browser.stdout.take().expect("piped")).lines(),
         browser.stdin.take().expect("piped"),
     );
+    let mut watchers = Vec::new();
     while let Some(line) = lines.next_line().await.expect("text") {
         match line.as_str() {
             "measure" => println!(
                 "all members: {without:.2} % of a core without the page, {:.2} with it",
                 percent_of_a_core(&cluster).await
             ),
+            "watch" => {
+                let mut watch = ctl(&cluster, "watch a --to p");
+                watchers.push(watch.stdout(Stdio::null()).spawn().expect("it starts"));
+            }
             "kill a store" => cluster.kill(Node::Store(0)).expect("killed"),
             "kill the leader" => {
                 (1..3).for_each(|at| cluster.kill(Node::Placement(at)).expect("killed"))

@@ -1,7 +1,7 @@
 use tinykv_proto::placement::{OverviewResponse, RegionStatus, Settings, StoreStatus};
 use tinykv_proto::{metapb, pdpb};
 
-use super::{Overview, region};
+use super::{Overview, feeds, region};
 
 fn store(id: u64, state: &str, silent_ms: Option<u64>) -> StoreStatus {
     StoreStatus {
@@ -151,5 +151,37 @@ fn a_member_that_does_not_answer_is_a_problem() {
     assert_eq!(
         overview.problems,
         ["placement member p does not answer (refused)"]
+    );
+}
+
+#[test]
+fn feeds_are_summed_over_the_stores_that_have_some() {
+    let mut stores: Vec<_> = (1..=3).map(|id| store(id, "up", Some(10))).collect();
+    assert!(Overview::of(&answer(stores.clone(), 6, 6)).feeds.is_none());
+    for (store, lag_ms) in stores.iter_mut().zip([40, 61_000]) {
+        store.feeds = Some(pdpb::FeedStats {
+            regions: 20,
+            region_ids: (1..=16).collect(),
+            journal_bytes: 1_024,
+            oldest_ms: 90_000,
+            watchers: 3,
+            lag_ms,
+        });
+    }
+    let all = Overview::of(&answer(stores, 6, 6)).feeds.expect("feeds");
+    assert_eq!(
+        feeds::summary(&all),
+        "change feeds: 2.0 KiB of journals in 40 regions; 6 watchers (counted per region); lag: 1m 1s"
+    );
+    assert_eq!(
+        feeds::row(&all.stores[0]),
+        [
+            "1",
+            "3",
+            "40ms",
+            "1.0 KiB",
+            "1m 30s",
+            "1 2 3 4 5 and 15 more"
+        ]
     );
 }

@@ -105,6 +105,10 @@ fn print(overview: &Overview) {
     crate::command::cluster::member::print(Output::Table, &overview.members);
     output::line("");
     crate::command::cluster::store::print(Output::Table, &overview.stores);
+    if let Some(feeds) = &overview.feeds {
+        output::line("");
+        crate::status::feeds::print(feeds);
+    }
     if !overview.operators.is_empty() {
         output::line("");
         let (shown, rest) = overview

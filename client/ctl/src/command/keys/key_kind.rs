@@ -1,4 +1,4 @@
-//! The flags with which `import` and `export` choose between raw and transactional keys.
+//! The flags with which `import`, `export` and `watch` choose between raw and transactional keys.
 
 use tinykv_client::{TransactionClient, TransactionError};
 

@@ -1,30 +1,33 @@
-//! `watch`: subscribes to all stores and prints each log entry once, when it is first reported.
+//! `watch`: prints the changes of a range of keys.
+//!
+//! It reads the range's change feed. On a cluster without feeds, a watch that needs none of their
+//! abilities subscribes to the stores instead.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod event;
+mod feed;
+mod position_file;
+mod stdout;
+mod subscription;
+
+use std::path::PathBuf;
 use std::time::Duration;
 
-use futures::future::join_all;
-use futures::stream::{self, LocalBoxStream, SelectAll, StreamExt};
-use serde_json::json;
-use tinykv_proto::store::changes_client::ChangesClient;
-use tinykv_proto::store::{AppliedEntry, KeyChange, WatchRequest, WatchResponse};
-use tonic::{Code, Status, Streaming};
+use bytes::Bytes;
+use tinykv_client::watch::{self, Position, WatchError};
+use tinykv_placement::state::FEEDS_FROM;
 
-use super::data::{prefix_end, value_text};
+use super::data::prefix_end;
+use super::key_kind::KeyKind;
 use crate::failure::Failure;
-use crate::global::Global;
+use crate::global::{Global, seconds};
 use crate::output;
-use crate::processes::{self, Process};
-use crate::records::WrittenRecord;
 use crate::status::overview;
 use crate::text::escaped;
-
-/// Polling interval for new and restarted stores.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+use feed::{Client, Feed};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Writes to the same key are printed in order. Expirations and transactional keys are not shown. \
+    after_help = "Writes to the same key are printed in order. Expirations are not shown. \
 A write to a Redis collection is shown as CHANGE, with its type instead of a value."
 )]
 pub(crate) struct Watch {
@@ -33,174 +36,123 @@ pub(crate) struct Watch {
     /// Watch all keys with this prefix
     #[arg(long)]
     prefix: bool,
-    /// Exit after N writes
+    /// Watch the keys from KEY to END, exclusive; an empty END means no end
+    #[arg(long, value_name = "END", conflicts_with = "prefix")]
+    to: Option<String>,
+    /// Also print the current value of each key
+    #[arg(long)]
+    values: bool,
+    /// Save the position in FILE, and resume from there if FILE exists
+    #[arg(long, value_name = "FILE")]
+    position_file: Option<PathBuf>,
+    /// Exit after N writes; with --position-file, keys that were written together are all printed
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
-}
-
-enum Heard {
-    /// The current list of stores.
-    Stores(Vec<Process>),
-    Entries(Vec<AppliedEntry>),
-    /// A store's stream ended or could not be opened.
-    Lost(Box<Process>, Option<Status>),
+    #[command(flatten)]
+    kind: KeyKind,
+    /// With --txn, print at this interval a timestamp up to which all commits have been printed
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, requires = "txn")]
+    resolved_every: Option<Duration>,
 }
 
 impl Watch {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let (start_key, link) = (global.key(&self.key)?, global.link());
-        let end_key = if self.prefix {
-            prefix_end(&start_key)
-        } else {
-            [&start_key[..], &[0]].concat().into()
+        let range = self.range(global)?;
+        let saved = match &self.position_file {
+            Some(path) => position_file::read(path, &range, &self.kind)?,
+            None => None,
         };
-        let request = &WatchRequest { start_key, end_key };
-        let stores = async || {
-            let all = processes::all(
-                &overview(&link).await?,
-                &global.credentials,
-                global.call_timeout(),
-            );
-            Ok::<Vec<_>, Failure>(all.into_iter().filter(|it| it.store.is_some()).collect())
-        };
-        let (mut streams, mut followed, mut printed) =
-            (SelectAll::new(), BTreeSet::new(), BTreeMap::new());
-        let mut is_new = |entry: &AppliedEntry| {
-            let last = printed.entry(entry.region_id).or_insert(0);
-            std::mem::replace(last, entry.index.max(*last)) < entry.index
-        };
-        let first = stores().await?;
-        for (store, opened) in first
-            .iter()
-            .zip(join_all(first.iter().map(|it| open(it, request))).await)
-        {
-            match opened {
-                Ok((positions, answers)) => {
-                    positions.iter().for_each(|position| _ = is_new(position));
-                    followed.insert(store.store);
-                    streams.push(follow(store.clone(), answers));
-                }
-                Err(status) => go_on_without(store, &status)?,
-            }
+        let cluster = overview(&global.link()).await?;
+        let subscribe = || subscription::run(&range, self.limit, global);
+        if cluster.cluster_version < FEEDS_FROM && !self.needs_feed() {
+            return subscribe().await;
         }
-        output::note(&format!(
-            "watching {}",
-            output::count(followed.len() as u64, "store")
-        ));
-        let look = |()| async {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            Heard::Stores(stores().await.unwrap_or_default())
+        let client = Client::connect(&self.kind, global).await?;
+        let request = || match &saved {
+            Some(position) => self.resume(position),
+            None => self.start(&range),
         };
-        streams.push(stream::repeat(()).then(look).boxed_local());
-        let mut left = self.limit.unwrap_or(usize::MAX);
-        while left > 0
-            && let Some(heard) = streams.next().await
-        {
-            match heard {
-                Heard::Stores(all) => streams.extend(
-                    all.into_iter()
-                        .filter(|it| followed.insert(it.store))
-                        .map(|it| rejoin(it, request)),
-                ),
-                Heard::Entries(entries) => {
-                    for change in entries
-                        .iter()
-                        .filter(|it| is_new(it))
-                        .flat_map(|it| &it.changes)
-                        .take(left)
-                    {
-                        print(change, global);
-                        left -= 1;
-                    }
-                }
-                Heard::Lost(store, status) => {
-                    followed.remove(&store.store);
-                    status.map_or(Ok(()), |status| go_on_without(&store, &status))?;
-                }
+        let watcher = match client.open(request).await {
+            Ok(watcher) => watcher,
+            // Feeds refuse the empty key as an empty range, but `watch ""` is accepted.
+            Err(
+                WatchError::NotUpgraded { .. }
+                | WatchError::EmptyRange
+                | WatchError::Disabled { .. },
+            ) if !self.needs_feed() => {
+                return subscribe().await;
             }
+            Err(error) => return Err(self.failure(error)),
+        };
+        let feed = Feed::new(&self, global, client, watcher)?;
+        let states = cluster.stores.iter().map(|it| it.state.as_str());
+        announce(
+            states
+                .filter(|it| ["joined", "up", "offline"].contains(it))
+                .count(),
+        );
+        feed.run().await
+    }
+
+    /// Returns whether a flag asks for more than a subscription to the stores can give.
+    fn needs_feed(&self) -> bool {
+        self.to.is_some() || self.values || self.position_file.is_some() || self.kind.txn
+    }
+
+    /// Returns the start key and the exclusive end key. An empty end key means unbounded.
+    fn range(&self, global: &Global) -> Result<(Bytes, Bytes), Failure> {
+        let start = global.key(&self.key)?;
+        let end = match &self.to {
+            Some(end) => global.key(end)?,
+            None if self.prefix => prefix_end(&start),
+            None => [&start[..], &[0]].concat().into(),
+        };
+        if !end.is_empty() && end <= start {
+            return Err(Failure::Refused(format!(
+                "the range is empty: give --to a key that sorts after `{}`",
+                escaped(&start)
+            )));
         }
-        Ok(())
+        Ok((start, end))
+    }
+
+    fn start(&self, (start, end): &(Bytes, Bytes)) -> watch::Watch {
+        let request = self.with_resolved(watch::Watch::range(start.clone(), end.clone()));
+        match self.values {
+            true => request.with_values(),
+            false => request,
+        }
+    }
+
+    fn resume(&self, position: &Position) -> watch::Watch {
+        self.with_resolved(watch::Watch::resume(position.clone()))
+    }
+
+    fn with_resolved(&self, request: watch::Watch) -> watch::Watch {
+        match self.resolved_every {
+            Some(interval) => request.resolved_every(interval),
+            None => request,
+        }
+    }
+
+    /// Describes the end of a watch in terms of the command's flags.
+    fn failure(&self, error: WatchError) -> Failure {
+        let file = self.position_file.as_deref();
+        match (error, file) {
+            (WatchError::Failed(error), _) => error.into(),
+            (error, Some(path)) => position_file::failure(path, &error),
+            (WatchError::HistoryGone { message }, None) => Failure::Refused(format!(
+                "the watcher fell behind: {message}\nchanges may have been missed: start again with --values"
+            )),
+            (error, None) => Failure::Refused(error.to_string()),
+        }
     }
 }
 
-async fn open(
-    store: &Process,
-    request: &WatchRequest,
-) -> Result<(Vec<AppliedEntry>, Streaming<WatchResponse>), Status> {
-    let mut client = ChangesClient::new(store.channel.clone()).max_decoding_message_size(128 << 20);
-    let mut answers = client.watch(request.clone()).await?.into_inner();
-    Ok((
-        answers.message().await?.unwrap_or_default().entries,
-        answers,
-    ))
-}
-
-fn follow<'a>(store: Process, answers: Streaming<WatchResponse>) -> LocalBoxStream<'a, Heard> {
-    let next = async |state: Option<(Process, Streaming<WatchResponse>)>| {
-        let (store, mut answers) = state?;
-        Some(match answers.message().await {
-            Ok(Some(answer)) => (Heard::Entries(answer.entries), Some((store, answers))),
-            end => (
-                Heard::Lost(store.into(), end.err().or(Some(Status::unavailable("")))),
-                None,
-            ),
-        })
-    };
-    stream::unfold(Some((store, answers)), next).boxed_local()
-}
-
-/// Subscribes to a new or restarted store. Its initial positions are ignored, because other stores
-/// may not have reported the preceding entries yet.
-fn rejoin(store: Process, request: &WatchRequest) -> LocalBoxStream<'_, Heard> {
-    let opened = async move {
-        match open(&store, request).await {
-            Ok((_, answers)) => follow(store, answers),
-            Err(_) => stream::iter([Heard::Lost(store.into(), None)]).boxed_local(),
-        }
-    };
-    stream::once(opened).flatten().boxed_local()
-}
-
-fn go_on_without(store: &Process, status: &Status) -> Result<(), Failure> {
-    if status.code() != Code::Internal
-        && let refused @ Failure::Refused(_) = store.failure(status)
-    {
-        return Err(refused);
-    }
+/// Reports that every later write will be printed. Scripts wait for this line.
+fn announce(stores: usize) {
     output::note(&format!(
-        "{} is unreachable: writes to regions without another replica may be missed",
-        store.name
+        "watching {}",
+        output::count(stores as u64, "store")
     ));
-    Ok(())
-}
-
-/// Prints a change as etcdctl does: the event, the key and the value on separate lines.
-fn print(
-    KeyChange {
-        key,
-        value,
-        end_key,
-        collection,
-    }: &KeyChange,
-    global: &Global,
-) {
-    let (event, last) = match (value, end_key) {
-        _ if !collection.is_empty() => ("CHANGE", collection.clone().into_bytes()),
-        (Some(value), _) => ("PUT", value_text(global.format, value)),
-        (None, Some(end)) => ("DELETE_RANGE", global.format.print(end)),
-        (None, None) => ("DELETE", Vec::new()),
-    };
-    if !global.wants_json() {
-        return output::bytes(&[event.into(), global.format.print(key), last].join(&b'\n'));
-    }
-    let value = value.as_deref().filter(|_| collection.is_empty());
-    let mut line = json!(WrittenRecord::new(key, value, None));
-    if !collection.is_empty() {
-        line["type"] = collection.as_str().into();
-    }
-    line["event"] = event.to_lowercase().into();
-    if let Some(end) = end_key {
-        line["end_key"] = escaped(end).into();
-    }
-    output::line(&line.to_string());
 }

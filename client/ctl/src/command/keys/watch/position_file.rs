@@ -1,0 +1,167 @@
+//! The file of `--position-file`: a position as one line of text.
+//!
+//! A position is saved only after the output before it is delivered. A watch that resumes may
+//! therefore repeat changes, but never skips one (W3).
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use tinykv_client::watch::{Position, WatchError};
+
+use super::feed::cannot_write;
+use super::stdout::Stdout;
+use crate::command::keys::data::prefix_end;
+use crate::command::keys::key_kind::KeyKind;
+use crate::failure::Failure;
+use crate::private::{self, Readers};
+use crate::text::escaped;
+
+/// A larger file is not read, because it cannot be a position.
+const BYTES_MAX: u64 = 256 << 20;
+
+const START_AGAIN: &str = "remove the file and start again with --values";
+
+/// A position file, and the positions that wait for their output to be delivered.
+pub(super) struct PositionFile {
+    path: PathBuf,
+    /// The position in the file.
+    saved: Position,
+    /// The next checkpoint to save. It stays the same until then, so that a slow reader reaches it.
+    due: Option<Checkpoint>,
+    /// The newest checkpoint, if it follows `due`.
+    latest: Option<Checkpoint>,
+}
+
+struct Checkpoint {
+    position: Position,
+    /// The bytes of output that precede the position.
+    offset: u64,
+}
+
+impl PositionFile {
+    /// Saves the position at which a watch was opened.
+    pub(super) fn create(path: &Path, saved: Position) -> Result<PositionFile, Failure> {
+        // Replace the target of a symbolic link, not the link.
+        let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        write(&path, &saved)?;
+        Ok(PositionFile {
+            path,
+            saved,
+            due: None,
+            latest: None,
+        })
+    }
+
+    /// Records the position that follows `offset` bytes of output.
+    pub(super) fn advance(&mut self, position: Position, offset: u64) {
+        self.latest = Some(Checkpoint { position, offset });
+    }
+
+    /// Saves the due checkpoint if its output is delivered, and then makes the latest one due.
+    pub(super) fn maybe_save(&mut self, stdout: &Stdout) -> Result<(), Failure> {
+        if let Some(due) = self.due.as_ref().filter(|it| it.position != self.saved) {
+            if !stdout
+                .confirm(due.offset)
+                .map_err(|error| cannot_write(&error))?
+            {
+                return Ok(());
+            }
+            write(&self.path, &due.position)?;
+            self.saved = due.position.clone();
+        }
+        self.due = self.latest.take();
+        Ok(())
+    }
+
+    /// Saves both checkpoints, as far as their output is delivered.
+    pub(super) fn close(mut self, stdout: &Stdout) -> Result<(), Failure> {
+        self.maybe_save(stdout)?;
+        self.maybe_save(stdout)
+    }
+}
+
+/// Reads the position of a watch on these keys. Returns `None` if the file does not exist.
+pub(super) fn read(
+    path: &Path,
+    range: &(Bytes, Bytes),
+    kind: &KeyKind,
+) -> Result<Option<Position>, Failure> {
+    let unreadable = |error| refusal(path, &format!("cannot be read: {error}"));
+    let damaged = || failure(path, &WatchError::DamagedPosition);
+    let bytes = match path.metadata() {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(unreadable(error)),
+        Ok(it) if !it.is_file() => {
+            return Err(refusal(path, "is not a regular file: give another path"));
+        }
+        Ok(it) if it.len() == 0 => {
+            return Err(refusal(
+                path,
+                "is empty: remove it, and a new watch will create it",
+            ));
+        }
+        Ok(it) if it.len() > BYTES_MAX => return Err(damaged()),
+        Ok(_) => std::fs::read(path).map_err(unreadable)?,
+    };
+    let text = str::from_utf8(&bytes).ok();
+    let position: Position = text
+        .and_then(|it| it.trim().parse().ok())
+        .ok_or_else(damaged)?;
+    let mismatch = match (position.is_transactional(), kind.txn) {
+        (true, false) => "transactional keys: add --txn".to_owned(),
+        (false, true) => "raw keys: omit --txn".to_owned(),
+        _ if position.range() == *range => return Ok(Some(position)),
+        _ => format!(
+            "{}, not {}: watch the same keys",
+            describe(&position.range()),
+            describe(range)
+        ),
+    };
+    Err(refusal(
+        path,
+        &format!("is for {mismatch}, or use another file"),
+    ))
+}
+
+/// Describes the error of a watch that uses this file.
+pub(super) fn failure(path: &Path, error: &WatchError) -> Failure {
+    let problem = match error {
+        WatchError::DamagedPosition => {
+            format!("is damaged or holds no position: check the path, or {START_AGAIN}")
+        }
+        WatchError::OtherCluster { .. } => {
+            format!("is from another cluster (a clone counts as one): check -u, or {START_AGAIN}")
+        }
+        WatchError::OtherKeys { position, .. } => {
+            format!("is for another keyspace ({position}): correct --keyspace, or use another file")
+        }
+        WatchError::HistoryGone { message, .. } => {
+            format!("is too old: {message}\nchanges may have been missed: {START_AGAIN}")
+        }
+        _ => return Failure::Refused(error.to_string()),
+    };
+    refusal(path, &problem)
+}
+
+fn refusal(path: &Path, problem: &str) -> Failure {
+    Failure::Refused(format!("the position file {} {problem}", path.display()))
+}
+
+/// Only the owner may read the file, because a position contains keys.
+fn write(path: &Path, position: &Position) -> Result<(), Failure> {
+    private::write(path, &format!("{position}\n"), Readers::Owner)
+}
+
+fn describe((start, end): &(Bytes, Bytes)) -> String {
+    let first = escaped(start);
+    if end.strip_suffix(&[0]) == Some(&start[..]) {
+        format!("the key `{first}`")
+    } else if *end == prefix_end(start) {
+        format!("the prefix `{first}`")
+    } else if end.is_empty() {
+        format!("all keys from `{first}`")
+    } else {
+        format!("the keys from `{first}` to `{}`", escaped(end))
+    }
+}

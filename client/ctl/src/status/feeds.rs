@@ -1,0 +1,49 @@
+//! The part of `status` that shows change feeds.
+
+use tinykv_placement::feeds::{Feeds, StoreFeeds};
+
+use crate::output::{self, Output};
+
+/// Maximum number of region ids in a row, so that it fits on one line.
+const REGIONS_MAX: usize = 5;
+
+/// Prints the totals, and a row for each store.
+pub(crate) fn print(feeds: &Feeds) {
+    output::line(&summary(feeds));
+    let header = ["store", "watchers", "lag", "journals", "oldest", "regions"];
+    output::list(Output::Table, &feeds.stores, &header, row);
+}
+
+pub(super) fn summary(feeds: &Feeds) -> String {
+    format!(
+        "change feeds: {} of journals in {}; {} (counted per region); lag: {}",
+        output::size(feeds.journal_bytes),
+        output::count(feeds.regions, "region"),
+        output::count(feeds.watchers, "watcher"),
+        age(feeds.lag_ms)
+    )
+}
+
+pub(super) fn row(store: &StoreFeeds) -> Vec<String> {
+    let ids = store.region_ids.iter().take(REGIONS_MAX);
+    let mut regions: Vec<_> = ids.map(u64::to_string).collect();
+    let more = store.regions.saturating_sub(regions.len() as u64);
+    if more > 0 {
+        regions.push(format!("and {more} more"));
+    }
+    vec![
+        store.id.to_string(),
+        store.watchers.to_string(),
+        age(store.lag_ms),
+        output::size(store.journal_bytes),
+        age(store.oldest_ms),
+        regions.join(" "),
+    ]
+}
+
+fn age(ms: u64) -> String {
+    match ms {
+        0..1_000 => format!("{ms}ms"),
+        _ => output::duration(ms),
+    }
+}
