@@ -40,6 +40,15 @@ groups:
         for: 2m
         annotations:
           summary: "{{ $labels.instance }} drops Raft messages: it cannot keep up"
+      - alert: TinykvWatcherLags
+        expr: max_over_time(tinykv_feed_lag_seconds[1m]) > 60
+        for: 3m
+        annotations:
+          summary: "a watcher of {{ $labels.instance }} is over a minute behind: its watch can end once the lag exceeds watch_keep_ms"
+      - alert: TinykvWatchHistoryGone
+        expr: increase(tinykv_feed_history_gone_total[10m]) > 0
+        annotations:
+          summary: "a watch on {{ $labels.instance }} ended because its changes were removed: check watch_keep_ms and watch_region_mib_max"
       - alert: TinykvCertificateExpires
         expr: tinykv_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         annotations:
