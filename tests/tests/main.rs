@@ -7,6 +7,7 @@ mod command_line;
 mod compat;
 mod copies;
 mod explain;
+mod feeds;
 mod foreign;
 mod kill9;
 mod limits;
@@ -16,6 +17,7 @@ mod security;
 mod transactions;
 mod typed;
 mod unreachable;
+mod watch_client;
 
 use std::net::TcpListener;
 use std::path::Path;

@@ -4,6 +4,7 @@ mod bad_input;
 mod callers;
 mod clients;
 mod direct;
+mod feeds;
 mod grants;
 mod guide;
 mod redis;

@@ -6,12 +6,14 @@
 //! last fault is repaired, all regions must accept writes within a time limit, every key is read
 //! once more, the cluster must become fully replicated, and the history must be linearizable. A run
 //! also fails if too few operations succeeded or the faults had no observable effect, because it
-//! would prove nothing.
+//! would prove nothing. Change feeds of the raw and the transactional keys are checked throughout.
 //!
 //! A run removes its namespaces, mounts, processes and files, even after a panic or a signal. If it
 //! is killed, the next run removes them. Nemeses that the host cannot support are reported as
 //! skipped.
 
+mod auditor;
+mod copier;
 mod disk;
 mod filter;
 mod fleet;
@@ -33,6 +35,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+pub use auditor::AuditReport;
+pub use copier::CopyReport;
 pub use judge::Report;
 pub use nemesis::Nemesis;
 
@@ -41,6 +45,8 @@ use crate::health::{wait_until_healthy, wait_until_whole};
 use crate::operator::split;
 use tinykv_checker::{self as checker, Action};
 
+use auditor::Auditor;
+use copier::Copier;
 use filter::Filter;
 use fleet::{Fleet, PLACEMENTS, STORES};
 use load::{DISK_FULL, History, Load, PARTS, borders, client_of, probe_key};
@@ -227,6 +233,10 @@ impl Run<'_> {
         split(&placements, &at, SPLIT_LIMIT).await?;
         wait_until_whole(&placements, STORES, WHOLE_LIMIT).await?;
 
+        let feed_failed = |error| format!("change feed: {error}");
+        let copier = Copier::start(&self.fleet.cluster, self.random.fork());
+        let auditor = Box::pin(Auditor::start(&placements, self.random.fork()));
+        let (copier, auditor) = tokio::try_join!(copier, auditor).map_err(feed_failed)?;
         let drawing = Drawing::start(&placements, DRAW_PAUSE);
         let load = Load::start(&placements, self.history, &mut self.random);
         let tellers = Tellers::start(&placements, &mut self.random).await?;
@@ -245,6 +255,9 @@ impl Run<'_> {
             Some(transfers) => Some(transfers.stop().await?),
             None => None,
         };
+        let operations = self.history.operations();
+        let feeds = tokio::try_join!(copier.stop(&operations), Box::pin(auditor.stop()));
+        let (copy, audit) = feeds.map_err(feed_failed)?;
         let whole = wait_until_whole(&placements, STORES, WHOLE_LIMIT).await?;
         for node in self.fleet.cluster.nodes() {
             wait_until_healthy(self.fleet.cluster.address(node), WHOLE_LIMIT).await?;
@@ -258,12 +271,14 @@ impl Run<'_> {
             recovery,
             transactions,
             transfers,
+            copy,
+            audit,
             changes,
             regions: whole.regions_total,
             drawn,
             fired: std::mem::take(&mut self.fired),
             refusals: self.history.refusals(),
-            operations: self.history.operations(),
+            operations,
         })
     }
 
@@ -332,7 +347,8 @@ impl Run<'_> {
                     let action = Action::Put(format!("after-{part}"));
                     let outcome = history.call(&client, 1_000 + part, &key, action).await;
                     // A store reports a full disk until it next checks its free space.
-                    if outcome != checker::Outcome::DefinitelyNot || begin.elapsed() >= limit {
+                    // On a slow machine, a late election can leave a write undetermined.
+                    if outcome == checker::Outcome::Done || begin.elapsed() >= limit {
                         return (key, outcome);
                     }
                     sleep(LOOK_INTERVAL).await;

@@ -9,6 +9,8 @@ use serde::Serialize;
 use crate::draw::Drawn;
 use tinykv_checker::{self as checker, Operation, Outcome};
 
+use super::auditor::AuditReport;
+use super::copier::CopyReport;
 use super::nemesis::{Fired, Nemesis};
 use super::topology::Changes;
 
@@ -23,6 +25,8 @@ pub(super) struct Evidence {
     pub(super) regions: u64,
     pub(super) transactions: u64,
     pub(super) transfers: Option<u64>,
+    pub(super) copy: CopyReport,
+    pub(super) audit: AuditReport,
     pub(super) drawn: Drawn,
     pub(super) fired: Fired,
     pub(super) refusals: BTreeMap<&'static str, u64>,
@@ -53,6 +57,10 @@ pub struct Report {
     /// Number of cross-region `MULTI` transfers, which preserved the total balance. `None` if
     /// redis-py is unavailable.
     pub transfers: Option<u64>,
+    /// The copy of the raw keys that was kept by their feed.
+    pub copy: CopyReport,
+    /// The audit of the transactional keys' feed.
+    pub audit: AuditReport,
     /// The longest interval between two successful operations.
     pub longest_gap_ms: u64,
     /// Time from the last fault until every part of the key space accepted a write.
@@ -87,6 +95,8 @@ pub(super) fn judge(evidence: Evidence) -> Result<Report, String> {
         keys: checked.keys,
         transactions: evidence.transactions,
         transfers: evidence.transfers,
+        copy: evidence.copy,
+        audit: evidence.audit,
         longest_gap_ms: longest_gap(operations).as_millis() as u64,
         recovery_ms: evidence.recovery.as_millis() as u64,
         regions: evidence.regions,
@@ -151,6 +161,8 @@ impl fmt::Display for Report {
             f,
             "  {transactions} transactions isolated; {transfers} transfers by MULTI kept the sum"
         )?;
+        writeln!(f, "  the feed's copy equals an export: {:?}", self.copy)?;
+        writeln!(f, "  resolved timestamps kept the sum: {:?}", self.audit)?;
         write!(f, "  fired: {:?}; {:?}", self.fired, self.drawn)
     }
 }

@@ -17,6 +17,8 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use tinykv_checker::{Action, Operation, Outcome, Value};
 
+/// The prefix of the keys of all workloads.
+pub(super) const PREFIX: &str = "c";
 /// Number of parts that the key space is divided into.
 pub(super) const PARTS: u64 = 6;
 /// Number of registers in use in each part at any time.

@@ -17,6 +17,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::load::PARTS;
 
+/// The end of every account's key.
+pub(super) const ACCOUNT_SUFFIX: &str = "~account";
 const TELLERS: u64 = 4;
 /// Call timeouts during fault injection and during the final audit, respectively.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -41,7 +43,9 @@ impl Tellers {
     pub(super) async fn start(placements: &[String], random: &mut Prng) -> Result<Tellers, String> {
         let bank = Arc::new(Bank {
             history: History::default(),
-            accounts: (0..PARTS).map(|part| format!("c{part}~account")).collect(),
+            accounts: (0..PARTS)
+                .map(|part| format!("c{part}{ACCOUNT_SUFFIX}"))
+                .collect(),
             opened: Instant::now(),
             is_closing: AtomicBool::new(false),
             committed: AtomicU64::new(0),
@@ -222,7 +226,10 @@ impl Bank {
     }
 }
 
-async fn connect(placements: &[String], deadline: Duration) -> Result<TransactionClient, String> {
+pub(super) async fn connect(
+    placements: &[String],
+    deadline: Duration,
+) -> Result<TransactionClient, String> {
     let options = TransactionOptions::default().deadline(deadline);
     let client = TransactionClient::connect(placements, options).await;
     client.map_err(|error| error.to_string())

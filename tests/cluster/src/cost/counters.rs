@@ -1,8 +1,16 @@
 //! The counters on the `/metrics` pages of several processes.
 
-use tokio::time::Instant;
+use std::fmt::Debug;
+use std::ops::RangeBounds;
+use std::time::Duration;
 
-use crate::http;
+use tokio::time::{Instant, interval};
+
+use crate::{Cluster, http};
+
+/// The timeout and the polling interval of [`Cluster::until_metric`].
+const LIMIT: Duration = Duration::from_secs(60);
+const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The metrics of several processes, each with the time at which it was fetched.
 #[derive(Debug)]
@@ -31,6 +39,38 @@ impl Counters {
             Some(growth / (*now - *then).as_secs_f64())
         });
         rates.sum()
+    }
+}
+
+impl Cluster {
+    /// Returns the value of an integer metric, summed over stores and labels.
+    ///
+    /// # Errors
+    /// A store does not respond, or does not export the metric.
+    pub async fn metric(&self, name: &str) -> Result<u64, String> {
+        let Counters(pages) = Counters::fetch(&self.stores()).await?;
+        let total: Option<f64> = pages.iter().map(|(_, page)| sum(page, name)).sum();
+        Ok(total.ok_or(format!("a store does not export {name}"))? as u64)
+    }
+
+    /// Waits until [`Cluster::metric`] is in a range, and returns its value.
+    ///
+    /// # Errors
+    /// That does not happen within a minute.
+    pub async fn until_metric(
+        &self,
+        name: &str,
+        wanted: impl RangeBounds<u64> + Debug,
+    ) -> Result<u64, String> {
+        let (deadline, mut look) = (Instant::now() + LIMIT, interval(LOOK_INTERVAL));
+        loop {
+            look.tick().await;
+            match self.metric(name).await {
+                Ok(value) if wanted.contains(&value) => return Ok(value),
+                _ if Instant::now() < deadline => {}
+                last => return Err(format!("{name} is {}, not in {wanted:?}", last?)),
+            }
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! Performs a rolling upgrade from an older release to this one, under a workload in which no call
 //! may fail. A rolling downgrade must work until the cluster version is raised. After that, the
-//! older program must refuse to start.
+//! older program must refuse to start, and change feeds must work.
+
+mod feeds;
 
 use std::path::Path;
 use std::time::Duration;
@@ -89,6 +91,8 @@ async fn run(
         }
     }
     if wait(cluster).await?.cluster_version < CLUSTER_VERSION_MAX {
+        let refused = Box::pin(feeds::check_before(cluster, &writing)).await;
+        refused.map_err(|error| format!("feeds before the version is raised: {error}"))?;
         raise(cluster).await?;
         for node in [Node::Placement(0), Node::Store(0)] {
             refuse(cluster, node, old)
@@ -97,6 +101,8 @@ async fn run(
             report.refused += 1;
         }
     }
+    let served = Box::pin(feeds::check_after(&writing)).await;
+    served.map_err(|error| format!("feeds after the upgrade: {error}"))?;
     report.load = load.stop().await?;
     match report.load.writes {
         0 => Err("nothing was written during the upgrade".to_owned()),

@@ -110,6 +110,15 @@ fn run(args: &Args) -> Result<ExitCode, String> {
                 skipped.len(),
                 reports.iter().map(|report| report.succeeded).sum::<u64>()
             );
+            let total = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
+            println!(
+                "feeds: {} raw changes through {} kills; {} transactional changes and {} resolved \
+                 timestamps",
+                total(|report| report.copy.changes),
+                total(|report| report.copy.kills),
+                total(|report| report.audit.changes),
+                total(|report| report.audit.resolved)
+            );
             Ok(ExitCode::SUCCESS)
         }
     }
