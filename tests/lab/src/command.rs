@@ -22,6 +22,7 @@ mod regions;
 mod scaling;
 mod sim;
 mod tls;
+mod watch;
 
 use std::process::ExitCode;
 
@@ -55,6 +56,7 @@ pub(crate) enum Command {
     FloorReplica(floor::ReplicaArgs),
     Tls(tls::Args),
     Backups(backups::Args),
+    Watch(watch::Args),
     Instructions(instructions::Args),
     #[cfg(feature = "compare")]
     CompareCluster(compare_cluster::Args),
@@ -84,6 +86,7 @@ impl Command {
             Command::FloorReplica(args) => floor::replica(args),
             Command::Tls(args) => tls::main(args),
             Command::Backups(args) => backups::main(args),
+            Command::Watch(args) => watch::main(args),
             Command::Instructions(args) => instructions::main(args),
             #[cfg(feature = "compare")]
             Command::CompareCluster(args) => compare_cluster::main(args),

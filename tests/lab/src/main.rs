@@ -10,11 +10,14 @@ mod child;
 mod command;
 #[cfg(feature = "compare")]
 mod compare;
+mod etcd;
 mod floor;
 mod instructions;
 pub mod ledger;
+mod processes;
 mod program;
 mod soak;
+mod watch;
 
 use std::process::ExitCode;
 

@@ -11,7 +11,6 @@ mod disk;
 mod etcd;
 mod load;
 mod pipeline;
-mod processes;
 mod redis;
 mod system;
 mod tinykv;
@@ -22,6 +21,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::etcd::Etcd;
+use crate::processes::{self, Tell};
 use data::Data;
 pub(crate) use load::{Figures, Operation, Work};
 use system::System;
@@ -61,9 +62,6 @@ const PAIRS: [[SystemKind; 2]; 8] = [
     [SystemKind::RespLocal, SystemKind::Kvrocks],
     [SystemKind::Regions1000, SystemKind::Regions3],
 ];
-
-/// A callback that receives the command lines of third-party programs.
-pub(crate) type Tell = fn(String);
 
 /// The settings of a comparison.
 #[derive(Clone, Debug)]
@@ -171,7 +169,7 @@ pub(crate) async fn compare(settings: &Settings, tell: Tell) -> Result<Compared,
 
 fn is_installed(kind: SystemKind, settings: &Settings) -> bool {
     let (program, remedy) = match kind {
-        SystemKind::Etcd => (&settings.etcd, etcd::REMEDY),
+        SystemKind::Etcd => (&settings.etcd, crate::etcd::REMEDY),
         SystemKind::Redis => (&settings.redis, redis::REMEDY),
         SystemKind::Valkey => (&settings.valkey, redis::VALKEY_REMEDY),
         SystemKind::Kvrocks => (&settings.kvrocks, redis::KVROCKS_REMEDY),
@@ -191,7 +189,11 @@ async fn start_and_measure(
 ) -> Result<Outcome, String> {
     match kind {
         SystemKind::Tinykv => measure(kind, tinykv::own(settings).await?, data, settings).await,
-        SystemKind::Etcd => measure(kind, etcd::start(settings, tell).await?, data, settings).await,
+        SystemKind::Etcd => {
+            let connections = settings.etcd_connections;
+            let system = Etcd::start(&settings.etcd, &settings.dir, connections, tell).await?;
+            measure(kind, system, data, settings).await
+        }
         SystemKind::TikvClient => {
             let system = tinykv::by_tikv_client(settings).await?;
             measure(kind, system, data, settings).await

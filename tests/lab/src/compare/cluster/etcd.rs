@@ -1,101 +1,19 @@
-//! A three-member etcd cluster, accessed over gRPC.
+//! The workloads' calls to etcd.
 
 mod messages;
 
-use std::process::Command;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
 use bytes::Bytes;
-use prost::Message;
-use tonic::Request;
 use tonic::client::Grpc;
-use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::{Channel, Endpoint};
-use tonic_prost::ProstCodec;
+use tonic::transport::Channel;
 
-use super::processes::{Processes, until};
 use super::system::{Caller, System};
-use super::{Settings, Tell};
-use tinykv_cluster::free_ports;
+use crate::etcd::messages::{KeyValue, PutRequest};
+use crate::etcd::{self, Etcd, call};
 
-use messages::{
-    Compare, KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
-    StatusRequest, StatusResponse, TxnRequest, TxnResponse,
-};
-
-pub(super) const REMEDY: &str = "etcd comes with `apt install etcd-server`, or with \
-    `micromamba create -p DIR -c conda-forge etcd` and then `--etcd DIR/bin/etcd`.";
-
-const MEMBERS: usize = 3;
+use messages::{Compare, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse};
 
 /// The comparison target that selects the revision at which a key was last modified.
 const MOD_REVISION: i32 = 2;
-
-pub(super) struct Etcd {
-    processes: Processes,
-    /// Connections to the leader, shared by the callers.
-    connections: Vec<Channel>,
-    callers: AtomicUsize,
-}
-
-/// Starts the members with etcd's default durability: a majority syncs each write before it is
-/// acknowledged.
-pub(super) async fn start(settings: &Settings, tell: Tell) -> Result<Etcd, String> {
-    let mut processes = Processes::new(&settings.dir)?;
-    let ports = free_ports(2 * MEMBERS).map_err(|error| error.to_string())?;
-    let url = |port: &u16| format!("http://127.0.0.1:{port}");
-    let (clients, peers) = ports.split_at(MEMBERS);
-    let members: Vec<String> = (0..MEMBERS)
-        .map(|number| format!("member{number}={}", url(&peers[number])))
-        .collect();
-    for number in 0..MEMBERS {
-        let (client, peer) = (url(&clients[number]), url(&peers[number]));
-        let mut command = Command::new(&settings.etcd);
-        command
-            .args(["--name", &format!("member{number}")])
-            .arg("--data-dir")
-            .arg(processes.dir().join(format!("member{number}")))
-            .args(["--listen-client-urls", &client])
-            .args(["--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer])
-            .args(["--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &members.join(",")])
-            .args(["--logger", "zap", "--log-level", "warn"]);
-        processes.start(command, tell)?;
-    }
-    let address = until(async || leader(clients).await).await;
-    let address = address.map_err(|problem| format!("{}\netcd: {problem}", processes.logs()))?;
-    let mut connections = Vec::new();
-    for _ in 0..settings.etcd_connections.max(1) {
-        connections.push(connect(&address).await?);
-    }
-    Ok(Etcd {
-        processes,
-        connections,
-        callers: AtomicUsize::new(0),
-    })
-}
-
-async fn connect(address: &str) -> Result<Channel, String> {
-    let endpoint = Endpoint::from_shared(address.to_owned());
-    let endpoint = endpoint.map_err(|error| error.to_string())?;
-    endpoint.connect().await.map_err(|error| error.to_string())
-}
-
-/// Returns the client URL of the leader.
-async fn leader(ports: &[u16]) -> Result<String, String> {
-    for port in ports {
-        let address = format!("http://127.0.0.1:{port}");
-        let mut caller = EtcdCaller::new(connect(&address).await?);
-        let status: StatusResponse = caller
-            .call("/etcdserverpb.Maintenance/Status", StatusRequest {})
-            .await?;
-        if status.header.unwrap_or_default().member_id == status.leader {
-            return Ok(address);
-        }
-    }
-    Err("no member leads".to_owned())
-}
 
 impl System for Etcd {
     const IS_ORDERED: bool = true;
@@ -103,9 +21,7 @@ impl System for Etcd {
     type Caller = EtcdCaller;
 
     async fn caller(&self) -> Result<EtcdCaller, String> {
-        let number = self.callers.fetch_add(1, Ordering::Relaxed);
-        let connection = &self.connections[number % self.connections.len()];
-        Ok(EtcdCaller::new(connection.clone()))
+        Ok(EtcdCaller(Grpc::new(self.connection())))
     }
 
     fn processes(&self) -> Vec<u32> {
@@ -120,35 +36,17 @@ impl System for Etcd {
 pub(super) struct EtcdCaller(Grpc<Channel>);
 
 impl EtcdCaller {
-    fn new(channel: Channel) -> EtcdCaller {
-        EtcdCaller(Grpc::new(channel))
-    }
-
-    async fn call<Q, A>(&mut self, method: &'static str, request: Q) -> Result<A, String>
-    where
-        Q: Message + 'static,
-        A: Message + Default + 'static,
-    {
-        let ready = self.0.ready().await;
-        ready.map_err(|error| error.to_string())?;
-        let codec = ProstCodec::<Q, A>::default();
-        let method = PathAndQuery::from_static(method);
-        let answer = self.0.unary(Request::new(request), method, codec).await;
-        let answer = answer.map_err(|status| status.to_string())?;
-        Ok(answer.into_inner())
-    }
-
     async fn transact(
         &mut self,
         compare: Vec<Compare>,
         success: Vec<RequestOp>,
     ) -> Result<TxnResponse, String> {
         let request = TxnRequest { compare, success };
-        self.call("/etcdserverpb.KV/Txn", request).await
+        call(&mut self.0, "/etcdserverpb.KV/Txn", request).await
     }
 
     async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, String> {
-        self.call("/etcdserverpb.KV/Range", request).await
+        call(&mut self.0, "/etcdserverpb.KV/Range", request).await
     }
 }
 
@@ -159,9 +57,7 @@ impl Caller for EtcdCaller {
     }
 
     async fn put(&mut self, key: Bytes, value: Bytes) -> Result<(), String> {
-        let request = PutRequest { key, value };
-        let _done: PutResponse = self.call("/etcdserverpb.KV/Put", request).await?;
-        Ok(())
+        etcd::put(&mut self.0, key, value).await
     }
 
     async fn get(&mut self, key: Bytes) -> Result<Option<usize>, String> {

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use super::processes::{Processes, until};
+use super::Settings;
 use super::system::{Caller, System};
-use super::{Settings, Tell};
+use crate::processes::{Processes, Tell, until};
 use tinykv_cluster::{free_ports, resp};
 
 pub(super) const REMEDY: &str =

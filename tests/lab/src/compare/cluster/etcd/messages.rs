@@ -1,35 +1,9 @@
-//! The subset of etcd's messages (`etcdserverpb/rpc.proto`) that the comparison needs. Omitted
-//! fields take their defaults: reads are linearizable, and writes do not return the previous value.
+//! etcd's messages for reads and transactions. Omitted fields take their defaults, so reads are
+//! linearizable.
 
 use bytes::Bytes;
 
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct ResponseHeader {
-    #[prost(uint64, tag = "2")]
-    pub(super) member_id: u64,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct StatusRequest {}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct StatusResponse {
-    #[prost(message, optional, tag = "1")]
-    pub(super) header: Option<ResponseHeader>,
-    #[prost(uint64, tag = "4")]
-    pub(super) leader: u64,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct PutRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(super) key: Bytes,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(super) value: Bytes,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct PutResponse {}
+use crate::etcd::messages::{KeyValue, PutRequest};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct RangeRequest {
@@ -45,16 +19,6 @@ pub(super) struct RangeRequest {
 pub(super) struct RangeResponse {
     #[prost(message, repeated, tag = "2")]
     pub(super) kvs: Vec<KeyValue>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct KeyValue {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub(super) key: Bytes,
-    #[prost(int64, tag = "3")]
-    pub(super) mod_revision: i64,
-    #[prost(bytes = "bytes", tag = "5")]
-    pub(super) value: Bytes,
 }
 
 /// One operation of a transaction.

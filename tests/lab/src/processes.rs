@@ -8,22 +8,24 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::{Instant, interval};
 
-use super::Tell;
 use tinykv_cluster::Site;
 
 /// Timeout for a system to respond after it starts.
 const START_TIME_MAX: Duration = Duration::from_secs(60);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A callback that receives the command lines of third-party programs.
+pub(crate) type Tell = fn(String);
+
 /// Processes that share a temporary directory. Dropping this value kills them and removes the
 /// directory.
-pub(super) struct Processes {
+pub(crate) struct Processes {
     children: Vec<Child>,
     dir: TempDir,
 }
 
 /// Checks that a program can be run. The error includes `remedy`, which explains how to install it.
-pub(super) fn check(program: &Path, remedy: &str) -> Result<(), String> {
+pub(crate) fn check(program: &Path, remedy: &str) -> Result<(), String> {
     let output = Command::new(program).arg("--version").output();
     match output {
         Ok(_) => Ok(()),
@@ -36,7 +38,7 @@ pub(super) fn check(program: &Path, remedy: &str) -> Result<(), String> {
 
 /// Returns the resident memory of a process, excluding file-mapped pages. The kernel can evict
 /// those, and etcd maps its database.
-pub(super) fn memory_bytes(process: u32) -> Result<u64, String> {
+pub(crate) fn memory_bytes(process: u32) -> Result<u64, String> {
     let path = format!("/proc/{process}/status");
     let status = std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
     let mut lines = status.lines();
@@ -46,7 +48,7 @@ pub(super) fn memory_bytes(process: u32) -> Result<u64, String> {
 }
 
 impl Processes {
-    pub(super) fn new(dir: &Path) -> Result<Processes, String> {
+    pub(crate) fn new(dir: &Path) -> Result<Processes, String> {
         let dir = tempfile::tempdir_in(dir).map_err(|error| error.to_string())?;
         Ok(Processes {
             children: Vec::new(),
@@ -54,11 +56,11 @@ impl Processes {
         })
     }
 
-    pub(super) fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    pub(super) fn start(&mut self, mut command: Command, tell: Tell) -> Result<(), String> {
+    pub(crate) fn start(&mut self, mut command: Command, tell: Tell) -> Result<(), String> {
         tell(format!("{command:?}"));
         let mut start = || {
             let log = File::create(self.log(self.children.len()))?;
@@ -74,11 +76,11 @@ impl Processes {
         Ok(())
     }
 
-    pub(super) fn ids(&self) -> Vec<u32> {
+    pub(crate) fn ids(&self) -> Vec<u32> {
         self.children.iter().map(Child::id).collect()
     }
 
-    pub(super) fn logs(&self) -> String {
+    pub(crate) fn logs(&self) -> String {
         let logs = (0..self.children.len()).map(|number| std::fs::read_to_string(self.log(number)));
         logs.map(Result::unwrap_or_default).collect()
     }
@@ -99,7 +101,7 @@ impl Drop for Processes {
 }
 
 /// Retries `look` until it succeeds or `START_TIME_MAX` elapses.
-pub(super) async fn until<T>(
+pub(crate) async fn until<T>(
     mut look: impl AsyncFnMut() -> Result<T, String>,
 ) -> Result<T, String> {
     let end = Instant::now() + START_TIME_MAX;
