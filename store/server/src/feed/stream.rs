@@ -59,7 +59,7 @@ impl Watchers {
     pub(crate) fn on_applied(&self, observed: &Observed) {
         if !observed.writes.is_empty() {
             let mut open = self.open.lock();
-            open.retain(|watcher| watcher.tell(observed));
+            open.retain(|watcher| watcher.enqueue(observed));
             self.any.store(!open.is_empty(), Ordering::SeqCst);
         }
     }
@@ -67,7 +67,7 @@ impl Watchers {
 
 impl Watcher {
     /// Queues the watched changes of an applied entry. Returns whether the stream stays open.
-    fn tell(&self, observed: &Observed) -> bool {
+    fn enqueue(&self, observed: &Observed) -> bool {
         let mut changes = Vec::new();
         for write in &observed.writes {
             match write {
