@@ -28,6 +28,29 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Prewrites `theirs` to a key, with a lock that expires `life` after `start`.
 pub async fn lock(cluster: &Cluster, start: Timestamp, key: &'static str, life: Duration) {
+    let answer = prewrite(cluster, start, key, life, false).await;
+    assert_eq!(answer, kvrpcpb::PrewriteResponse::default());
+}
+
+/// Like [`lock`], for an asynchronous commit. Returns the key's lowest commit timestamp.
+pub async fn lock_async(
+    cluster: &Cluster,
+    start: Timestamp,
+    key: &'static str,
+    life: Duration,
+) -> Timestamp {
+    let answer = prewrite(cluster, start, key, life, true).await;
+    assert!(answer.min_commit_ts > start.0, "{answer:?}");
+    Timestamp(answer.min_commit_ts)
+}
+
+async fn prewrite(
+    cluster: &Cluster,
+    start: Timestamp,
+    key: &'static str,
+    life: Duration,
+    is_async: bool,
+) -> kvrpcpb::PrewriteResponse {
     loop {
         let (mut store, context) = leader(cluster, key).await;
         let request = kvrpcpb::PrewriteRequest {
@@ -42,12 +65,14 @@ pub async fn lock(cluster: &Cluster, start: Timestamp, key: &'static str, life: 
             start_version: start.0,
             lock_ttl: life.as_millis() as u64,
             txn_size: 2,
+            use_async_commit: is_async,
+            secondaries: Vec::from_iter((is_async && key == PRIMARY).then(|| SECONDARY.into())),
             ..kvrpcpb::PrewriteRequest::default()
         };
         let answer = store.kv_prewrite(request).await.expect("an answer");
         // The leader may have changed since the look-up.
         if answer.get_ref().region_error.is_none() {
-            return assert_eq!(answer.into_inner(), kvrpcpb::PrewriteResponse::default());
+            return answer.into_inner();
         }
     }
 }

@@ -205,10 +205,7 @@ impl Feeds {
                 return Some(format!("watcher {number} cannot open a watch"));
             };
             let missing = transcript.check(&state.applied).ok()?;
-            let can_resolve = !state.applied.has_relocked_key(&transcript.scope.span);
-            let missing = missing.or(transcript
-                .unresolved(state.resolved_min)
-                .filter(|_| can_resolve))?;
+            let missing = missing.or(transcript.unresolved(state.resolved_min))?;
             Some(format!("W1: watcher {number} lacks {missing}"))
         })
     }

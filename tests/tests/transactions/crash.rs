@@ -6,7 +6,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tinykv_client::{Bytes, TransactionError, TransactionState};
-use tinykv_cluster::abandon::{PRIMARY, SECONDARY, commit, lock};
+use tinykv_cluster::abandon::{PRIMARY, SECONDARY, commit, leader, lock, lock_async};
+use tinykv_proto::kvrpcpb::ResolveLockRequest;
 
 use super::with_cluster;
 
@@ -50,6 +51,54 @@ fn readers_and_writers_resolve_the_locks_of_a_dead_client() {
         after.put(SECONDARY, "mine again");
         after.commit().await?;
         Ok::<_, TransactionError>(())
+    });
+}
+
+#[test]
+fn a_prewrite_repeated_after_a_destroyed_range_is_rolled_back() {
+    with_cluster(async |cluster, client| {
+        for (destroyed, kept) in [(SECONDARY, PRIMARY), (PRIMARY, SECONDARY)] {
+            let start = client.now().await?;
+            let first = lock_async(cluster, start, PRIMARY, LIFE).await;
+            let at = first.max(lock_async(cluster, start, SECONDARY, LIFE).await);
+            for key in [PRIMARY, SECONDARY] {
+                commit(cluster, start, at, key).await;
+            }
+            client
+                .destroy_range(destroyed, format!("{destroyed}!"))
+                .await?;
+            // This read raises the commit timestamp of the next lock.
+            assert_eq!(client.snapshot().await?.get(destroyed).await?, None);
+            assert!(lock_async(cluster, start, destroyed, LIFE).await > at);
+
+            super::await_age(&client, LIFE).await?;
+            client.resolve_locks(Duration::ZERO).await?;
+            assert_eq!(client.locks(Duration::ZERO, 10).await?, []);
+            assert_eq!(client.get(destroyed).await?, None);
+            assert_eq!(client.get(kept).await?, Some(Bytes::from("theirs")));
+        }
+
+        // A resolver's wrong commit timestamp must not remove a lock.
+        let start = client.now().await?;
+        lock_async(cluster, start, PRIMARY, LONG_LIFE).await;
+        client.snapshot().await?.get(SECONDARY).await?;
+        lock_async(cluster, start, SECONDARY, LONG_LIFE).await;
+        let error = loop {
+            let (mut store, context) = leader(cluster, SECONDARY).await;
+            let request = ResolveLockRequest {
+                context,
+                start_version: start.0,
+                commit_version: start.0 + 1,
+                ..ResolveLockRequest::default()
+            };
+            let answer = store.kv_resolve_lock(request).await.expect("an answer");
+            if answer.get_ref().region_error.is_none() {
+                break answer.into_inner().error;
+            }
+        };
+        assert!(error.is_some_and(|it| it.commit_ts_expired.is_some()));
+        assert_eq!(client.locks(Duration::ZERO, 10).await?.len(), 2);
+        Ok(())
     });
 }
 

@@ -130,7 +130,12 @@ pub(crate) async fn resolve_lock(
             ..pb::ResolveLockRequest::default()
         }),
     };
-    call_leader(platform, &key, call).await.map(drop)
+    let is_resolved = match call_leader(platform, &key, call).await? {
+        RegionAnswer::ResolveLock(answer) => answer.error.is_none(),
+        RegionAnswer::PessimisticRollback(answer) => answer.errors.is_empty(),
+        _ => false,
+    };
+    is_resolved.then_some(())
 }
 
 async fn call_leader(

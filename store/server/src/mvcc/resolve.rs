@@ -1,7 +1,7 @@
 //! Resolves transactions whose clients have crashed.
 //!
 //! A client that finds a lock checks the transaction's status at its primary key, and resolves the
-//! lock accordingly. The store handles two cases itself:
+//! lock accordingly. The store handles three cases itself:
 //!
 //! * An asynchronous commit is decided by all its locks together, not by its primary. Once it has
 //!   expired, the store that has the primary checks the other locks, wherever they are, and
@@ -9,6 +9,8 @@
 //! * A client's claim that a pessimistic transaction was rolled back is verified, because it may be
 //!   based on a lock that had merely expired while the transaction continued and committed. Every
 //!   claim from a caller that may not write the keys is verified too.
+//! * Destroying a range erases the records by which a repeated prewrite is recognised. The repetition
+//!   then takes a lock that is too recent for its transaction's commit timestamp, and is rolled back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use tinykv_machine::mvcc::KeyRange;
 use tinykv_machine::space::Space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::kvrpcpb as pb;
-use tinykv_transaction::answer::{Answer, Status};
+use tinykv_transaction::answer::{Answer, Refusal, Status};
 use tinykv_transaction::command::CheckStatus;
 use tinykv_transaction::record::{Intent, Lock};
 use tinykv_transaction::{Command, Timestamp};
@@ -166,17 +168,52 @@ impl MvccService {
         commit: Option<Timestamp>,
     ) -> Result<(), Failed> {
         let keys = vec![primary.clone()];
-        let command = match commit {
-            Some(_) => Command::Resolve {
+        if commit.is_some() {
+            let resolve = Command::Resolve {
                 start,
                 commit,
-                keys,
-            },
-            None => Command::RollBack { start, keys },
-        };
+                keys: keys.clone(),
+            };
+            let refusals = self.percolate(to, resolve).await?.err();
+            if !matches!(refusals.as_deref(), Some([Refusal::CommitTooEarly { .. }])) {
+                return Ok(());
+            }
+        }
         // A refusal means that the transaction was committed meanwhile.
-        let _decided = self.percolate(to, command).await?;
+        let _decided = self
+            .percolate(to, Command::RollBack { start, keys })
+            .await?;
         Ok(())
+    }
+
+    /// Rolls back a lock that has refused the commit timestamp which its primary key confirms. Returns
+    /// `false` for any other refusal.
+    async fn remove_late_lock(
+        &self,
+        to: &Destination,
+        start: Timestamp,
+        refusal: &Refusal,
+    ) -> Result<bool, Failed> {
+        let Refusal::CommitTooEarly { key, commit, .. } = refusal else {
+            return Ok(false);
+        };
+        let keys = vec![key.clone()];
+        let locks = self.locks_on(to, keys.clone()).await?;
+        let Some((_, lock)) = locks.iter().find(|(_, lock)| lock.start == start) else {
+            return Ok(true);
+        };
+        if self.verify(to, lock).await? != Fate::Over(Some(*commit)) {
+            return Ok(false);
+        }
+        tracing::warn!(
+            region = %to.target.region,
+            start = start.0,
+            "rolling back a lock that is newer than its transaction's commit"
+        );
+        let outcome = self
+            .percolate(to, Command::RollBack { start, keys })
+            .await?;
+        Ok(outcome.is_ok())
     }
 
     /// Resolves the secondary keys in the background, according to the primary's outcome.
@@ -325,9 +362,11 @@ impl Call for pb::ResolveLockRequest {
                     keys,
                 },
             };
-            if let Some(refusal) = calls.percolate_in_parts(&to, &keys, resolve).await? {
-                response.error = Some(error(&refusal, start, &Bytes::new()));
-                break;
+            while let Some(refusal) = calls.percolate_in_parts(&to, &keys, resolve).await? {
+                if !Box::pin(calls.remove_late_lock(&to, start, &refusal)).await? {
+                    response.error = Some(error(&refusal, start, &Bytes::new()));
+                    return Ok(response);
+                }
             }
         }
         Ok(response)

@@ -63,9 +63,6 @@ pub(super) struct Applied {
     removed_bodies: BTreeSet<Bytes>,
     /// For each key and transaction that locked it, whether a range delete followed.
     locks: BTreeMap<(Bytes, u64), bool>,
-    /// The keys that are locked again by such a transaction. If it has committed below the new lock's
-    /// `min_commit`, only another range delete can remove the lock.
-    relocked: BTreeSet<Bytes>,
 }
 
 impl Applied {
@@ -105,11 +102,6 @@ impl Applied {
         let is_first = write.effect.expires_at_ms.is_none();
         self.is_answered(write, time)
             || matches!(&write.effect.content, Content::Value(value) if is_first && is_known(value))
-    }
-
-    /// Returns whether a range has a lock that a repeated prewrite took after a range delete.
-    pub(super) fn has_relocked_key(&self, span: &Span) -> bool {
-        self.relocked.iter().any(|key| span.contains(key))
     }
 
     pub(super) fn is_body_removed(&self, key: &[u8], start: u64) -> bool {
@@ -155,7 +147,6 @@ impl Applied {
                     Some(Kind::Raw) => {
                         self.push(Family::Raw, key.slice(1..), self.write(Effect::default()))
                     }
-                    Some(Kind::Lock) => drop(self.relocked.remove(&key[1..])),
                     Some(Kind::Body) => drop(self.removed_bodies.insert(key)),
                     _ => {}
                 },
@@ -196,9 +187,7 @@ impl Applied {
             }
             Some(Kind::Lock) => {
                 let start = Lock::decode(&stored).expect("a store wrote it").start;
-                if *self.locks.entry((key.clone(), start.0)).or_default() {
-                    self.relocked.insert(key);
-                }
+                self.locks.entry((key, start.0)).or_default();
             }
             Some(Kind::Body) => drop(self.bodies.insert(engine_key, stored)),
             _ => {}
@@ -243,7 +232,6 @@ impl Applied {
             Some(Kind::Raw) => self.ranges[Family::Raw as usize].push((span, write)),
             Some(Kind::Newest) => {
                 self.versions.retain(|key, _| !span.contains(key));
-                self.relocked.retain(|key| !span.contains(key));
                 for ((key, _), is_deleted) in &mut self.locks {
                     *is_deleted |= span.contains(key);
                 }
