@@ -232,6 +232,33 @@ fn a_full_disk_shows_before_the_write_and_passes() {
 }
 
 #[test]
+fn a_full_log_accepts_the_end_of_an_installation() {
+    let life = Life::new(3);
+    let (mut wal, _) = open(&life);
+    let (group, snapshot) = (GroupId(10), entry(5, 0).id);
+    let payload = Bytes::from(vec![1; 3500]);
+    let installing = Record::Installing {
+        group,
+        snapshot,
+        payload: payload.clone(),
+    };
+    for batch in [birth(GROUP), birth(group), Batch::from(vec![installing])] {
+        wal.append(&batch).expect("append");
+    }
+    let full = (1..1_000).find_map(|index| wal.append(&entries(GROUP, index, 1, 3000)).err());
+    assert!(matches!(full, Some(WalError::Full { .. })), "{full:?}");
+
+    // The record is larger than the refused entry.
+    let installed = Record::Installed {
+        group,
+        snapshot,
+        payload,
+    };
+    wal.append(&Batch::from(vec![installed]))
+        .expect("it may use the reserved segments");
+}
+
+#[test]
 fn a_full_log_is_freed_by_a_truncation() {
     let life = Life::new(3);
     let (mut wal, _) = open(&life);
