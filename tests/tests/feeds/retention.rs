@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use tinykv_client::watch::{Position, Watch, WatchError};
+use tinykv_cluster::operator::split;
 use tokio::time::interval;
 
-use super::{Checked, Site, ending, receive, with_site};
+use super::{Checked, PATIENCE, Site, ending, receive, with_site};
 
 const JOURNALS: &str = "tinykv_feed_regions";
 const JOURNAL_BYTES: &str = "tinykv_feed_journal_bytes";
@@ -45,6 +46,28 @@ fn a_watcher_is_told_when_its_history_is_gone_or_feeds_are_forbidden() {
         assert!(matches!(error, WatchError::Disabled { .. }), "{error}");
         assert!(error.to_string().contains("watch_keep_ms"), "{error}");
         site.cluster.until_metric(JOURNALS, ..=0).await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_waiting_watcher_survives_a_lower_time_limit() {
+    with_site(1, async |site| {
+        site.cluster.json("config set merge_limit 0");
+        split(&site.cluster.placements(), &["m"], PATIENCE).await?;
+        let mut watcher = site.raw.watch(Watch::key("a")).await?;
+        drop(site.raw.watch(Watch::key("z")).await?);
+        let lower = async {
+            site.cluster.until_metric(JOURNALS, 2..).await?;
+            site.cluster
+                .until_metric("tinykv_feed_watchers", 1..)
+                .await?;
+            site.cluster.json("config set watch_keep_ms 8000");
+            // The unread journal is the newer one, so the other would have ended too.
+            site.cluster.until_metric(JOURNALS, ..=1).await?;
+            Ok(site.raw.put("a", "later").await?)
+        };
+        tokio::try_join!(receive(&mut watcher, &["a=later"]), lower)?;
         Ok(())
     });
 }

@@ -45,7 +45,7 @@ pub(super) struct Tail {
     journal: JournalId,
     /// Signals new records, or that the tail is outdated.
     changed: Notify,
-    /// Whether the region or its leader has changed.
+    /// Whether the region, its leader or the limits have changed.
     is_outdated: AtomicBool,
     /// Whether a reader has come since the last check.
     is_used: AtomicBool,
@@ -101,6 +101,22 @@ impl Tails {
         tail
     }
 
+    /// Ends all waits, so that the watchers read again.
+    pub(super) fn outdate_all(&self) {
+        let mut regions = Vec::from_iter(self.by_region.iter().map(|it| *it.key()));
+        // The map's order differs between runs of a simulation.
+        regions.sort_unstable();
+        regions.into_iter().for_each(|region| self.outdate(region));
+    }
+
+    fn outdate(&self, region: GroupId) {
+        let (_, tails) = self.by_region.remove(&region).unzip();
+        for tail in tails.unwrap_or_default() {
+            tail.is_outdated.store(true, Ordering::Release);
+            tail.changed.notify_one();
+        }
+    }
+
     fn close(&self, region: GroupId, tail: &Arc<Tail>) {
         self.by_region.remove_if_mut(&region, |_, tails| {
             tails.retain(|it| !Arc::ptr_eq(it, tail));
@@ -154,15 +170,7 @@ impl Hooks for Tails {
             RegionChange::Region { state, .. } => state.region.id,
             RegionChange::Leader { group, .. } | RegionChange::Gone { group, .. } => *group,
         };
-        for tail in self
-            .by_region
-            .remove(&region)
-            .into_iter()
-            .flat_map(|(_, tails)| tails)
-        {
-            tail.is_outdated.store(true, Ordering::Release);
-            tail.changed.notify_one();
-        }
+        self.outdate(region);
     }
 
     fn observed(&self, observed: &Observed) {

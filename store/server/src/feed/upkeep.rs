@@ -40,12 +40,21 @@ struct Upkeep {
     is_proposing: bool,
 }
 
+/// The limits of one round.
+#[derive(Clone, Copy, Default)]
+struct Policy {
+    limits: Option<Limits>,
+    /// No journal ends before this time, so that its watchers can adapt to a shorter time limit.
+    grace_until: Duration,
+}
+
 /// Maintains the journals until the store stops.
 pub(crate) async fn run(context: StoreContext, service: FeedService) {
     let (platform, state) = (&context.platform, &service.state);
     let mut regions = BTreeMap::<GroupId, Upkeep>::new();
     let (mut proposals, mut lags) = (FuturesUnordered::new(), VecDeque::new());
     let mut timer = platform.sleep(interval(&context));
+    let mut policy = Policy::default();
     loop {
         tokio::select! {
             biased;
@@ -56,11 +65,18 @@ pub(crate) async fn run(context: StoreContext, service: FeedService) {
             }
             () = &mut timer => timer = platform.sleep(interval(&context)),
         }
+        let previous = std::mem::replace(&mut policy.limits, context.feeds.limits());
+        if let Some((old, new)) = previous.zip(policy.limits)
+            && new.keep < old.keep
+        {
+            policy.grace_until = platform.now() + new.life();
+            state.tails.outdate_all();
+        }
         let mut before = std::mem::take(&mut regions);
         for entry in platform.directory().all() {
             if published(&entry).has_journal() {
                 let mut upkeep = before.remove(&entry.group()).unwrap_or_default();
-                if let Some((region, commands)) = upkeep.plan(&context, &entry).await {
+                if let Some((region, commands)) = upkeep.plan(&context, &entry, policy).await {
                     upkeep.is_proposing = true;
                     proposals.push(execute(&context, region, commands));
                 }
@@ -97,6 +113,7 @@ impl Upkeep {
         &mut self,
         context: &StoreContext,
         entry: &RegionEntry,
+        policy: Policy,
     ) -> Option<(Region, Vec<JournalCommand>)> {
         // The epoch is read before the journals, so a trim is refused if a split has revived its journal.
         let view = entry.view();
@@ -106,7 +123,7 @@ impl Upkeep {
             .as_ref()
             .filter(|_| view.leads && !self.is_proposing)?
             .region;
-        let limits = context.feeds.limits()?;
+        let limits = policy.limits?;
         let is_updated = self.update(context, region, limits).await.is_some();
 
         let (state, now) = (published(entry), context.platform.now());
@@ -114,7 +131,8 @@ impl Upkeep {
             let renewed = state.renewed[family as usize];
             let is_unread =
                 renewed.plus_ms(limits.life().as_millis() as u64) <= context.clock.at(now);
-            (state.is_watched(family) && is_unread).then_some(JournalCommand::End(family, renewed))
+            (state.is_watched(family) && is_unread && policy.grace_until <= now)
+                .then_some(JournalCommand::End(family, renewed))
         };
         let mut commands: Vec<_> = Family::ALL.into_iter().filter_map(end).collect();
         if commands.is_empty() && is_updated {
