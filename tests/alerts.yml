@@ -17,6 +17,21 @@ tests:
           - { labels: '{alertname="TinykvBackupOverdue"}', value: 1 }
           - { labels: '{alertname="TinykvBackupNotVerified"}', value: 1 }
           - { labels: '{alertname="TinykvCertificateExpires"}', value: 1 }
+  # A watcher falls behind after two hours, and loses its history after five.
+  - interval: 1m
+    input_series:
+      - { series: tinykv_placement_leads, values: 1+0x360 }
+      - { series: tinykv_feed_lag_seconds, values: 1+0x120 90+0x170 0+0x70 }
+      - { series: tinykv_feed_history_gone_total, values: 0+0x295 1+0x65 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 2h, exp_samples: [] }
+      - expr: sum by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 4h
+        exp_samples: [{ labels: '{alertname="TinykvWatcherLags"}', value: 1 }]
+      - expr: sum by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5h
+        exp_samples: [{ labels: '{alertname="TinykvWatchHistoryGone"}', value: 1 }]
+      - { expr: ALERTS, eval_time: 6h, exp_samples: [] }
   # A new cluster: it begins after nine days, and its first backup fails.
   - interval: 1h
     input_series:
