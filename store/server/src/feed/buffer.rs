@@ -74,6 +74,15 @@ impl Chunk {
         Ok(Some(chunk))
     }
 
+    /// Returns the number of changes in all records.
+    pub(super) fn changes(&self) -> usize {
+        let count = |(_, record): &(Mark, Record)| match record {
+            Record::Changes(changes) => changes.len(),
+            Record::HandOver(_) => 0,
+        };
+        self.records.iter().map(count).sum()
+    }
+
     /// Returns whether the journal may have had more records than the chunk holds.
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= CHUNK_BYTES_MAX

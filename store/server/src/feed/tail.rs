@@ -29,6 +29,9 @@ use crate::serve::call::Service;
 const TAIL_BYTES_MAX: usize = 4 << 20;
 const STORE_BYTES_MAX: usize = 16 << 20;
 
+/// A tail that reads this many changes at once pauses, because larger pages cost the writers less.
+const BUSY_CHANGES_MIN: usize = 4;
+const BUSY_PAUSE: Duration = Duration::from_millis(1);
 /// Interval at which a tail checks that it still has readers.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -306,8 +309,12 @@ async fn run(service: FeedService, region: GroupId, tail: Arc<Tail>) {
             if chunk.is_full() {
                 tail.changed.notify_one();
             }
+            let pauses = !chunk.is_full() && chunk.changes() >= BUSY_CHANGES_MIN;
             let limits = service.state.cluster.limits();
             tails.push(&tail, chunk, limits.map_or(0, |it| it.bytes_max / 8));
+            if pauses {
+                platform.sleep(BUSY_PAUSE).await;
+            }
         }
     };
     tokio::select! {
