@@ -46,12 +46,27 @@ pub enum Process {
 pub struct Readiness {
     heard: BTreeMap<Process, Knowledge>,
     wanted: Option<u32>,
+    /// The versions in force in the responses to each store's last two heartbeats, oldest first.
+    sent: BTreeMap<StoreId, [u32; 2]>,
 }
 
 impl Readiness {
     /// Records a process's report.
     pub fn hear(&mut self, process: Process, knowledge: Knowledge) {
         self.heard.insert(process, knowledge);
+    }
+
+    /// Records the version in force that the response to a store's heartbeat carries.
+    pub fn on_response(&mut self, store: StoreId, version: u32) {
+        let sent = self.sent.entry(store).or_default();
+        *sent = [sent[1], version];
+    }
+
+    /// Returns whether all stores have sent a heartbeat after a response with `version`. A store adopts
+    /// the version between the two, unless that response was lost.
+    pub fn is_adopted(&self, state: &State, version: u32) -> bool {
+        let has_adopted = |store| self.sent.get(&store).is_some_and(|sent| sent[0] >= version);
+        state.present_stores().all(has_adopted)
     }
 
     /// Discards the report of a process that does not respond.
@@ -224,6 +239,16 @@ mod tests {
                  prepared its data directory yet"
             )
         );
+    }
+
+    #[test]
+    fn a_version_is_adopted_after_a_further_heartbeat_of_every_store() {
+        let (state, mut readiness) = (with_stores(state()), Readiness::default());
+        for (store, version) in [(1_001, 2), (1_001, 2), (1_002, 1), (1_002, 2), (1_002, 2)] {
+            assert!(!readiness.is_adopted(&state, 2));
+            readiness.on_response(StoreId(store), version);
+        }
+        assert!(readiness.is_adopted(&state, 2));
     }
 
     #[test]

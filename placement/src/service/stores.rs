@@ -210,12 +210,13 @@ impl Service {
                 });
             }
         };
+        let version = group.state().read().cluster_version();
         let version_wanted = {
             let mut readiness = leadership.readiness();
             readiness.hear(Process::Store(id), knowledge);
+            readiness.on_response(id, version);
             readiness.wanted()
         };
-        let version = group.state().read().cluster_version();
         self.hear_time(id, &message);
         self.on_cleared(message.cleared).await;
         let stats = stats_from_proto(&message);

@@ -16,10 +16,10 @@ use crate::state::Command;
 /// The cluster version's name among the settings.
 pub(super) const NAME: &str = "cluster_version";
 
-/// Timeout for stores to prepare their data directories. A live store gets the request in one
-/// heartbeat and confirms it in the next.
-const PREPARATION_TIME_MAX: Duration = Duration::from_millis(2_500);
-/// Interval between checks of the preparation's progress.
+/// Timeout for stores to prepare their data directories, and again to adopt the version. A live store
+/// gets the request in one heartbeat and confirms it in the next.
+const STEP_TIME_MAX: Duration = Duration::from_millis(2_500);
+/// Interval between checks of the stores' progress.
 const PAUSE: Duration = Duration::from_millis(50);
 
 impl Service {
@@ -35,7 +35,11 @@ impl Service {
             |sentence: String| Ok(failure(header.clone(), ErrorType::InvalidValue, sentence));
         let in_force = self.group().state().read().cluster_version();
         let version = match value.parse::<u32>() {
-            Ok(version) if version == in_force => return Ok(header),
+            // This may repeat a call that timed out during the adoption.
+            Ok(version) if version == in_force => {
+                self.await_adoption(leadership, version).await;
+                return Ok(header);
+            }
             Ok(version) if (in_force..=CLUSTER_VERSION_MAX).contains(&version) => version,
             Ok(version) if version < in_force => {
                 return refused(format!(
@@ -78,6 +82,7 @@ impl Service {
         let header = self.change(header, &command).await?;
         if header.error.is_none() {
             tracing::info!("the cluster version is {version} now");
+            self.await_adoption(leadership, version).await;
         }
         Ok(header)
     }
@@ -86,7 +91,7 @@ impl Service {
     async fn prepare(&self, leadership: &Leadership, version: u32) -> Result<(), String> {
         leadership.readiness().want(Some(version));
         self.ask_members(leadership, version).await;
-        let until = self.group().now() + PREPARATION_TIME_MAX;
+        let until = self.group().now() + STEP_TIME_MAX;
         let outcome = loop {
             let missing = {
                 let state = self.group().state().read();
@@ -100,6 +105,19 @@ impl Service {
         };
         leadership.readiness().want(None);
         outcome
+    }
+
+    /// Waits until the stores accept the features of a version that is in force. A store that is silent
+    /// adopts it on its return.
+    async fn await_adoption(&self, leadership: &Leadership, version: u32) {
+        let until = self.group().now() + STEP_TIME_MAX;
+        let is_adopted = || {
+            let state = self.group().state().read();
+            leadership.readiness().is_adopted(&state, version)
+        };
+        while !is_adopted() && self.group().now() < until {
+            self.group().sleep(PAUSE).await;
+        }
     }
 
     /// Requests the supported versions from all members. If `wanted` is not 0, they first prepare

@@ -94,6 +94,8 @@ async fn run(
         let refused = Box::pin(feeds::check_before(cluster, &writing)).await;
         refused.map_err(|error| format!("feeds before the version is raised: {error}"))?;
         raise(cluster).await?;
+        let served = Box::pin(feeds::check_after(&writing)).await;
+        served.map_err(|error| format!("feeds just after the version is raised: {error}"))?;
         for node in [Node::Placement(0), Node::Store(0)] {
             refuse(cluster, node, old)
                 .await
