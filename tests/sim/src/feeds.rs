@@ -42,6 +42,10 @@ const KEEP_MS_DEFAULT: u64 = 600_000;
 /// The number of bursts of writes after healing. All watchers must receive each before the next begins.
 const LAST_BURSTS: u32 = 4;
 
+/// The time after healing from which the watchers of other clients stop once they have caught up. Their
+/// renewals are writes, so with a short `watch_keep_ms` the replicas may never be equal all at once.
+const WATCHING_AFTER_HEALING: Duration = Duration::from_secs(9);
+
 /// The clients whose writes a seed's watchers receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
@@ -85,7 +89,7 @@ struct State {
     outcomes: Vec<bool>,
     /// The lines that the trace lacks.
     lines: Vec<String>,
-    /// Whether the watchers have received the writers' last burst, and have stopped.
+    /// Whether the watchers have received the last writes, and have stopped.
     is_over: bool,
 }
 
@@ -123,13 +127,14 @@ impl Feeds {
         }
     }
 
-    /// Runs the watchers until the seed ends, or until they have received all that the writers wrote.
+    /// Runs the watchers until the seed ends, or until they have received the last writes.
     pub(super) async fn run(self: Arc<Self>, place: Place) {
         let watchers = join_all((0..self.watchers).map(|number| self.run_watcher(number)));
         tokio::select! {
             biased;
             _ = watchers => unreachable!("a watcher replaces each watch that ends"),
             () = Box::pin(self.run_writers(&place)), if self.source == Source::Writers => {}
+            () = self.outlast_clients(), if self.source != Source::Writers => {}
         }
         self.state().is_over = true;
     }
@@ -143,6 +148,14 @@ impl Feeds {
         // No client is left to resolve the locks of dead ones.
         let now = self.net.timestamp().await;
         self.state().resolved_min = now;
+        self.await_watchers().await;
+    }
+
+    async fn outlast_clients(&self) {
+        while !self.net.is_closing() {
+            self.net.sleep(Duration::from_secs(1)).await;
+        }
+        self.net.sleep(WATCHING_AFTER_HEALING).await;
         self.await_watchers().await;
     }
 
@@ -216,7 +229,10 @@ impl Feeds {
         for transcript in state.ended.iter().chain(state.open.values()) {
             transcript.check(&state.applied)?;
         }
-        if state.is_over && self.settings.keep_ms != KEEP_MS_DEFAULT {
+        if state.is_over
+            && self.source == Source::Writers
+            && self.settings.keep_ms != KEEP_MS_DEFAULT
+        {
             probe::hit("journals_ended_without_readers");
         }
         Ok(())
