@@ -1,6 +1,7 @@
 //! Runs [`plan`] on a copy of the view until it produces no more decisions.
 //!
-//! The simulation assumes that every operator succeeds, live stores stay live, and no region grows.
+//! The simulation assumes that every operator succeeds, no region grows, and live stores stay live,
+//! catch up and elect leaders.
 //! Time advances from the end of one operator to the end of the next, so the concurrency limits
 //! apply as in the real cluster.
 
@@ -11,7 +12,7 @@ use tinykv_replica::Peer;
 
 use super::ClusterModel;
 use super::operator::copies;
-use super::{Decision, Ended, Ending, Operator, OperatorIds, Step, plan};
+use super::{Cluster, Decision, Ended, Ending, Operator, OperatorIds, Step, plan};
 use crate::state::Settings;
 use crate::view::HANDS_OFF;
 use crate::view::StoreState;
@@ -75,6 +76,7 @@ impl Simulation {
     pub(crate) fn run(&mut self) -> bool {
         // Scattering is not simulated, because the coordinator maintains its budgets.
         self.view.scattering.clear();
+        self.settle();
         let mut last_work = self.now;
         for _ in 0..WORK_MAX / self.view.regions.len().max(200) {
             plan(&self.view, &self.settings, self.now)
@@ -122,6 +124,30 @@ impl Simulation {
     /// Returns the number of replicas copied.
     pub(crate) fn moves(&self) -> u64 {
         self.begun.iter().map(|it| copies(&it.steps)).sum()
+    }
+
+    /// Ends the lags and elections of the moment, which would otherwise keep their regions from ever
+    /// moving. Peers that are down, damaged or on a full disk stay unhealthy.
+    fn settle(&mut self) {
+        for id in Vec::from_iter(self.view.regions.keys().copied()) {
+            let mut region = self.view.regions[&id].clone();
+            for peer in &region.region.peers {
+                if self
+                    .view
+                    .stores
+                    .get(&peer.store)
+                    .is_some_and(|it| !it.stats.is_out_of_space)
+                {
+                    region.pending.remove(&peer.id);
+                }
+            }
+            let cluster = Cluster::new(&self.view, &self.settings, self.now);
+            if region.voters().all(|it| cluster.is_healthy(&region, it)) {
+                let first = region.voters().next();
+                region.leader = region.leader.or(first);
+            }
+            self.view.regions.insert(id, region);
+        }
     }
 
     fn advance(&mut self, to: Duration) {
