@@ -5,6 +5,9 @@
 //! calls or serves one. The generated code calls [`call`] and [`serve`] instead. They pass tonic a
 //! boxed message to encode and receive undecoded bytes from it, so only the encoding and decoding
 //! of the message itself is compiled per method. Neither direction adds a copy.
+//!
+//! A store holds thousands of waiting calls for its watchers, so the server frees the state that
+//! receives a request before it runs the method.
 
 use std::pin::Pin;
 
@@ -13,9 +16,10 @@ use prost::Message;
 use tonic::body::Body;
 use tonic::client::GrpcService;
 use tonic::codec::{DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codegen::tokio_stream::{Once, once};
 use tonic::codegen::{BoxFuture, StdError, http};
-use tonic::server::UnaryService;
-use tonic::{Request, Response, Status, client, server};
+use tonic::server::{StreamingService, UnaryService};
+use tonic::{Request, Response, Status, Streaming, client, server};
 
 /// A message to send, of any type.
 pub(crate) type Outgoing = Box<dyn Encode>;
@@ -90,47 +94,72 @@ where
 }
 
 /// Serves a unary call with `method`.
-pub(crate) async fn serve<S, M, B>(
+pub(crate) fn serve<S, M, B>(
     server: &mut server::Grpc<Codec>,
     mut method: S,
     request: http::Request<B>,
-) -> http::Response<Body>
+) -> Boxed<'_, http::Response<Body>>
 where
-    S: UnaryService<M, Response: Message + 'static, Future: Send + 'static> + Send,
+    S: UnaryService<M, Response: Message + 'static, Future: Send + 'static> + Send + 'static,
     M: Message + Default,
     B: tonic::codegen::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<StdError>,
 {
-    let mut method = |request: Request<Bytes>| -> Result<Answer, Status> {
+    let method = move |request: Request<Bytes>| -> Result<Answer, Status> {
         let (metadata, extensions, bytes) = request.into_parts();
         let answer = method.call(Request::from_parts(metadata, extensions, decode(bytes)?));
         Ok(Box::pin(async { Ok(answer.await?.map(outgoing)) }))
     };
-    serve_erased(server, Method(&mut method), request.map(Body::new)).await
+    serve_erased(
+        server,
+        Method(Some(Box::new(method))),
+        request.map(Body::new),
+    )
 }
 
 /// The future of a method's response.
 type Answer = BoxFuture<Response<Outgoing>, Status>;
 
-/// A method of any service. It fails at once if its request cannot be decoded.
-struct Method<'a>(&'a mut (dyn FnMut(Request<Bytes>) -> Result<Answer, Status> + Send));
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-impl UnaryService<Bytes> for Method<'_> {
+/// Starts a method of any service. It fails at once if the request cannot be decoded.
+type Start = Box<dyn FnOnce(Request<Bytes>) -> Result<Answer, Status> + Send>;
+
+/// Serves one unary call as two streams of one message, which is the same on the wire.
+struct Method(Option<Start>);
+
+impl StreamingService<Bytes> for Method {
     type Response = Outgoing;
-    type Future = Answer;
+    type ResponseStream = Once<Result<Outgoing, Status>>;
+    type Future = BoxFuture<Response<Self::ResponseStream>, Status>;
 
-    fn call(&mut self, request: Request<Bytes>) -> Answer {
-        (self.0)(request).unwrap_or_else(|status| Box::pin(async { Err(status) }))
+    fn call(&mut self, request: Request<Streaming<Bytes>>) -> Self::Future {
+        let start = self.0.take().expect("tonic makes one call for a request");
+        let starting = Box::pin(async { start(receive(request).await?) });
+        Box::pin(async {
+            let answer = starting.await?;
+            Ok(answer.await?.map(|message| once(Ok(message))))
+        })
     }
 }
 
+/// Reads a request to its end, and returns it with its first message.
+async fn receive(mut request: Request<Streaming<Bytes>>) -> Result<Request<Bytes>, Status> {
+    let Some(bytes) = request.get_mut().message().await? else {
+        return Err(Status::internal("the request has no message"));
+    };
+    // gRPC defines no trailers for requests.
+    request.get_mut().trailers().await?;
+    Ok(request.map(|_| bytes))
+}
+
 /// Returns a boxed future, because an `async fn` is compiled in each crate that awaits it.
-fn serve_erased<'a>(
-    server: &'a mut server::Grpc<Codec>,
-    method: Method<'a>,
+fn serve_erased(
+    server: &mut server::Grpc<Codec>,
+    method: Method,
     request: http::Request<Body>,
-) -> Pin<Box<dyn Future<Output = http::Response<Body>> + Send + 'a>> {
-    Box::pin(server.unary(method, request))
+) -> Boxed<'_, http::Response<Body>> {
+    Box::pin(server.streaming(method, request))
 }
 
 fn outgoing(message: impl Message + 'static) -> Outgoing {

@@ -1,6 +1,7 @@
 //! Checks each request's identity, permission and connection slot before its body is read.
 
 use std::convert::Infallible;
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,6 +9,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{HeaderMap, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use futures::future::Either::{Left, Right};
+use futures::{FutureExt, TryFutureExt};
 use subtle::ConstantTimeEq;
 use tinykv_access::Login;
 use tokio::time::timeout;
@@ -39,35 +42,39 @@ pub(crate) struct Gate {
 
 impl Gate {
     /// Answers a request. One whose gRPC timeout passes before its response begins is cancelled.
-    pub(crate) async fn answer(
+    ///
+    /// Not an `async fn`, whose future would keep room for the request while its handler waits.
+    pub(crate) fn answer(
         self,
         origin: Arc<Origin>,
         request: Request<Body>,
-    ) -> Result<Response, Infallible> {
+    ) -> impl Future<Output = Result<Response, Infallible>> {
         let limit = grpc_timeout::of(request.headers());
-        let response = Box::pin(self.forward(&origin, request));
-        let Some(limit) = limit else {
-            return response.await;
-        };
+        let response = Box::pin(self.route(origin, request)).flatten();
         let expired = |_| Ok(Status::cancelled(TimeoutExpired(()).to_string()).into_http());
-        timeout(limit, response).await.unwrap_or_else(expired)
+        match limit {
+            Some(limit) => Left(timeout(limit, response).unwrap_or_else(expired)),
+            None => Right(response),
+        }
     }
 
-    async fn forward(
+    /// Checks a request, and returns the future of its refusal or of its handler.
+    async fn route(
         mut self,
-        origin: &Origin,
+        origin: Arc<Origin>,
         mut request: Request<Body>,
-    ) -> Result<Response, Infallible> {
+    ) -> impl Future<Output = Result<Response, Infallible>> {
+        let refuse = |response| Left(ready(Ok(response)));
         let (path, headers) = (request.uri().path(), request.headers());
         let session = match origin.authorize(path, headers).await {
             Ok(Some(session)) => session,
-            Ok(None) => return Ok(unknown_path(headers)),
-            Err(denial) => return Ok(denied(denial, headers)),
+            Ok(None) => return refuse(unknown_path(headers)),
+            Err(denial) => return refuse(denied(denial, headers)),
         };
         // An unauthenticated connection stays silent, so it is the first to lose its slot.
         if session.check_known().is_ok() && !origin.place.allows(path) {
             origin.place.connections.refused.inc();
-            return Ok(Status::unavailable(tinykv_proto::TOO_MANY_CONNECTIONS).into_http());
+            return refuse(Status::unavailable(tinykv_proto::TOO_MANY_CONNECTIONS).into_http());
         }
         if let Some(memory) = &self.memory
             && memory.is_short()
@@ -79,7 +86,7 @@ impl Gate {
         request.extensions_mut().insert(origin.addresses.clone());
         request.extensions_mut().insert(session);
         // A router is always ready.
-        self.router.call(request).await
+        Right(self.router.call(request))
     }
 }
 
