@@ -96,7 +96,7 @@ impl Snapshot {
         let mut upper = prefix.to_vec();
         upper.resize(prefix.len() + suffix_bytes, 0xff);
         upper.push(0);
-        let iter = self.iter_where(prefix, &upper, None, |file| {
+        let iter = self.iter_where(prefix, &upper, Fetch::Read, None, |file| {
             let table = file.table()?;
             Ok(table.may_contain_versions(prefix, suffix_bytes))
         })?;
@@ -110,7 +110,16 @@ impl Snapshot {
     /// Fails if a table with range tombstones cannot be read. This call reads those tables
     /// immediately.
     pub fn iter(&self, lower: &[u8], upper: &[u8]) -> Result<Iter, LsmError> {
-        self.iter_where(lower, upper, None, |_| Ok(true))
+        self.iter_where(lower, upper, Fetch::Read, None, |_| Ok(true))
+    }
+
+    /// Like [`Snapshot::iter`], but adds no blocks to the cache. Use it for background scans, whose
+    /// blocks are unlikely to be read again.
+    ///
+    /// # Errors
+    /// Same as [`Snapshot::iter`].
+    pub fn iter_once(&self, lower: &[u8], upper: &[u8]) -> Result<Iter, LsmError> {
+        self.iter_where(lower, upper, Fetch::ReadOnce, None, |_| Ok(true))
     }
 
     /// Returns a forward-only iterator over `lower..upper` of a damaged tree. It records unreadable
@@ -119,7 +128,7 @@ impl Snapshot {
     /// # Errors
     /// Fails only for reasons unrelated to the contents of a table.
     pub fn salvage(&self, lower: &[u8], upper: &[u8], losses: &Losses) -> Result<Iter, LsmError> {
-        self.iter_where(lower, upper, Some(losses), |_| Ok(true))
+        self.iter_where(lower, upper, Fetch::Read, Some(losses), |_| Ok(true))
     }
 
     /// Returns an iterator that skips the keys of tables for which `wanted` is false.
@@ -127,12 +136,13 @@ impl Snapshot {
         &self,
         lower: &[u8],
         upper: &[u8],
+        fetch: Fetch,
         losses: Option<&Losses>,
         wanted: impl Fn(&TableFile) -> Result<bool, LsmError>,
     ) -> Result<Iter, LsmError> {
         let mut sources = Vec::new();
         let level_iter =
-            |files| Source::Level(LevelIter::new(files, Fetch::Read).salvaging(losses.cloned()));
+            |files| Source::Level(LevelIter::new(files, fetch).salvaging(losses.cloned()));
         let mut tombstones: Vec<Arc<Fragments>> = Vec::new();
         for memtable in self.state.memtables() {
             sources.push(Source::Memtable(memtable.iter()));
@@ -140,7 +150,7 @@ impl Snapshot {
                 .tables()
                 .into_iter()
                 .filter(|it| in_bounds(it.range(), lower, upper));
-            sources.extend(tables.map(|it| it.source(Fetch::Read)));
+            sources.extend(tables.map(|it| it.source(fetch)));
             tombstones.push(memtable.fragments());
         }
         for (level, files) in self.state.version.levels() {

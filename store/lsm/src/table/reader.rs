@@ -34,7 +34,7 @@ pub(crate) enum Fetch {
     NoWait,
     /// Reads from the cache or the file, and caches blocks read from the file.
     Read,
-    /// Reads from the cache or the file without filling the cache. Used by compactions.
+    /// Reads from the cache or the file without filling the cache. Used by background work.
     ReadOnce,
     /// Reads from the file, bypassing the cache. Used for verification.
     FileOnly,

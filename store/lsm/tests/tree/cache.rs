@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use tinykv_env::{Prng, SimEnv};
-use tinykv_lsm::{Cached, Lsm, LsmOptions, Snapshot, WriteBatch};
+use tinykv_lsm::{Cached, Iter, Lsm, LsmOptions, Snapshot, WriteBatch};
 
 /// Room for about a tenth of the data.
 const CACHE_BYTES: u64 = 256 << 10;
@@ -73,6 +73,23 @@ fn it_stays_within_its_bytes_and_keeps_what_is_read_often() {
     assert_eq!(seen, KEYS);
     let missed = read_hot(&lsm, &snapshot);
     assert!(missed < 0.3, "the scan took {missed} of what was hot");
+}
+
+#[test]
+fn a_background_scan_reads_the_same_pairs_and_caches_nothing() {
+    let lsm = open();
+    let pairs = |mut iter: Iter| {
+        let mut pairs = Vec::new();
+        while iter.next().expect("next") {
+            pairs.push((iter.key().to_vec(), iter.value()));
+        }
+        pairs
+    };
+    let (snapshot, lower, upper) = (lsm.snapshot(), b"k001000", b"k019000");
+    let once = pairs(snapshot.iter_once(lower, upper).expect("iterate"));
+    assert_eq!((once.len(), lsm.statistics().cache_bytes), (18_000, 0));
+    assert_eq!(pairs(snapshot.iter(lower, upper).expect("iterate")), once);
+    assert!(lsm.statistics().cache_bytes > CACHE_BYTES / 2);
 }
 
 /// A cache too small for anything is no cache, and not wrong.

@@ -67,7 +67,7 @@ impl Retention {
             let Some(range) = super::region_range(family, region) else {
                 continue;
             };
-            let mut iter = snapshot.iter(&range.start, &range.end)?;
+            let mut iter = snapshot.iter_once(&range.start, &range.end)?;
             iter.first()?;
             while iter.valid() {
                 let journal = JournalId {

@@ -166,7 +166,7 @@ impl Summing {
     fn turn_of(&mut self, bytes_max: u64) -> Result<Option<Sum>, LsmError> {
         let mut read = 0;
         while let Some(range) = self.ranges.front_mut() {
-            let mut iter = self.snapshot.iter(&range.start, &range.end)?;
+            let mut iter = self.snapshot.iter_once(&range.start, &range.end)?;
             let is_at_end = loop {
                 if !iter.next()? {
                     break true;

@@ -60,7 +60,7 @@ impl Pairs {
         let Some(range) = engine::region_range(kind, bounds).map(space::key_range) else {
             return Ok(None);
         };
-        let mut stored = source.snapshot.iter(&range.start, &range.end)?;
+        let mut stored = source.snapshot.iter_once(&range.start, &range.end)?;
         Ok(Some(Pairs {
             family,
             reader: Reader {

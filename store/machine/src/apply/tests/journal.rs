@@ -75,6 +75,10 @@ impl Single {
     }
 
     fn with_snapshot<T>(&self, read: impl FnOnce(&Snapshot) -> T) -> T {
+        self.with_tree(|lsm| read(&lsm.snapshot()))
+    }
+
+    fn with_tree<T>(&self, read: impl FnOnce(&Lsm) -> T) -> T {
         let dir = tempfile::tempdir().expect("a directory");
         let lsm = Lsm::open(OsEnv::shared(), dir.path(), LsmOptions::default()).expect("a tree");
         let mut batch = WriteBatch::default();
@@ -82,7 +86,7 @@ impl Single {
             batch.put(key.clone(), value.clone());
         }
         lsm.write(&batch).expect("written");
-        read(&lsm.snapshot())
+        read(&lsm)
     }
 
     /// Returns the changes after a cursor in the smallest possible pages, or `None` if the cursor is invalid.
@@ -256,6 +260,21 @@ fn a_journal_above_its_size_limit_loses_its_oldest_records() {
         single.trim(&mut retention, 0)
     });
     assert_eq!(remaining, [2, 3, 4, 5, 6, 7, 8, 9, 8, 9]);
+}
+
+#[test]
+fn measuring_a_journal_does_not_fill_the_block_cache() {
+    let ((mut single, _), mut retention) = (Single::watched(Family::Raw), Retention::default());
+    single.put_bytes(&["c"], 900);
+    let region = single.state().region;
+    let cache_bytes = single.with_tree(|lsm| {
+        lsm.flush().expect("flushed");
+        let updated = retention.update(&lsm.snapshot(), &region, LIMITS, Duration::ZERO);
+        updated.expect("readable");
+        lsm.statistics().cache_bytes
+    });
+    assert!(retention.bytes() > 900);
+    assert_eq!(cache_bytes, 0);
 }
 
 #[test]

@@ -191,7 +191,7 @@ impl Cursor {
                 let Some(range) = self.ranges.pop_front() else {
                     break;
                 };
-                self.iter = Some(self.view.iter(&range.start, &range.end)?);
+                self.iter = Some(self.view.iter_once(&range.start, &range.end)?);
                 continue;
             };
             match iter.next()? {
