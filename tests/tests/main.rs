@@ -11,6 +11,7 @@ mod feeds;
 mod foreign;
 mod kill9;
 mod limits;
+mod newcomer;
 mod offline;
 mod portable;
 mod security;

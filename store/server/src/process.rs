@@ -190,7 +190,9 @@ impl Store {
         let storage = Storage::open(&dir, engine_options(&expiry, &shares))?;
         let was_damaged = storage.was_damaged();
         let identity = dir.identity().expect("established before");
-        let stores = Stores::new(Arc::clone(&placement), Arc::clone(&env), &settings.data_dir);
+        let listening_on = listeners.grpc.address();
+        let (address, data_dir) = (settings.advertised(listening_on), &settings.data_dir);
+        let stores = Stores::new(Arc::clone(&placement), address, Arc::clone(&env), data_dir);
         let stores = Arc::new(stores);
         let cluster = Arc::new(ClusterState::new(dir.record()));
         let hooks = Arc::new(StoreHooks::new(&cluster));
@@ -219,7 +221,6 @@ impl Store {
         let shared = (Arc::clone(&cluster), stop.clone(), fatal.clone());
         let context = store_context(platform(&reporters), &settings, shared);
         let context = RegionsContext::new(context, Arc::clone(&hooks.changed_regions));
-        let listening_on = listeners.grpc.address();
         let serving = Stop::new();
         let memory = Memory::new(&shares);
         memory.watch(&reporters, stop.clone());

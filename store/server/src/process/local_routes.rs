@@ -11,6 +11,7 @@ use tinykv_machine::apply::StoreMachine;
 use tinykv_node::convert::peer_to_proto;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::regions::directory::RegionEntry;
+use tinykv_node::transport::Resolver;
 use tinykv_replica as replica;
 
 use super::services::Services;
@@ -21,10 +22,8 @@ use crate::context::placement::Stores;
 pub(crate) struct OwnRegions {
     /// The node with this store's regions.
     pub(crate) node: NodeHandle<StoreMachine>,
-    /// The addresses of the other stores.
+    /// The addresses of all stores.
     pub(crate) stores: Arc<Stores>,
-    /// This store's address.
-    pub(crate) own_address: String,
     /// This store's handlers.
     pub(crate) services: Arc<Services>,
 }
@@ -44,7 +43,7 @@ impl RouteFallback for OwnRegions {
 
     fn address(&self, store: StoreId) -> Option<String> {
         match store.0 == self.node.identity().member_id {
-            true => Some(self.own_address.clone()),
+            true => Some(self.stores.own_address()),
             false => self.stores.remembered(replica::StoreId(store.0)),
         }
     }

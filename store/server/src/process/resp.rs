@@ -98,7 +98,6 @@ impl RespHost<'_> {
         let known = OwnRegions {
             node: self.node.clone(),
             stores: Arc::clone(&self.stores),
-            own_address: self.settings.advertised(self.listening_on),
             services: Arc::new(self.services.clone()),
         };
         RawClient::beside_with(

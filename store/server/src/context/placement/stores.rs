@@ -7,6 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tinykv_env::Env;
 use tinykv_node::transport::{Destination, Resolver};
 use tinykv_process::identity::Start;
@@ -20,22 +21,38 @@ use super::address_book::{AddressBook, Addresses};
 /// Timeout for an address lookup at placement, after which the cached address is used.
 const ASK_TIME_MAX: Duration = Duration::from_millis(900);
 
+/// Maximum number of announced addresses that are kept until placement responds again.
+const ANNOUNCED_MAX: usize = 1_024;
+
 /// The addresses of the cluster's stores. They are looked up for each connection and cached, also
 /// across restarts, for when placement does not respond.
+///
+/// The cache lacks the stores that joined after the last lookup. Their own caches contain this
+/// store, so they can connect to it, and they announce their addresses in the hello.
 #[derive(Debug)]
 pub struct Stores {
     placement: Arc<Placement>,
+    own_address: String,
     known: ArcSwap<Addresses>,
+    /// The addresses that unknown stores have announced since the last successful lookup.
+    announced: Mutex<Addresses>,
     book: Arc<AddressBook>,
 }
 
 impl Stores {
     /// Creates a resolver with the addresses that an earlier start saved in the data directory.
-    pub fn new(placement: Arc<Placement>, env: Arc<dyn Env>, data_dir: &Path) -> Stores {
+    pub fn new(
+        placement: Arc<Placement>,
+        own_address: String,
+        env: Arc<dyn Env>,
+        data_dir: &Path,
+    ) -> Stores {
         let book = AddressBook::new(env, data_dir);
         Stores {
             placement,
+            own_address,
             known: ArcSwap::from_pointee(book.read()),
+            announced: Mutex::default(),
             book: Arc::new(book),
         }
     }
@@ -68,15 +85,19 @@ impl Stores {
         if let Ok(Ok(stores)) = tokio::time::timeout(ASK_TIME_MAX, self.placement.stores()).await {
             self.learn(addresses(&stores)).await;
         }
-        Addresses::clone(&self.known.load())
+        let mut all = self.announced.lock().clone();
+        all.extend(Addresses::clone(&self.known.load()));
+        all
     }
 
-    /// Returns a store's cached address from the last lookup.
+    /// Returns a store's address from the last lookup, or else the one that it announced.
     pub fn remembered(&self, store: StoreId) -> Option<String> {
-        self.known.load().get(&store).cloned()
+        let known = self.known.load().get(&store).cloned();
+        known.or_else(|| self.announced.lock().get(&store).cloned())
     }
 
     async fn learn(&self, addresses: Addresses) {
+        self.announced.lock().clear();
         if **self.known.load() == addresses {
             return;
         }
@@ -101,6 +122,19 @@ impl Resolver for Stores {
     fn credentials(&self) -> Credentials {
         self.placement.credentials().clone()
     }
+
+    fn own_address(&self) -> String {
+        self.own_address.clone()
+    }
+
+    fn introduced(&self, store: StoreId, destination: Destination) {
+        let mut announced = self.announced.lock();
+        if announced.len() < ANNOUNCED_MAX {
+            announced.insert(store, destination.address);
+        } else {
+            tracing::warn!(%store, "ignoring an address: {ANNOUNCED_MAX} unknown stores have connected");
+        }
+    }
 }
 
 /// Returns the peer address of each store.
@@ -122,13 +156,42 @@ mod tests {
 
     use super::*;
 
+    fn without_placement(data_dir: &Path) -> Stores {
+        // A port on which nothing listens.
+        let address = "127.0.0.1:1".parse().expect("an address");
+        let away = Arc::new(Placement::new(&[address], None, Credentials::default()));
+        Stores::new(away, "own:1".to_owned(), OsEnv::shared(), data_dir)
+    }
+
+    #[tokio::test]
+    async fn announced_addresses_are_limited_and_yield_to_those_of_placement() {
+        let temp = tempfile::tempdir().expect("temp dir");
+        let stores = without_placement(temp.path());
+        let listed = Addresses::from([(StoreId(1), "listed:1".to_owned())]);
+        stores.learn(listed.clone()).await;
+        for id in 1..=2 * ANNOUNCED_MAX as u64 {
+            let destination = Destination {
+                address: format!("announced:{id}"),
+                incarnation: None,
+                start_number: None,
+                process: 0,
+            };
+            stores.introduced(StoreId(id), destination);
+        }
+        let all = stores.all().await;
+        assert_eq!(all.len(), ANNOUNCED_MAX);
+        for (id, address) in [(StoreId(1), "listed:1"), (StoreId(2), "announced:2")] {
+            assert_eq!(stores.find(id).await.expect("known").address, address);
+            assert_eq!(all[&id], address);
+        }
+        stores.learn(listed.clone()).await;
+        assert_eq!(stores.all().await, listed);
+    }
+
     #[tokio::test]
     async fn stores_are_found_again_while_placement_is_away() {
         let temp = tempfile::tempdir().expect("temp dir");
-        // A port on which nothing listens.
-        let address = || "127.0.0.1:1".parse().expect("an address");
-        let away = || Arc::new(Placement::new(&[address()], None, Credentials::default()));
-        let stores = || Stores::new(away(), OsEnv::shared(), temp.path());
+        let stores = || without_placement(temp.path());
         let first = stores();
         assert_eq!(
             first.find(StoreId(2)).await.map(|found| found.address),
