@@ -92,7 +92,7 @@ pub use raw::{
     RawClient, ScanStream, StepsError, Swap, WriteBatch,
 };
 pub use route_fallback::{DirectStore, OwnStore, RouteFallback};
-pub use tinykv_tls::{Credentials, Tls, TlsError};
+pub use tinykv_tls::{Credentials, Timeouts, Tls, TlsError};
 pub use transaction::{
     HeldLock, History, Hold, Snapshot, Timestamp, Transaction, TransactionClient, TransactionError,
     TransactionOptions, TransactionScan, TransactionState,

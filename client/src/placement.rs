@@ -206,10 +206,11 @@ impl Link {
             self.call_by(request.clone(), attempt_deadline)
         };
         repeat(RETRY_INTERVAL, attempt, |error| {
-            let may_pass = matches!(
-                error,
-                CallError::NoLeader { .. } | CallError::NoAnswer { .. }
-            );
+            let may_pass = match error {
+                CallError::NoLeader { .. } | CallError::NoAnswer { .. } => true,
+                CallError::Unreachable { .. } => self.connections.is_connecting(),
+                _ => false,
+            };
             may_pass && self.clock.now() + RETRY_INTERVAL < deadline
         })
         .await

@@ -66,7 +66,7 @@ impl Member {
     /// [`Failure::Configuration`] for an invalid setting or an address in use, [`Failure::Storage`]
     /// for a directory that is in use, is damaged or belongs to another member.
     pub async fn start(args: &Args, fatal: Fatal) -> Result<Member, Failure> {
-        let credentials = args.common.security.credentials()?;
+        let credentials = args.common.credentials()?;
         let listener = Listener::bind(args.listen_address()?).await?;
         let founders = founders(args, &listener)?;
         let env: Arc<dyn Env> = OsEnv::shared();

@@ -6,7 +6,6 @@ use tinykv_client::Credentials;
 use tinykv_proto::explain::process_client::ProcessClient;
 use tinykv_proto::explain::{ExamineRequest, Vitals};
 use tinykv_tls::Channel;
-use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
 use crate::failure::Failure;
@@ -24,7 +23,7 @@ pub(crate) struct Process {
 }
 
 /// Returns the placement members, then all stores except tombstones. Each call to them times out
-/// after `timeout`.
+/// after `timeout`, not counting the time to connect.
 pub(crate) fn all(
     overview: &Overview,
     credentials: &Credentials,
@@ -47,19 +46,14 @@ pub(crate) fn all(
             false,
         )
     });
-    let process = |(name, address, store, leads_placement)| {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
-        let endpoint = endpoint
-            .connect_timeout(timeout.min(Duration::from_secs(3)))
-            .timeout(timeout);
-        Some(Process {
-            name,
-            store,
-            leads_placement,
-            channel: credentials.connect_lazy(&endpoint),
-        })
+    let credentials = credentials.for_long_calls();
+    let process = |(name, address, store, leads_placement): (_, &String, _, _)| Process {
+        name,
+        store,
+        leads_placement,
+        channel: credentials.channel(address).with_timeout(timeout),
     };
-    members.chain(stores).filter_map(process).collect()
+    members.chain(stores).map(process).collect()
 }
 
 impl Process {

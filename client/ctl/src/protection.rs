@@ -6,7 +6,6 @@ use futures::future::join_all;
 use tinykv_client::Credentials;
 use tinykv_proto::security::protection_client::ProtectionClient;
 use tinykv_proto::security::{DescribeRequest, DescribeResponse};
-use tokio::time::timeout;
 
 use crate::processes;
 use crate::status::Overview;
@@ -20,18 +19,9 @@ pub(crate) async fn survey(
     credentials: &Credentials,
 ) -> Vec<(String, Option<DescribeResponse>)> {
     let describe = async |process: processes::Process| {
-        let answer = timeout(
-            ANSWER_TIME_MAX,
-            ProtectionClient::new(process.channel).describe(DescribeRequest {}),
-        )
-        .await;
-        (
-            process.name,
-            answer
-                .ok()
-                .and_then(Result::ok)
-                .map(tonic::Response::into_inner),
-        )
+        let mut client = ProtectionClient::new(process.channel);
+        let answer = client.describe(DescribeRequest {}).await;
+        (process.name, answer.ok().map(tonic::Response::into_inner))
     };
     join_all(
         processes::all(overview, credentials, ANSWER_TIME_MAX)

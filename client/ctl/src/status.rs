@@ -219,6 +219,9 @@ pub(crate) async fn overview_with_probes(link: &Link) -> Result<Overview, Failur
 
 /// Checks whether a member is up. Returns the reason if it is unreachable.
 async fn probe(address: &str, link: &Link) -> Result<(), String> {
+    // The first connection may need a slow name look-up, which has its own limit.
+    let opened = link.credentials().open(address).await;
+    opened.map_err(|error| format!("{address}: {error}"))?;
     match Link::new_with(&[address], PROBE_TIMEOUT, link.credentials().clone())
         .leader()
         .await

@@ -11,28 +11,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 use tinykv_tls::{Channel, Credentials};
+use tokio::task::JoinSet;
 use tonic::Status;
-use tonic::transport::Endpoint;
 
 use super::batch_stream::{BatchStream, OpenStream};
 use super::clock::Clock;
-
-/// Timeout for establishing a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Interval between keep-alive pings.
-const PING_INTERVAL: Duration = Duration::from_secs(3);
-
-/// Timeout for the response to a ping.
-const PING_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// HTTP/2 receive windows per stream and per connection, in bytes.
-const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
 /// Maximum number of pooled connections. Beyond it, the lowest address in sort order is evicted.
 const CONNECTIONS_MAX: usize = 1_024;
@@ -53,11 +40,14 @@ struct Pool {
     next_number: u64,
 }
 
+/// The result of an attempt to connect.
+type Connecting = Shared<BoxFuture<'static, Result<Channel, Arc<str>>>>;
+
 /// A connection that is established or being established.
 #[derive(Clone, Debug)]
 struct Pooled {
     number: u64,
-    channel: Shared<BoxFuture<'static, Result<Channel, Arc<str>>>>,
+    channel: Connecting,
     last_received: LastReceived,
     /// The connection's batch stream; used only for stores.
     batch_stream: Arc<BatchStream>,
@@ -112,6 +102,14 @@ impl Connections {
         }
     }
 
+    /// Returns whether a connection is still being opened, for example after a slow name look-up.
+    pub(crate) fn is_connecting(&self) -> bool {
+        let pool = self.pool.lock();
+        pool.by_address
+            .values()
+            .any(|it| it.channel.peek().is_none() && it.is_usable())
+    }
+
     /// Records a response on a connection.
     pub(crate) fn on_answer(&self, connection: &Connection) {
         connection.last_received.now();
@@ -151,6 +149,26 @@ impl LastReceived {
     }
 }
 
+impl Pooled {
+    /// Returns whether the connection is open or being opened. A closed channel would reconnect by
+    /// itself, but a write that waits for that is not provably unsent.
+    fn is_usable(&self) -> bool {
+        let is_open = |connected: &Result<Channel, _>| {
+            connected
+                .as_ref()
+                .is_ok_and(|it| !it.traffic().was_closed())
+        };
+        match self.channel.peek() {
+            Some(connected) => is_open(connected),
+            None => self
+                .channel
+                .clone()
+                .now_or_never()
+                .is_none_or(|it| is_open(&it)),
+        }
+    }
+}
+
 impl Pool {
     /// Returns the pool entry for an address, creating it if necessary.
     fn pooled(
@@ -159,7 +177,9 @@ impl Pool {
         clock: Clock,
         credentials: &Credentials,
     ) -> (Arc<str>, Pooled) {
-        if let Some((address, pooled)) = self.by_address.get_key_value(address) {
+        if let Some((address, pooled)) = self.by_address.get_key_value(address)
+            && pooled.is_usable()
+        {
             return (address.clone(), pooled.clone());
         }
         if self.by_address.len() == CONNECTIONS_MAX {
@@ -169,9 +189,7 @@ impl Pool {
         let address: Arc<str> = Arc::from(address);
         let pooled = Pooled {
             number: self.next_number,
-            channel: connect(address.clone(), credentials.clone())
-                .boxed()
-                .shared(),
+            channel: connect(&address, credentials),
             last_received: LastReceived {
                 clock,
                 at: Arc::default(),
@@ -194,21 +212,15 @@ impl Pool {
     }
 }
 
-/// Opens a connection.
-async fn connect(address: Arc<str>, credentials: Credentials) -> Result<Channel, Arc<str>> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|_| Arc::from(format!("{address} is not a valid host:port")))?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT)
-        .keep_alive_while_idle(true)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-    credentials
-        .connect(endpoint)
-        .await
-        .map_err(|error| Arc::from(last_cause(&error)))
+/// Opens a connection in a task, which continues when its first callers have timed out.
+fn connect(address: &str, credentials: &Credentials) -> Connecting {
+    let mut task = JoinSet::new();
+    task.spawn(credentials.open_channel(address));
+    let joined = async move { task.join_next().await.expect("the set has a task")? };
+    joined
+        .map_err(|error| Arc::from(error.to_string()))
+        .boxed()
+        .shared()
 }
 
 /// Returns whether the source chain of `status` contains an error of type `E`.

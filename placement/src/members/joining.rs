@@ -11,7 +11,6 @@ use tinykv_proto::placement::members_client::MembersClient;
 use tinykv_proto::placement::{JoinRequest, JoinResponse};
 use tinykv_raft::PeerId;
 use tinykv_tls::Credentials;
-use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 use super::known::{Joined, KnownMembers};
@@ -123,19 +122,14 @@ async fn ask(
     own: (&str, &str),
     credentials: &Credentials,
 ) -> Result<JoinResponse, Status> {
-    let url = format!("http://{contact}");
-    let endpoint =
-        Endpoint::from_shared(url).map_err(|error| Status::unknown(error.to_string()))?;
     let request = JoinRequest {
         name: own.0.to_owned(),
         url: format!("http://{}", own.1),
     };
-    let answer = async {
-        let channel = credentials.connect(endpoint).await;
-        let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
-        MembersClient::new(channel).join(request).await
-    };
-    match tokio::time::timeout(ANSWER_TIME_MAX, answer).await {
+    let channel = credentials.open_channel(contact).await;
+    let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
+    let mut client = MembersClient::new(channel);
+    match tokio::time::timeout(ANSWER_TIME_MAX, client.join(request)).await {
         Ok(answer) => Ok(answer?.into_inner()),
         Err(_) => Err(Status::deadline_exceeded("no answer in time")),
     }

@@ -20,15 +20,11 @@ use tinykv_replica::{AdminAction, Birth, Command, GroupStatus, Outcome};
 use tinykv_tls::{Channel, Credentials};
 use tokio::sync::watch;
 use tonic::Status;
-use tonic::transport::Endpoint;
 
 use super::Platform;
 use crate::machine::{GROUP, Machine};
 use crate::readiness::Knowledge;
 use crate::state::Reply;
-
-/// Timeout for connecting to another member.
-const CONNECT_TIME_MAX: Duration = Duration::from_millis(300);
 
 /// The platform of a member that runs as a real process.
 pub(crate) struct NodePlatform {
@@ -56,21 +52,17 @@ impl NodePlatform {
         }
     }
 
-    fn client(&self, member: PeerId, url: &str) -> Result<MembersClient<Channel>, Status> {
+    fn client(&self, member: PeerId, url: &str) -> MembersClient<Channel> {
         let mut channels = self.channels.lock();
         let channel = match channels.get(&member) {
             Some((known, channel)) if known == url => channel.clone(),
             _ => {
-                let endpoint = Endpoint::from_shared(url.to_owned())
-                    .map_err(|_| Status::not_found("there is no such member"))?;
-                let channel = self
-                    .credentials
-                    .connect_lazy(&endpoint.connect_timeout(CONNECT_TIME_MAX));
+                let channel = self.credentials.channel(url);
                 channels.insert(member, (url.to_owned(), channel.clone()));
                 channel
             }
         };
-        Ok(MembersClient::new(channel))
+        MembersClient::new(channel)
     }
 }
 
@@ -156,8 +148,8 @@ impl Platform for NodePlatform {
         url: &str,
         request: GreetRequest,
     ) -> BoxFuture<'static, Result<GreetResponse, Status>> {
-        let client = self.client(member, url);
-        Box::pin(async move { Ok(client?.greet(request).await?.into_inner()) })
+        let mut client = self.client(member, url);
+        Box::pin(async move { Ok(client.greet(request).await?.into_inner()) })
     }
 
     fn join(
@@ -166,8 +158,8 @@ impl Platform for NodePlatform {
         url: &str,
         request: JoinRequest,
     ) -> BoxFuture<'static, Result<JoinResponse, Status>> {
-        let client = self.client(member, url);
-        Box::pin(async move { Ok(client?.join(request).await?.into_inner()) })
+        let mut client = self.client(member, url);
+        Box::pin(async move { Ok(client.join(request).await?.into_inner()) })
     }
 
     fn register(
@@ -176,7 +168,7 @@ impl Platform for NodePlatform {
         url: &str,
         request: RegisterRequest,
     ) -> BoxFuture<'static, Result<RegisterResponse, Status>> {
-        let client = self.client(member, url);
-        Box::pin(async move { Ok(client?.register(request).await?.into_inner()) })
+        let mut client = self.client(member, url);
+        Box::pin(async move { Ok(client.register(request).await?.into_inner()) })
     }
 }

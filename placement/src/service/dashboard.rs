@@ -14,7 +14,6 @@ use tinykv_proto::placement::{
 };
 use tinykv_replica::StoreId;
 use tinykv_tls::{Channel, Credentials};
-use tonic::transport::Endpoint;
 use tonic::{Request, Status};
 
 use super::{Leader, Service, millis};
@@ -56,7 +55,7 @@ impl Service {
             Some(Leader::There(id)) => self.members().into_iter().find(|it| it.member_id == id.0),
             None => None,
         };
-        let channel = leader.and_then(|it| connect(it.client_urls.first()?, credentials));
+        let channel = leader.and_then(|it| Some(connect(it.client_urls.first()?, credentials)));
         channel
             .map(Some)
             .ok_or_else(|| Status::unavailable("the placement driver has no leader"))
@@ -110,7 +109,7 @@ impl Service {
     async fn sample(
         &self,
         credentials: &Credentials,
-        channels: &mut BTreeMap<String, Option<Channel>>,
+        channels: &mut BTreeMap<String, Channel>,
     ) -> Option<()> {
         let (leadership, (overview, problems)) =
             (self.leadership()?, self.overview_and_problems().await.ok()?);
@@ -123,14 +122,14 @@ impl Service {
         let calls = stores.into_iter().map(|store| {
             let channel = channels
                 .entry(store.address)
-                .or_insert_with_key(|it| connect(&format!("http://{it}"), credentials))
+                .or_insert_with_key(|it| connect(it, credentials))
                 .clone();
             async move {
                 let answer = self
                     .group()
                     .within(
                         ANSWER_TIME_MAX,
-                        ActivityClient::new(channel?).sample(SampleRequest {}),
+                        ActivityClient::new(channel).sample(SampleRequest {}),
                     )
                     .await?;
                 Some((StoreId(store.id), answer.ok()?.into_inner()))
@@ -171,15 +170,8 @@ impl Service {
     }
 }
 
-fn connect(url: &str, credentials: &Credentials) -> Option<Channel> {
-    let endpoint = Endpoint::from_shared(url.to_owned()).ok()?;
-    Some(
-        credentials.connect_lazy(
-            &endpoint
-                .connect_timeout(ANSWER_TIME_MAX)
-                .timeout(ANSWER_TIME_MAX),
-        ),
-    )
+fn connect(address: &str, credentials: &Credentials) -> Channel {
+    credentials.channel(address).with_timeout(ANSWER_TIME_MAX)
 }
 
 fn store(status: &StoreStatus) -> Value {

@@ -1,50 +1,31 @@
 //! The credentials of a client or process, and the connections that use them.
 
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use http::{HeaderValue, Request, Response, Uri, header};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
-use tonic::body::Body;
-use tonic::codegen::BoxFuture;
-use tonic::transport::{self, Endpoint};
-use tower_service::Service;
+use futures::future::BoxFuture;
+use http::HeaderValue;
 
-use crate::{Stream, Tls, TlsError};
+use crate::dial::{Host, Step};
+use crate::{Stream, Timeouts, Tls, TlsError};
 
-/// TLS and an identity. The default has neither. Cheap to clone; `Debug` shows no secret.
+/// TLS, an identity, and the time limits of connections. The default has neither TLS nor an identity.
+/// Cheap to clone; `Debug` shows no secret.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials {
-    connector: Option<Connector>,
-    authorization: Option<HeaderValue>,
-}
-
-/// A connection for gRPC whose requests carry the password or token.
-#[derive(Clone, Debug)]
-pub struct Channel {
-    inner: transport::Channel,
-    authorization: Option<HeaderValue>,
-}
-
-#[derive(Clone, Debug)]
-struct Connector {
-    tls: Tls,
+    tls: Option<Tls>,
     /// Whether to fall back to plaintext if the server does not support TLS.
     falls_back: bool,
+    pub(crate) authorization: Option<HeaderValue>,
+    timeouts: Timeouts,
 }
 
 impl Credentials {
     /// Creates TLS credentials whose identity is the name in the certificate.
     pub fn certificate(tls: Tls) -> Credentials {
         Credentials {
-            connector: Some(Connector {
-                tls,
-                falls_back: false,
-            }),
-            authorization: None,
+            tls: Some(tls),
+            ..Credentials::default()
         }
     }
 
@@ -52,11 +33,8 @@ impl Credentials {
     /// TLS. This does not protect against an attacker who can modify traffic.
     pub fn opportunistic(tls: Tls) -> Credentials {
         Credentials {
-            connector: Some(Connector {
-                tls,
-                falls_back: true,
-            }),
-            authorization: None,
+            falls_back: true,
+            ..Credentials::certificate(tls)
         }
     }
 
@@ -85,7 +63,7 @@ impl Credentials {
 
     /// Returns the TLS configuration, if TLS is enabled.
     pub fn tls(&self) -> Option<&Tls> {
-        self.connector.as_ref().map(|connector| &connector.tls)
+        self.tls.as_ref()
     }
 
     /// Returns the value of the HTTP `authorization` header.
@@ -93,31 +71,21 @@ impl Credentials {
         self.authorization.as_ref()?.to_str().ok()
     }
 
-    /// Opens a gRPC channel. The endpoint's scheme is `http` even with TLS.
-    ///
-    /// # Errors
-    /// Fails if the server is unreachable or not trusted.
-    pub async fn connect(&self, endpoint: Endpoint) -> Result<Channel, transport::Error> {
-        Ok(self.channel(self.connecting(endpoint).await?))
+    /// Sets the time limits of connections.
+    #[must_use]
+    pub fn with_timeouts(self, timeouts: Timeouts) -> Credentials {
+        Credentials { timeouts, ..self }
     }
 
-    /// Returns a boxed future, because an `async fn` is compiled in each crate that awaits it, and this
-    /// one holds a whole HTTP/2 client.
-    fn connecting(&self, endpoint: Endpoint) -> BoxFuture<transport::Channel, transport::Error> {
-        match self.connector.clone() {
-            Some(connector) => {
-                Box::pin(async move { endpoint.connect_with_connector(connector).await })
-            }
-            None => Box::pin(async move { endpoint.connect().await }),
-        }
+    /// Returns the time limits of connections.
+    pub fn timeouts(&self) -> Timeouts {
+        self.timeouts
     }
 
-    /// Returns a channel that connects on its first request.
-    pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
-        self.channel(match &self.connector {
-            Some(connector) => endpoint.connect_with_connector_lazy(connector.clone()),
-            None => endpoint.connect_lazy(),
-        })
+    /// Returns a copy with the limits of [`Timeouts::for_long_calls`].
+    #[must_use]
+    pub fn for_long_calls(&self) -> Credentials {
+        self.clone().with_timeouts(self.timeouts.for_long_calls())
     }
 
     /// Connects to `host:port`, for protocols other than gRPC.
@@ -125,72 +93,38 @@ impl Credentials {
     /// # Errors
     /// Fails if the server is unreachable or not trusted.
     pub async fn open(&self, address: &str) -> io::Result<Stream> {
-        match &self.connector {
-            Some(connector) => connector.open(address).await,
-            None => dial(address).await.map(Stream::Left),
-        }
+        self.opening(address).await
     }
 
-    fn channel(&self, inner: transport::Channel) -> Channel {
-        Channel {
-            inner,
-            authorization: self.authorization.clone(),
-        }
-    }
-}
-
-impl Connector {
-    async fn open(&self, address: &str) -> io::Result<Stream> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_matches(['[', ']']);
-        match self.tls.connect(host, dial(address).await?).await {
-            Err(error) if self.falls_back && error.kind() == io::ErrorKind::Unsupported => {
-                dial(address).await.map(Stream::Left)
-            }
-            connected => connected,
-        }
-    }
-}
-
-async fn dial(address: &str) -> io::Result<TcpStream> {
-    let tcp = TcpStream::connect(address).await?;
-    tcp.set_nodelay(true)?;
-    Ok(tcp)
-}
-
-impl Service<Uri> for Connector {
-    type Response = TokioIo<Stream>;
-    type Error = io::Error;
-    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    /// Runs a protocol's first exchange with `host:port` within the limit for handshakes.
+    ///
+    /// # Errors
+    /// Fails if the exchange fails or times out.
+    pub async fn handshake<T>(
+        &self,
+        address: &str,
+        exchange: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        Host::of(address)
+            .limit(Step::Handshake, self.timeouts, exchange)
+            .await
     }
 
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let connector = self.clone();
+    /// Returns a boxed future, because an `async fn` is compiled in each crate that awaits it.
+    fn opening(&self, address: &str) -> BoxFuture<'_, io::Result<Stream>> {
+        let host = Host::of(address);
         Box::pin(async move {
-            let address = uri.authority().map_or("", |it| it.as_str());
-            connector.open(address).await.map(TokioIo::new)
+            let tcp = host.dial(self.timeouts).await?;
+            let Some(tls) = &self.tls else {
+                return Ok(Stream::Left(tcp));
+            };
+            let handshake = tls.connect(host.name(), tcp);
+            match host.limit(Step::Handshake, self.timeouts, handshake).await {
+                Err(error) if self.falls_back && error.kind() == io::ErrorKind::Unsupported => {
+                    host.dial(self.timeouts).await.map(Stream::Left)
+                }
+                connected => connected,
+            }
         })
-    }
-}
-
-impl Service<Request<Body>> for Channel {
-    type Response = Response<Body>;
-    type Error = transport::Error;
-    type Future = transport::channel::ResponseFuture;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if let Some(value) = &self.authorization {
-            request
-                .headers_mut()
-                .insert(header::AUTHORIZATION, value.clone());
-        }
-        self.inner.call(request)
     }
 }

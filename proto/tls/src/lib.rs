@@ -1,4 +1,4 @@
-//! TLS and credentials, for clients and for the processes of a cluster alike.
+//! Connections, TLS and credentials, for clients and for the processes of a cluster alike.
 //!
 //! [`Tls`] holds a certificate authority and, optionally, a certificate with its key. It reloads
 //! their files when they change, so certificates can be replaced without a restart. If the new
@@ -6,6 +6,8 @@
 //! connection is made, and sessions are never resumed.
 //!
 //! [`Credentials`] add a password or a token, and make connections. A secret is sent only over TLS.
+//! Every connection to a process of a cluster is made here, so all of them resolve names, time out
+//! and detect silence in the same way (`dial`, [`Timeouts`]).
 //!
 //! Authorization is implemented in `tinykv-access`.
 
@@ -15,13 +17,21 @@
 )]
 
 mod certificate;
+mod channel;
 mod credentials;
+mod dial;
 mod error;
 mod material;
+mod timeouts;
 mod tls;
+mod traffic;
 
 pub use certificate::{Certificate, PROCESS_UNIT, hosts};
-pub use credentials::{Channel, Credentials};
+pub use channel::Channel;
+pub use credentials::Credentials;
+pub use dial::limit_unsent;
 pub use error::TlsError;
 pub use material::read_private;
+pub use timeouts::Timeouts;
 pub use tls::{Stream, Tls};
+pub use traffic::Traffic;

@@ -17,7 +17,6 @@ use tinykv_proto::placement::OverviewRequest;
 use tinykv_proto::{kvrpcpb, metapb};
 use tinykv_tls::Channel;
 use tokio::time::{Instant, sleep};
-use tonic::transport::Endpoint;
 use tonic::{Code, Request, Response, Status};
 
 use crate::error::{Error, cause};
@@ -171,13 +170,9 @@ impl Cluster {
         if stores
             .get(&store.id)
             .is_none_or(|(address, _)| *address != store.address)
-            && let Ok(endpoint) = Endpoint::from_shared(format!("http://{}", store.address))
         {
-            let endpoint = endpoint
-                .connect_timeout(Duration::from_secs(3))
-                .http2_keep_alive_interval(Duration::from_secs(5))
-                .keep_alive_timeout(Duration::from_secs(10));
-            let client = BackupClient::new(self.link.credentials().connect_lazy(&endpoint));
+            let credentials = self.link.credentials().for_long_calls();
+            let client = BackupClient::new(credentials.channel(&store.address));
             stores.insert(
                 store.id,
                 (store.address, client.max_decoding_message_size(64 << 20)),

@@ -77,6 +77,7 @@ impl Connections {
                         connections.places.lock().close_silent();
                     };
                     let stream = acceptor.next(make_room).await;
+                    tinykv_tls::limit_unsent(&stream);
                     let closed = CancellationToken::new();
                     if let Some(place) = connections.admit(closed.clone()) {
                         return Some(((stream, place, closed), (connections, acceptor)));

@@ -49,8 +49,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 const PENDING_RESETS_MAX: usize = 8192;
 /// Interval between keepalive pings on an idle connection.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// Timeout for the response to a keepalive ping.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the response to a keepalive ping. It equals the highest `--ping-timeout-ms`.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A bound port that does not serve yet.
 #[derive(Debug)]

@@ -13,10 +13,12 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Args, CommandFactory, FromArgMatches};
+use tinykv_tls::{Credentials, Timeouts};
 
 use crate::failure::Failure;
 use crate::logging::{LogFormat, LogLevel};
@@ -53,9 +55,33 @@ pub struct CommonArgs {
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<ByteSize>,
 
+    /// Timeout of a TCP connection to another process; a handshake gets 3 times and a name look-up 10
+    /// times as much
+    #[arg(long, value_name = "MS", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(100..=60_000))]
+    pub connect_timeout_ms: u64,
+
+    /// Time without an answer to a ping after which a connection to another process is closed
+    #[arg(long, value_name = "MS", default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(2_000..=10_000))]
+    pub ping_timeout_ms: u64,
+
     /// Certificates, connection limits and the audit log.
     #[command(flatten)]
     pub security: SecurityArgs,
+}
+
+impl CommonArgs {
+    /// Returns the certificates and time limits with which this process connects to others.
+    ///
+    /// # Errors
+    /// See [`SecurityArgs::credentials`].
+    pub fn credentials(&self) -> Result<Credentials, Failure> {
+        let [connect, ping] =
+            [self.connect_timeout_ms, self.ping_timeout_ms].map(Duration::from_millis);
+        Ok(self
+            .security
+            .credentials()?
+            .with_timeouts(Timeouts::new(connect, ping)))
+    }
 }
 
 /// A number of bytes, written with or without a unit.

@@ -79,7 +79,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
 /// Returns the fatal error, described in one sentence.
 pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     settings.validate()?;
-    let credentials = settings.common.security.credentials()?;
+    let credentials = settings.common.credentials()?;
     let shares = descriptors::shares();
     let shares = match settings.resp_addr {
         Some(_) => shares,

@@ -49,8 +49,7 @@ pub(super) fn since(before: &[Taken], now: Vec<Taken>) -> Vec<Taken> {
 }
 
 async fn ask(store: Store, global: &Global) -> Option<Taken> {
-    let figures = timeout(ANSWER_TIME_MAX, figures(&store.address, global)).await;
-    let figures = figures.ok()?.ok()?;
+    let figures = figures(&store.address, global).await.ok()?;
     Some(Taken {
         cpu_seconds: value(&figures, "process_cpu_seconds_total")?,
         resident_bytes: value(&figures, "process_resident_memory_bytes")? as u64,
@@ -71,7 +70,7 @@ async fn figures(address: &str, global: &Global) -> std::io::Result<String> {
     let request = format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n{login}\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut page = String::new();
-    stream.read_to_string(&mut page).await?;
+    timeout(ANSWER_TIME_MAX, stream.read_to_string(&mut page)).await??;
     Ok(page)
 }
 

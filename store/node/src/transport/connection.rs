@@ -9,6 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use tinykv_proto::peer::deliver_request::Kind;
 use tinykv_proto::peer::peer_client::PeerClient;
 use tinykv_proto::peer::{DeliverRequest, Frame, Hello};
@@ -16,21 +17,13 @@ use tinykv_replica::StoreId;
 use tinykv_tls::{Channel, Stream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Endpoint;
 
 use super::outgoing::{self, Offer};
 use super::queue::{Load, PeerQueue};
 use super::{Destination, GRPC_BYTES_MAX, Reach, Shared, Transport, WIRE_VERSION, codec, watch};
 
-/// Timeout of a connection attempt.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
-/// Timeout for the answer to a hello. The receiver may have to look the sender up.
-const HELLO_TIMEOUT: Duration = Duration::from_millis(2500);
-
-/// Interval between keepalive pings on an open connection.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1000);
-/// Timeout for the response to a keepalive ping.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1000);
+/// Duration of a connection after which the next failure is logged and retried quickly.
+const LASTED_AFTER: Duration = Duration::from_secs(2);
 /// Delay after the first failed attempt. Each further failure doubles it.
 const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 /// Maximum delay between attempts, which bounds how long a restarted store waits for a connection.
@@ -52,6 +45,15 @@ enum Broken {
     Lost(String),
 }
 
+impl From<io::Error> for Broken {
+    fn from(error: io::Error) -> Broken {
+        match error.kind() {
+            io::ErrorKind::ConnectionRefused => Broken::Gone(chain(&error)),
+            _ => Broken::Lost(chain(&error)),
+        }
+    }
+}
+
 /// Maintains the connection to one store while there are messages for it, until the transport
 /// stops.
 pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
@@ -60,7 +62,7 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
         let mut back_off = BackOff::new();
         queue.filled().await;
         loop {
-            let begun = tokio::time::Instant::now();
+            let mut connected_at = None;
             let store = queue.store();
             let reach = |change: &dyn Fn(&mut Reach, Duration)| {
                 change(&mut shared.reach.lock(), shared.env.now());
@@ -73,6 +75,7 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
                     Ok(link) => {
                         tracing::debug!(%store, protocol = link.protocol(), "connected to a peer");
                         shared.metrics.connections(link.protocol()).inc();
+                        connected_at = Some(tokio::time::Instant::now());
                         let moved = queue.connect(&destination.address);
                         reach(&|reach, now| reach.connect(store, now));
                         tokio::select! {
@@ -88,7 +91,7 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
             reach(&|reach, now| reach.fail(store, &address, &reason, now));
             queue.disconnect();
             queue.clear();
-            let lasted = begun.elapsed() > CONNECT_TIMEOUT * 2;
+            let lasted = connected_at.is_some_and(|at| at.elapsed() > LASTED_AFTER);
             report(
                 &transport,
                 queue.store(),
@@ -126,7 +129,10 @@ impl Link {
     /// Sends the queue's content until the connection breaks, and returns the reason.
     async fn keep(self, shared: &Shared, queue: &PeerQueue, destination: &Destination) -> Broken {
         match self {
-            Link::Direct(stream) => Broken::Lost(outgoing::keep(queue, stream).await),
+            Link::Direct(stream) => {
+                let timeout = shared.resolver.credentials().timeouts().ping;
+                Broken::Lost(outgoing::keep(queue, stream, timeout).await)
+            }
             Link::Grpc(channel) => stream(shared, queue, channel, destination).await,
         }
     }
@@ -139,21 +145,14 @@ async fn link(
     destination: &Destination,
 ) -> Result<Link, Broken> {
     let credentials = shared.resolver.credentials();
-    let opening = credentials.open(destination.address.trim_start_matches("http://"));
-    let stream = match tokio::time::timeout(CONNECT_TIMEOUT, opening).await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            return Err(Broken::Gone(chain(&error)));
-        }
-        Ok(Err(error)) => return Err(Broken::Lost(chain(&error))),
-        Err(_) => return Err(Broken::Lost("the connection attempt timed out".to_owned())),
-    };
+    let address = destination.address.trim_start_matches("http://");
+    let stream = credentials.open(address).await?;
     let hello = hello(shared, queue.store(), destination);
-    match tokio::time::timeout(HELLO_TIMEOUT, outgoing::offer(stream, queue.lane(), &hello)).await {
-        Ok(Offer::Accepted(stream)) => Ok(Link::Direct(stream)),
-        Ok(Offer::Refused(reason)) => Err(Broken::Lost(reason)),
-        Ok(Offer::Declined) => connect(shared, destination).await.map(Link::Grpc),
-        Err(_) => Err(Broken::Lost("its answer to the hello timed out".to_owned())),
+    let offer = outgoing::offer(stream, queue.lane(), &hello).map(Ok);
+    match credentials.handshake(address, offer).await? {
+        Offer::Accepted(stream) => Ok(Link::Direct(stream)),
+        Offer::Refused(reason) => Err(Broken::Lost(reason)),
+        Offer::Declined => Ok(Link::Grpc(credentials.open_channel(address).await?)),
     }
 }
 
@@ -205,27 +204,10 @@ pub(super) async fn open(
 ) -> Result<(PeerClient<Channel>, Hello), String> {
     let destination = shared.resolver.resolve(store).await;
     let destination = destination.ok_or_else(|| Broken::Unknown.to_string())?;
-    let channel = connect(shared, &destination).await;
-    let channel = channel.map_err(|broken| broken.to_string())?;
+    let credentials = shared.resolver.credentials().for_long_calls();
+    let channel = credentials.open_channel(&destination.address).await;
+    let channel = channel.map_err(|error| error.to_string())?;
     Ok((client(channel), hello(shared, store, &destination)))
-}
-
-async fn connect(shared: &Shared, destination: &Destination) -> Result<Channel, Broken> {
-    let bare = destination.address.trim_start_matches("http://");
-    let endpoint = Endpoint::from_shared(format!("http://{bare}"))
-        .map_err(|error| Broken::Lost(format!("bad address {bare}: {error}")))?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-        .keep_alive_while_idle(true)
-        .initial_stream_window_size(4 << 20)
-        .initial_connection_window_size(16 << 20);
-    match shared.resolver.credentials().connect(endpoint).await {
-        Ok(channel) => Ok(channel),
-        Err(error) if is_refused(&error) => Err(Broken::Gone(chain(&error))),
-        Err(error) => Err(Broken::Lost(chain(&error))),
-    }
 }
 
 /// Sends frames until the stream breaks, and returns the reason.
@@ -295,18 +277,6 @@ pub fn seal(payload: bytes::Bytes) -> Frame {
         crc32c: crc32c::crc32c(&payload),
         payload,
     }
-}
-
-/// Returns whether the error was caused by a refused TCP connection.
-fn is_refused(error: &tonic::transport::Error) -> bool {
-    let mut source = error.source();
-    while let Some(error) = source {
-        if let Some(io) = error.downcast_ref::<io::Error>() {
-            return io.kind() == io::ErrorKind::ConnectionRefused;
-        }
-        source = error.source();
-    }
-    false
 }
 
 /// Formats an error with its chain of sources, because tonic's own message is only "transport

@@ -22,9 +22,6 @@ use super::queue::PeerQueue;
 /// Interval between pings.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Number of consecutive intervals without an answer after which the connection counts as broken.
-const SILENT_INTERVALS_MAX: u32 = 2;
-
 /// Maximum length of a receiver's reason for a refusal, in bytes.
 const REASON_BYTES_MAX: usize = 1 << 10;
 
@@ -78,7 +75,7 @@ pub(super) async fn offer(mut stream: Stream, lane: u8, hello: &Hello) -> Offer 
 }
 
 /// Keeps a direct connection in its queue until it breaks, and returns the reason.
-pub(super) async fn keep(queue: &PeerQueue, stream: Stream) -> String {
+pub(super) async fn keep(queue: &PeerQueue, stream: Stream, ping_timeout: Duration) -> String {
     let waker = Waker::noop().clone();
     *queue.outgoing() = Some(Outgoing {
         stream,
@@ -90,7 +87,7 @@ pub(super) async fn keep(queue: &PeerQueue, stream: Stream) -> String {
     let mut pings = tokio::time::interval(PING_INTERVAL);
     // A pause of this process is no silence of the other.
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut silent_intervals = 0;
+    let mut silent_intervals = 0_u32;
     poll_fn(|context| {
         let mut outgoing = queue.outgoing();
         let outgoing = outgoing.as_mut().expect("only this task removes it");
@@ -102,7 +99,7 @@ pub(super) async fn keep(queue: &PeerQueue, stream: Stream) -> String {
             silent_intervals = 0;
         }
         while pings.poll_tick(context).is_ready() {
-            if silent_intervals == SILENT_INTERVALS_MAX {
+            if PING_INTERVAL * silent_intervals >= ping_timeout {
                 return Poll::Ready("keep-alive timed out".to_owned());
             }
             silent_intervals += 1;

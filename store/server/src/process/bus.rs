@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -21,13 +20,9 @@ use tinykv_redis::pubsub::{FRAME_BYTES_MAX, Hub, LinkError, Network, StoreId};
 use tinykv_tls::Credentials;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Endpoint;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::context::placement::Stores;
-
-/// Timeout for connecting to another store.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Answers the links that other stores open.
 pub(super) struct BusService {
@@ -101,10 +96,7 @@ async fn open(
     credentials: Credentials,
     frames: mpsc::Receiver<Bytes>,
 ) -> Result<Streaming<BusFrame>, Status> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| Status::invalid_argument(error.to_string()))?
-        .connect_timeout(CONNECT_TIME_MAX);
-    let channel = credentials.connect(endpoint).await;
+    let channel = credentials.open_channel(&address).await;
     let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
     let mut client = BusClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX);
     let frames = ReceiverStream::new(frames).map(|contents| BusFrame { contents });

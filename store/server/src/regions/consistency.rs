@@ -40,16 +40,12 @@ use tinykv_replica::{
     AdminAction, AdminCommand, Answer, Outcome, Peer, Refusal, Region, RegionEpoch,
 };
 use tonic::Request;
-use tonic::transport::Endpoint;
 
 use compare::Compared;
 use metrics::{Ended, Figures};
 
 /// Maximum number of checks that a store leads concurrently.
 pub const CHECKS_MAX: usize = 2;
-
-/// Timeout for connecting to another store.
-const CONNECT_TIME: Duration = Duration::from_secs(3);
 
 /// The part of a check's timeout that is reserved for returning the response.
 const WAY_BACK: Duration = Duration::from_millis(200);
@@ -244,15 +240,10 @@ impl Checker {
         }
         let store = self.shared.stores.resolve(peer.store).await;
         let store = store.ok_or("the address of its store is unknown")?;
-        let endpoint = Endpoint::from_shared(format!("http://{}", store.address))
-            .map_err(|error| error.to_string())?
-            .connect_timeout(CONNECT_TIME);
         let unreachable = |error| format!("its store cannot be reached: {error}");
-        let channel = self
-            .shared
-            .stores
-            .credentials()
-            .connect(endpoint)
+        let credentials = self.shared.stores.credentials().for_long_calls();
+        let channel = credentials
+            .open_channel(&store.address)
             .await
             .map_err(unreachable)?;
         let mut request = Request::new(pb::ReplicaSumRequest {

@@ -20,7 +20,6 @@ use tinykv_proto::metapb;
 use tinykv_proto::placement::{OverviewRequest, OverviewResponse};
 use tokio::time::{Instant, sleep};
 use tonic::Request;
-use tonic::transport::Endpoint;
 
 use crate::failure::Failure;
 use crate::global::Global;
@@ -30,8 +29,6 @@ use verdict::Verdict;
 /// Default timeout for one region. It is long because stores read the data slowly, to avoid
 /// delaying other requests.
 const REGION_TIME: Duration = Duration::from_secs(120);
-/// Timeout for connecting to a store.
-const CONNECT_TIME: Duration = Duration::from_secs(3);
 /// Maximum time to retry a check while the region is moving or its store is busy.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Delay between retries.
@@ -182,17 +179,10 @@ async fn place(link: &Link, start: &Bytes) -> Result<Place, Failure> {
 }
 
 async fn ask(global: &Global, address: &str, region: u64) -> Result<CheckRegionResponse, String> {
-    let unreachable = |error: tonic::transport::Error| {
-        format!("the store of its leader, at {address}, cannot be reached: {error}")
-    };
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(unreachable)?
-        .connect_timeout(CONNECT_TIME);
-    let channel = global
-        .credentials
-        .connect(endpoint)
-        .await
-        .map_err(unreachable)?;
+    let unreachable =
+        |error| format!("the store of its leader, at {address}, cannot be reached: {error}");
+    let channel = global.credentials.for_long_calls().open_channel(address);
+    let channel = channel.await.map_err(unreachable)?;
     let mut request = Request::new(CheckRegionRequest { region_id: region });
     request.set_timeout(global.timeout.unwrap_or(REGION_TIME));
     let answer = CheckClient::new(channel).check_region(request).await;
