@@ -41,7 +41,8 @@ pub use error::CallError;
 pub(crate) use request::GetPrevRegionRequest;
 pub use request::{Delivery, PlacementRequest};
 
-/// Time without a response from the leader before the members are asked for the current leader.
+/// Time without a response from the leader before the members are asked for the current leader,
+/// in addition to two round trips.
 const SILENCE: Duration = Duration::from_millis(300);
 
 /// Delay between the leader queries to successive members.
@@ -66,6 +67,8 @@ pub struct Link {
     key_view: Option<&'static str>,
     /// See [`Link::denial`].
     denial: Mutex<Option<String>>,
+    /// The round-trip time to the member that answered last.
+    round_trip: Mutex<Duration>,
     /// The timeout of a call.
     timeout: Duration,
 }
@@ -111,6 +114,7 @@ impl Link {
             sender: Mutex::default(),
             key_view: None,
             denial: Mutex::default(),
+            round_trip: Mutex::default(),
             timeout,
         }
     }
@@ -138,6 +142,11 @@ impl Link {
     /// Returns the reason if placement's latest response rejected the identity.
     pub(crate) fn denial(&self) -> Option<String> {
         self.denial.lock().clone()
+    }
+
+    /// Returns the round-trip time to the member that answered last.
+    pub(crate) fn round_trip(&self) -> Duration {
+        *self.round_trip.lock()
     }
 
     /// Returns the header for a request.
@@ -251,7 +260,7 @@ impl Link {
                 if request.delivery() == Delivery::AtMostOnce {
                     pending::<()>().await;
                 }
-                sleep(SILENCE).await;
+                sleep(SILENCE + 2 * self.round_trip()).await;
                 self.find_leader(deadline, Some(&leader)).await
             };
             tokio::select! {
@@ -382,6 +391,7 @@ impl Link {
         match answer {
             Ok(Ok(response)) => {
                 self.connections.on_answer(&connection);
+                *self.round_trip.lock() = connection.channel.round_trip();
                 response
             }
             Ok(Err(status)) => match std::error::Error::source(&status) {

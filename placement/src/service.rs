@@ -159,8 +159,7 @@ impl Service {
                     return Leader::Here(leadership);
                 }
                 if let Some(other) = self.group().known_leader().leader
-                    && let Ok(answer) = self.shared.member_clients.greet(other).await
-                    && answer.leads
+                    && self.confirms_leadership(other).await
                 {
                     return Leader::There(other);
                 }
@@ -168,6 +167,20 @@ impl Service {
             }
         };
         self.group().within(PATIENCE, search).await
+    }
+
+    /// Asks a member whether it leads. A silent member is awaited only until Raft has given it up.
+    async fn confirms_leadership(&self, member: PeerId) -> bool {
+        let replaced = async {
+            while self.group().known_leader().leader == Some(member) {
+                self.group().sleep(SEARCH_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = self.shared.member_clients.greet(member) => answer.is_ok_and(|it| it.leads),
+            () = replaced => false,
+        }
     }
 
     /// Checks a request's cluster id and builds the response header.

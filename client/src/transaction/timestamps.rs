@@ -21,7 +21,8 @@ const TOGETHER_MAX: usize = 4_096;
 
 /// Maximum number of times a request yields while more callers keep arriving.
 const YIELDS_MAX: usize = 4;
-/// Time to wait for a response on the open stream before searching for the leader.
+/// Time to wait for a response on the open stream before searching for the leader, in
+/// addition to two round trips.
 const SILENCE: Duration = Duration::from_millis(200);
 
 /// The timestamps that the tasks of a client wait for.
@@ -89,7 +90,8 @@ impl Timestamps {
             count: u32::try_from(served.len()).expect("it is bounded"),
             ..pdpb::TsoRequest::default()
         };
-        let patience = driver.clock.instant(deadline.min(driver.now() + SILENCE));
+        let silence = SILENCE + 2 * driver.placement.round_trip();
+        let patience = driver.clock.instant(deadline.min(driver.now() + silence));
         let streamed = TimestampStream::ask(kept.take(), &driver.placement, request.clone());
         let drawn = match timeout_at(patience, streamed).await {
             Ok(Some((stream, answer))) => {

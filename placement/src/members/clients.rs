@@ -18,9 +18,9 @@ use crate::readiness::Knowledge;
 use crate::state::MemberRecord;
 
 /// Timeout for a greeting, which a live member answers from memory.
-const GREETING_TIME_MAX: Duration = Duration::from_millis(300);
+const GREETING_TIME_MAX: Duration = Duration::from_secs(1);
 /// Timeout for a greeting that makes the member write to its disk before it responds.
-const PREPARATION_TIME_MAX: Duration = Duration::from_secs(1);
+const PREPARATION_TIME_MAX: Duration = Duration::from_secs(2);
 /// Timeout for a registration, which must commit a Raft entry.
 const REGISTRATION_TIME_MAX: Duration = Duration::from_secs(4);
 

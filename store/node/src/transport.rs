@@ -101,7 +101,7 @@ pub struct Destination {
 /// A source of store addresses. A store uses placement; a placement member uses its configuration.
 pub trait Resolver: Send + Sync + 'static {
     /// Returns the store's destination, or `None` if it is unknown or currently unavailable. It is
-    /// called for each connection, and may make a remote call that takes up to about a second.
+    /// called for each connection, and may make a remote call that takes a few seconds.
     fn resolve(&self, store: StoreId) -> BoxFuture<'_, Option<Destination>>;
 
     /// Returns the certificates with which this process connects to others.

@@ -15,10 +15,10 @@ use tinykv_proto::metapb;
 use tinykv_replica::StoreId;
 use tinykv_tls::Credentials;
 
-use super::Placement;
 use super::address_book::{AddressBook, Addresses};
+use super::{CALL_TIME_MAX, Placement};
 
-/// Timeout for an address lookup at placement, after which the cached address is used.
+/// Timeout for an address lookup at placement, if there is a cached address to use instead.
 const ASK_TIME_MAX: Duration = Duration::from_millis(900);
 
 /// Maximum number of announced addresses that are kept until placement responds again.
@@ -59,7 +59,10 @@ impl Stores {
 
     async fn find(&self, store: StoreId) -> Option<Destination> {
         let mut start = None;
-        match tokio::time::timeout(ASK_TIME_MAX, self.placement.stores()).await {
+        let patience = self
+            .remembered(store)
+            .map_or(CALL_TIME_MAX, |_| ASK_TIME_MAX);
+        match tokio::time::timeout(patience, self.placement.stores()).await {
             Ok(Ok(stores)) => {
                 let found = stores.iter().find(|found| found.id == store.0);
                 start = found
