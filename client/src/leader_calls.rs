@@ -1,6 +1,7 @@
 //! Calls from a store to the leaders of other regions. A store uses them to check and resolve the
 //! transactions of dead clients, and to coordinate transactions on raw keys.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,10 +12,10 @@ use tinykv_proto::store::{
 use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 
-use crate::Credentials;
 use crate::retry::{Access, Target};
 use crate::routing::Point;
 use crate::shell::{Driver, Rpc};
+use crate::{Credentials, RouteFallback};
 
 /// A store's client for the leaders of other regions.
 #[derive(Debug)]
@@ -30,6 +31,22 @@ impl LeaderCalls {
         LeaderCalls {
             driver: Driver::new(placements, KeyView::Encoded, None, credentials.clone()),
             raw: Driver::new(placements, KeyView::Raw, None, credentials.clone()),
+        }
+    }
+
+    /// Like `new`, but with local routes of raw and of transactional keys for when placement does not
+    /// respond.
+    #[doc(hidden)]
+    pub fn beside(
+        raw: Arc<dyn RouteFallback>,
+        transactional: Arc<dyn RouteFallback>,
+        placements: &[String],
+        credentials: &Credentials,
+    ) -> LeaderCalls {
+        let driver = |view, known| Driver::new(placements, view, Some(known), credentials.clone());
+        LeaderCalls {
+            driver: driver(KeyView::Encoded, transactional),
+            raw: driver(KeyView::Raw, raw),
         }
     }
 

@@ -27,7 +27,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tinykv_proto::pdpb;
-use tinykv_tls::{Channel, Credentials};
+use tinykv_tls::{Channel, Credentials, Recipient};
 use tokio::time::{sleep, timeout_at};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, ConnectError, Request, Status};
@@ -172,7 +172,7 @@ impl Link {
         let connected = self.connections.get(address.as_str());
         let cause = match timeout_at(self.clock.instant(deadline), connected).await {
             Ok(Ok(connection)) => {
-                let channel = connection.channel;
+                let channel = connection.channel.to(self.recipient());
                 return Ok(Leader { address, channel });
             }
             Ok(Err(cause)) => cause.to_string(),
@@ -323,7 +323,7 @@ impl Link {
                 (member, answer.map(downcast::<pdpb::GetMembersRequest>))
             })
             .collect();
-        let mut failure = None;
+        let (mut failure, mut other_cluster) = (None, None);
         while let Some((member, answer)) = asked.next().await {
             let mut members = self.members.lock();
             match answer.and_then(|response| members.learn(&member, &response)) {
@@ -339,10 +339,15 @@ impl Link {
                     failure.get_or_insert(Err(reason));
                 }
                 Err(told @ CallError::Unauthenticated { .. }) => return Err(told),
+                Err(error @ CallError::OtherCluster { .. }) => {
+                    self.connections.close(member.as_str());
+                    other_cluster = Some(error);
+                }
                 Err(told) => failure = Some(Ok(told)),
             }
         }
-        let reason = match (self.wrong_address(), failure) {
+        // Another cluster at only some addresses has taken them over from members that are down.
+        let reason = match (self.wrong_address(), failure.or(other_cluster.map(Ok))) {
             (None, Some(Ok(told))) => return Err(told),
             (Some(reason), _) | (None, Some(Err(reason))) => reason,
             (None, None) => "no address was given".to_owned(),
@@ -354,6 +359,12 @@ impl Link {
     /// Returns an error message if the given addresses can never lead to a member.
     pub(crate) fn wrong_address(&self) -> Option<String> {
         self.members.lock().wrong_address()
+    }
+
+    fn recipient(&self) -> Recipient {
+        Recipient::Placement {
+            cluster: self.cluster_id(),
+        }
     }
 
     /// Sends one request to one member.
@@ -380,7 +391,12 @@ impl Link {
             let metadata = request.metadata_mut();
             metadata.insert(tinykv_proto::KEY_VIEW_METADATA, key_view);
         }
-        let answer = timeout_at(until, message.send(connection.channel.clone(), request)).await;
+        let mut channel = connection.channel.clone();
+        // The response to this request names its cluster, which makes for a better error.
+        if !message.lists_members() {
+            channel = channel.to(self.recipient());
+        }
+        let answer = timeout_at(until, message.send(channel, request)).await;
         if let Ok(answer) = &answer {
             let denial = answer
                 .as_ref()
@@ -405,7 +421,8 @@ impl Link {
                         },
                     })
                 }
-                None if status.code() == Code::Unimplemented && self.cluster_id() == 0 => {
+                None if status.code() == Code::Unimplemented && message.lists_members() => {
+                    self.connections.on_failure(&connection);
                     self.members.lock().add_non_member(member);
                     Err(unreachable("no placement member answers there"))
                 }

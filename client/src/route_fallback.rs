@@ -24,6 +24,11 @@ pub trait RouteFallback: fmt::Debug + Send + Sync + 'static {
     /// Returns a store's `host:port`, if known.
     fn address(&self, store: StoreId) -> Option<String>;
 
+    /// Returns the cluster's ID, if known. Requests then name it before placement has answered.
+    fn cluster_id(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns the store in this process, if any. Calls to it need no connection.
     fn own_store(&self) -> Option<OwnStore> {
         None

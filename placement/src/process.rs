@@ -9,6 +9,7 @@ use tinykv_node::node::{Node, NodeParts};
 use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
 use tinykv_node::storage::Storage;
 use tinykv_process::clones::{Clones, Parent};
+use tinykv_process::connections::IsRecipient;
 use tinykv_process::descriptors;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity, Role};
@@ -26,7 +27,7 @@ use tinykv_proto::placement::members_server::MembersServer;
 use tinykv_proto::placement::placement_server::PlacementServer;
 use tinykv_proto::security::access_server::AccessServer;
 use tinykv_replica::{ShardConfig, StoreId};
-use tinykv_tls::Credentials;
+use tinykv_tls::{Credentials, Recipient};
 use tokio::runtime::Handle;
 use tonic::service::Routes;
 use tonic::transport::Endpoint;
@@ -104,6 +105,12 @@ impl Member {
         let seen_by_machine = state.clone();
         let tasks = Tasks::new(Handle::current(), fatal.clone());
         let directory = dir.record();
+        let resolver = Arc::new(MemberResolver {
+            cluster: cluster.clone(),
+            known_members: Arc::clone(&known_members),
+            state: state.clone(),
+            credentials: credentials.clone(),
+        });
         let node = Node::start(NodeParts {
             dir,
             storage,
@@ -116,12 +123,7 @@ impl Member {
             ),
             shard: ShardConfig::new(StoreId(identity.member_id), env.random_u64()),
             factory: Arc::new(move |_| Machine::new(seen_by_machine.clone())),
-            resolver: Arc::new(MemberResolver {
-                cluster: cluster.clone(),
-                known_members: Arc::clone(&known_members),
-                state: state.clone(),
-                credentials: credentials.clone(),
-            }),
+            resolver: resolver.clone(),
             hooks: Arc::new(()),
             runtime: Handle::current(),
             fatal: fatal.clone(),
@@ -138,13 +140,9 @@ impl Member {
                 cloning::seed(&cloned, request.cluster_id, path, address)
             }),
         };
+        let listener = listener.answering_to(is_recipient(identity, state.clone()));
         let core = Core::new(CoreParts {
-            platform: Arc::new(NodePlatform::new(
-                node.handle(),
-                env,
-                directory,
-                credentials.clone(),
-            )),
+            platform: Arc::new(NodePlatform::new(node.handle(), env, directory, resolver)),
             state,
             cluster,
             known_members,
@@ -248,6 +246,17 @@ impl Member {
         let _in_time = tokio::time::timeout(limit, async { tokio::join!(serving, rest) }).await;
         self.tasks.join(DRAIN_TIME_MAX).await;
     }
+}
+
+fn is_recipient(identity: Identity, state: SharedState) -> IsRecipient {
+    Arc::new(move |recipient| match recipient {
+        // A member without the cluster's id answers that it is unavailable.
+        Recipient::Placement { cluster } => {
+            state.read().cluster_id().is_none_or(|id| id == cluster)
+        }
+        Recipient::Member { incarnation } => incarnation == identity.incarnation,
+        _ => false,
+    })
 }
 
 /// Keeps the guard's access policy in sync with the one applied on this member.

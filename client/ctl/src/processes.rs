@@ -5,7 +5,7 @@ use std::time::Duration;
 use tinykv_client::Credentials;
 use tinykv_proto::explain::process_client::ProcessClient;
 use tinykv_proto::explain::{ExamineRequest, Vitals};
-use tinykv_tls::Channel;
+use tinykv_tls::{Channel, Recipient};
 use tonic::{Code, Response, Status};
 
 use crate::failure::Failure;
@@ -47,11 +47,19 @@ pub(crate) fn all(
         )
     });
     let credentials = credentials.for_long_calls();
+    let cluster = overview.cluster_id;
+    let recipient = |store| match store {
+        Some(store) => Recipient::store(cluster, store),
+        None => Recipient::Placement { cluster },
+    };
     let process = |(name, address, store, leads_placement): (_, &String, _, _)| Process {
         name,
         store,
         leads_placement,
-        channel: credentials.channel(address).with_timeout(timeout),
+        channel: credentials
+            .channel(address)
+            .with_timeout(timeout)
+            .to(recipient(store)),
     };
     members.chain(stores).map(process).collect()
 }

@@ -3,7 +3,7 @@
 //! [`Link`](super::Link) finds the leader and classifies failures in the same way for about forty
 //! kinds of request. Erasing their types lets it be compiled once instead of once for each kind.
 
-use std::any::Any;
+use std::any::{Any, TypeId};
 
 use futures::future::BoxFuture;
 use tinykv_proto::pdpb;
@@ -20,6 +20,9 @@ pub(super) trait AnyRequest: Sync {
     /// Returns the request's delivery guarantee.
     fn delivery(&self) -> Delivery;
 
+    /// Returns whether this is the request for the members.
+    fn lists_members(&self) -> bool;
+
     /// Sends a copy of the request with the header and the metadata of `envelope`. The inner error
     /// is a refusal in the response's header.
     fn send(
@@ -32,6 +35,10 @@ pub(super) trait AnyRequest: Sync {
 impl<R: PlacementRequest> AnyRequest for R {
     fn delivery(&self) -> Delivery {
         R::DELIVERY
+    }
+
+    fn lists_members(&self) -> bool {
+        TypeId::of::<R::Response>() == TypeId::of::<pdpb::GetMembersResponse>()
     }
 
     fn send(

@@ -90,7 +90,10 @@ impl From<CallError> for LookupFailure {
             CallError::Refused { message, .. } | CallError::Unauthenticated { message } => {
                 LookupFailure::Unknown { message }
             }
-            CallError::Unsupported | CallError::OtherCluster { .. } => LookupFailure::Unknown {
+            CallError::OtherCluster { .. } => LookupFailure::Unreachable {
+                cause: error.to_string(),
+            },
+            CallError::Unsupported => LookupFailure::Unknown {
                 message: error.to_string(),
             },
         }

@@ -7,14 +7,14 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, Shared};
 use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
-use tinykv_tls::{Channel, Credentials};
+use tinykv_tls::{Channel, Credentials, Recipient};
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -51,6 +51,7 @@ struct Pooled {
     last_received: LastReceived,
     /// The connection's batch stream; used only for stores.
     batch_stream: Arc<BatchStream>,
+    to_store: Arc<OnceLock<Channel>>,
 }
 
 /// The time at which data was last received on a connection.
@@ -69,6 +70,7 @@ pub(crate) struct Connection {
     number: u64,
     last_received: LastReceived,
     batch_stream: Arc<BatchStream>,
+    to_store: Arc<OnceLock<Channel>>,
 }
 
 impl Connections {
@@ -94,6 +96,7 @@ impl Connections {
                 number: pooled.number,
                 last_received: pooled.last_received,
                 batch_stream: pooled.batch_stream,
+                to_store: pooled.to_store,
             }),
             Err(cause) => {
                 self.pool.lock().remove(&address, pooled.number);
@@ -122,6 +125,11 @@ impl Connections {
             .remove(&connection.address, connection.number);
     }
 
+    /// Removes the connection to an address at which the wrong process has answered.
+    pub(crate) fn close(&self, address: &str) {
+        self.pool.lock().by_address.remove(address);
+    }
+
     /// Handles a timeout: drops the connection if it has received nothing since `since`.
     pub(crate) fn on_silence(&self, connection: &Connection, since: Duration) {
         if connection.last_received.last() < since {
@@ -131,9 +139,20 @@ impl Connections {
 }
 
 impl Connection {
+    /// Returns the channel for requests to a store of `cluster`.
+    pub(super) fn to_store(&self, cluster: u64) -> &Channel {
+        let recipient = Recipient::Store {
+            cluster,
+            store: None,
+        };
+        self.to_store
+            .get_or_init(|| self.channel.clone().to(recipient))
+    }
+
     /// Returns the batch stream if it is open, and otherwise starts opening it.
-    pub(super) fn stream(&self) -> Option<Arc<OpenStream>> {
-        self.batch_stream.stream(&self.channel, &self.last_received)
+    pub(super) fn stream(&self, cluster: u64) -> Option<Arc<OpenStream>> {
+        self.batch_stream
+            .stream(self.to_store(cluster), &self.last_received)
     }
 }
 
@@ -195,6 +214,7 @@ impl Pool {
                 at: Arc::default(),
             },
             batch_stream: Arc::default(),
+            to_store: Arc::default(),
         };
         self.by_address.insert(address.clone(), pooled.clone());
         (address, pooled)

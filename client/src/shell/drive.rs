@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_keys::KeyView;
-use tinykv_proto::pdpb::{ErrorType, GetRegionRequest};
+use tinykv_proto::pdpb::{ErrorType, GetRegionRequest, RequestHeader};
 use tinykv_proto::{KEY_VIEW_ENCODED, KEY_VIEW_RAW};
 use tinykv_tls::Credentials;
 use tokio::time::sleep_until;
@@ -55,7 +55,7 @@ pub(crate) struct Driver {
     /// Used when placement does not answer.
     fallback: Option<Arc<dyn RouteFallback>>,
     /// The store of this process, if there is one.
-    own: Option<InProcess>,
+    pub(super) own: Option<InProcess>,
     routes: Mutex<Routes>,
     /// Generates the seeds of calls.
     seeds: Mutex<Random>,
@@ -83,14 +83,19 @@ impl Driver {
     ) -> Driver {
         let clock = Clock::new();
         let connections = Arc::new(Connections::new(clock, credentials));
+        let placement = Link::over(clock, connections.clone(), placements, PATIENCE);
+        if let Some(cluster_id) = fallback.as_ref().and_then(|it| it.cluster_id()) {
+            placement.set_sender(RequestHeader {
+                cluster_id,
+                ..RequestHeader::default()
+            });
+        }
         Driver {
             clock,
-            placement: Link::over(clock, connections.clone(), placements, PATIENCE).with_key_view(
-                match key_view {
-                    KeyView::Encoded => KEY_VIEW_ENCODED,
-                    KeyView::Raw | KeyView::Stored => KEY_VIEW_RAW,
-                },
-            ),
+            placement: placement.with_key_view(match key_view {
+                KeyView::Encoded => KEY_VIEW_ENCODED,
+                KeyView::Raw | KeyView::Stored => KEY_VIEW_RAW,
+            }),
             key_view,
             connections,
             feed_pools: FeedPools::default(),
@@ -208,9 +213,8 @@ impl Driver {
                 region: target.route.region,
                 store: target.peer.store,
             };
-            let (connections, own) = (&self.connections, self.own.as_ref());
             let answer = match &self.host {
-                None => exchange(connections, own, self.clock, &target, messages).await,
+                None => exchange(self, &target, messages).await,
                 Some(host) => messages.simulate(host.as_ref(), &target).await,
             };
             match answer {

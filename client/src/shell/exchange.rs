@@ -5,24 +5,23 @@ use std::time::Duration;
 
 use tinykv_proto::TOO_MANY_CONNECTIONS;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
+use tinykv_tls::Recipient;
 use tokio::time::timeout_at;
 use tonic::{Code, ConnectError, Status};
 
+use super::Driver;
 use super::batch_stream::Broken;
-use super::clock::Clock;
 use super::connections::{Connection, Connections, has_cause, last_cause};
 use super::messages::{Messages, Via};
 use crate::retry::{Failure, Target};
-use crate::route_fallback::InProcess;
 
 /// Sends the prepared request to its target. The request includes the deadline (K5).
 pub(super) async fn exchange(
-    connections: &Connections,
-    own: Option<&InProcess>,
-    clock: Clock,
+    driver: &Driver,
     target: &Target,
     messages: &mut dyn Messages,
 ) -> Result<(), Failure> {
+    let (connections, own, clock) = (&driver.connections, driver.own.as_ref(), driver.clock);
     let began = clock.now();
     let deadline = began + target.timeout;
     if let Some(own) = own.filter(|own| own.id() == target.peer.store) {
@@ -51,15 +50,16 @@ pub(super) async fn exchange(
             });
         }
     };
+    let cluster = driver.placement.cluster_id();
     if pool.is_none()
-        && let Some(stream) = connection.stream()
+        && let Some(stream) = connection.stream(cluster)
         && let Some(asked) = messages.take_command()
     {
         let called = stream.call(asked, clock.instant(deadline)).await;
         let answer = on_stream(connections, &connection, called, began, target.timeout)?;
         return messages.on_command_answered(answer);
     }
-    let via = Via::Channel(connection.channel.clone());
+    let via = Via::Channel(connection.to_store(cluster).clone());
     let sent = messages.send(via, deadline.saturating_sub(clock.now()));
     match timeout_at(clock.instant(deadline), sent).await {
         Ok(Ok(verdict)) => {
@@ -131,6 +131,11 @@ fn failed(
 
 /// Converts a gRPC status into a `Failure`.
 fn classify(status: &Status, timeout: Duration) -> Failure {
+    if let Some(cause) = Recipient::refusal_in(status) {
+        return Failure::NotSent {
+            cause: cause.to_owned(),
+        };
+    }
     if has_cause::<ConnectError>(status) {
         return Failure::NotSent {
             cause: last_cause(status),

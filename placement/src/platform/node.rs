@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tinykv_env::Env;
 use tinykv_node::handle::{NodeHandle, Target};
 use tinykv_node::regions::directory::RegionView;
+use tinykv_node::transport::Resolver;
 use tinykv_process::identity::{IdentityRecord, Starts};
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::placement::members_client::MembersClient;
@@ -16,8 +17,8 @@ use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };
 use tinykv_raft::{PeerId, Term};
-use tinykv_replica::{AdminAction, Birth, Command, GroupStatus, Outcome};
-use tinykv_tls::{Channel, Credentials};
+use tinykv_replica::{AdminAction, Birth, Command, GroupStatus, Outcome, StoreId};
+use tinykv_tls::{Channel, Recipient};
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -31,7 +32,7 @@ pub(crate) struct NodePlatform {
     node: NodeHandle<Machine>,
     env: Arc<dyn Env>,
     record: Arc<IdentityRecord>,
-    credentials: Credentials,
+    resolver: Arc<dyn Resolver>,
     /// Lazily created connections to the other members, with their URLs.
     channels: Mutex<BTreeMap<PeerId, (String, Channel)>>,
 }
@@ -41,28 +42,40 @@ impl NodePlatform {
         node: NodeHandle<Machine>,
         env: Arc<dyn Env>,
         record: Arc<IdentityRecord>,
-        credentials: Credentials,
+        resolver: Arc<dyn Resolver>,
     ) -> NodePlatform {
         NodePlatform {
             node,
             env,
             record,
-            credentials,
+            resolver,
             channels: Mutex::default(),
         }
     }
 
-    fn client(&self, member: PeerId, url: &str) -> MembersClient<Channel> {
+    fn client(
+        &self,
+        member: PeerId,
+        url: &str,
+    ) -> impl Future<Output = MembersClient<Channel>> + use<> {
         let mut channels = self.channels.lock();
         let channel = match channels.get(&member) {
             Some((known, channel)) if known == url => channel.clone(),
             _ => {
-                let channel = self.credentials.channel(url);
+                let channel = self.resolver.credentials().channel(url);
                 channels.insert(member, (url.to_owned(), channel.clone()));
                 channel
             }
         };
-        MembersClient::new(channel)
+        let resolver = self.resolver.clone();
+        async move {
+            // Two groups whose founders have the same names also have the same fingerprint.
+            let destination = resolver.resolve(StoreId(member.0)).await;
+            MembersClient::new(match destination.and_then(|it| it.incarnation) {
+                Some(incarnation) => channel.to(Recipient::Member { incarnation }),
+                None => channel,
+            })
+        }
     }
 }
 
@@ -148,8 +161,8 @@ impl Platform for NodePlatform {
         url: &str,
         request: GreetRequest,
     ) -> BoxFuture<'static, Result<GreetResponse, Status>> {
-        let mut client = self.client(member, url);
-        Box::pin(async move { Ok(client.greet(request).await?.into_inner()) })
+        let client = self.client(member, url);
+        Box::pin(async move { Ok(client.await.greet(request).await?.into_inner()) })
     }
 
     fn join(
@@ -158,8 +171,8 @@ impl Platform for NodePlatform {
         url: &str,
         request: JoinRequest,
     ) -> BoxFuture<'static, Result<JoinResponse, Status>> {
-        let mut client = self.client(member, url);
-        Box::pin(async move { Ok(client.join(request).await?.into_inner()) })
+        let client = self.client(member, url);
+        Box::pin(async move { Ok(client.await.join(request).await?.into_inner()) })
     }
 
     fn register(
@@ -168,7 +181,7 @@ impl Platform for NodePlatform {
         url: &str,
         request: RegisterRequest,
     ) -> BoxFuture<'static, Result<RegisterResponse, Status>> {
-        let mut client = self.client(member, url);
-        Box::pin(async move { Ok(client.register(request).await?.into_inner()) })
+        let client = self.client(member, url);
+        Box::pin(async move { Ok(client.await.register(request).await?.into_inner()) })
     }
 }

@@ -13,7 +13,7 @@ use tinykv_proto::placement::{
     StoreStatus,
 };
 use tinykv_replica::StoreId;
-use tinykv_tls::{Channel, Credentials};
+use tinykv_tls::{Channel, Credentials, Recipient};
 use tonic::{Request, Status};
 
 use super::{Leader, Service, millis};
@@ -56,8 +56,9 @@ impl Service {
             None => None,
         };
         let channel = leader.and_then(|it| Some(connect(it.client_urls.first()?, credentials)));
+        let cluster = self.cluster_id()?;
         channel
-            .map(Some)
+            .map(|it| Some(it.to(Recipient::Placement { cluster })))
             .ok_or_else(|| Status::unavailable("the placement driver has no leader"))
     }
 
@@ -119,11 +120,13 @@ impl Service {
             .filter(|it| ["up", "offline"].contains(&it.state.as_str()));
         let stores: Vec<_> = heard.filter_map(|it| it.store).collect();
         channels.retain(|address, _| stores.iter().any(|it| it.address == *address));
+        let cluster = self.cluster_id().ok()?;
         let calls = stores.into_iter().map(|store| {
             let channel = channels
                 .entry(store.address)
                 .or_insert_with_key(|it| connect(it, credentials))
-                .clone();
+                .clone()
+                .to(Recipient::store(cluster, store.id));
             async move {
                 let answer = self
                     .group()

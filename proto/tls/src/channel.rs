@@ -106,7 +106,7 @@ impl Channel {
         self.round_trip
     }
 
-    fn with_header(mut self, name: &'static str, value: String) -> Channel {
+    pub(crate) fn with_header(mut self, name: &'static str, value: String) -> Channel {
         let value = HeaderValue::try_from(value).expect("the value is printable ASCII");
         let header = (HeaderName::from_static(name), value);
         self.headers = self.headers.iter().cloned().chain([header]).collect();

@@ -15,7 +15,7 @@ use tinykv_proto::backup::backup_client::BackupClient;
 use tinykv_proto::backup::{Progress, StartRequest, WatchRequest};
 use tinykv_proto::placement::OverviewRequest;
 use tinykv_proto::{kvrpcpb, metapb};
-use tinykv_tls::Channel;
+use tinykv_tls::{Channel, Recipient};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Request, Response, Status};
 
@@ -172,7 +172,8 @@ impl Cluster {
             .is_none_or(|(address, _)| *address != store.address)
         {
             let credentials = self.link.credentials().for_long_calls();
-            let client = BackupClient::new(credentials.channel(&store.address));
+            let recipient = Recipient::store(self.link.cluster_id(), store.id);
+            let client = BackupClient::new(credentials.channel(&store.address).to(recipient));
             stores.insert(
                 store.id,
                 (store.address, client.max_decoding_message_size(64 << 20)),

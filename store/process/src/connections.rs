@@ -30,6 +30,7 @@ use crate::security::Guard;
 
 pub(crate) use connection::Connection;
 pub use direct::{DIRECT_MARK, Direct, DirectHandler};
+pub use gate::IsRecipient;
 pub(crate) use gate::{Gate, unknown_path};
 use places::{Kind, Places, Purpose};
 

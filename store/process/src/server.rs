@@ -29,7 +29,7 @@ use tonic::body::Body;
 use tonic::service::Routes;
 
 use crate::accept::{Acceptor, listen};
-use crate::connections::{Connection, Connections, DirectHandler, Gate, unknown_path};
+use crate::connections::{Connection, Connections, DirectHandler, Gate, IsRecipient, unknown_path};
 use crate::descriptors::{self, Shares};
 use crate::failure::Failure;
 use crate::memory::{self, Memory};
@@ -53,7 +53,6 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A bound port that does not serve yet.
-#[derive(Debug)]
 pub struct Listener {
     acceptor: Acceptor,
     connections: Connections,
@@ -62,6 +61,7 @@ pub struct Listener {
     memory: Option<Memory>,
     guard: Arc<Guard>,
     direct: Option<DirectHandler>,
+    is_recipient: IsRecipient,
 }
 
 impl Listener {
@@ -86,6 +86,7 @@ impl Listener {
             memory: None,
             guard: Arc::default(),
             direct: None,
+            is_recipient: Arc::new(|_| true),
         })
     }
 
@@ -118,6 +119,15 @@ impl Listener {
     pub fn with_direct(self, handler: DirectHandler) -> Listener {
         Listener {
             direct: Some(handler),
+            ..self
+        }
+    }
+
+    /// Sets the check of the recipient that a request names.
+    #[must_use]
+    pub fn answering_to(self, is_recipient: IsRecipient) -> Listener {
+        Listener {
+            is_recipient,
             ..self
         }
     }
@@ -169,6 +179,7 @@ async fn run(listener: Listener, services: Routes, pages: axum::Router, stop: Bo
         memory,
         guard,
         direct,
+        is_recipient,
         ..
     } = listener;
     for warning in guard.warnings() {
@@ -182,6 +193,7 @@ async fn run(listener: Listener, services: Routes, pages: axum::Router, stop: Bo
         .fallback(async |headers: HeaderMap| unknown_path(&headers));
     let gate = Gate {
         router: router.with_state::<()>(()),
+        is_recipient,
         memory,
     };
     let (tasks, closing) = (TaskTracker::new(), CancellationToken::new());
@@ -224,6 +236,7 @@ async fn serve_connection(
         .keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
     let origin = connection.origin();
+    let misdirected = origin.misdirected.clone();
     let service = service_fn(move |request: Request<Incoming>| {
         gate.clone()
             .answer(Arc::clone(&origin), request.map(Body::new))
@@ -232,7 +245,7 @@ async fn serve_connection(
     let outcome = tokio::select! {
         biased;
         outcome = &mut serving => outcome,
-        () = closing.cancelled() => {
+        _ = closing.run_until_cancelled(misdirected.cancelled()) => {
             serving.as_mut().graceful_shutdown();
             serving.await
         }

@@ -48,6 +48,6 @@ pub struct StoreContext {
     pub feeds: Arc<FeedState>,
     /// The signal that stops background tasks.
     pub stop: Stop,
-    /// Reports a fatal error, such as placement belonging to another cluster.
+    /// Reports a fatal error, such as this store's removal from the cluster.
     pub fatal: Fatal,
 }

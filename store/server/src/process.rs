@@ -24,12 +24,15 @@ use prometheus_client::registry::Registry;
 use tinykv_client::LeaderCalls;
 use tinykv_engine::EngineOptions;
 use tinykv_env::{Env, OsEnv};
+use tinykv_keys::KeyView;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::node::{Node, NodeParts};
 use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
 use tinykv_node::scrape;
 use tinykv_node::storage::Storage;
+use tinykv_node::transport::Resolver;
+use tinykv_process::connections::IsRecipient;
 use tinykv_process::descriptors;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity, Role};
@@ -42,6 +45,7 @@ use tinykv_process::spawn::{Fatal, Tasks};
 use tinykv_proto::explain::process_server::ProcessServer;
 use tinykv_proto::metapb;
 use tinykv_replica::{ShardConfig, StoreId};
+use tinykv_tls::Recipient;
 use tokio::runtime::Handle;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
@@ -57,6 +61,7 @@ use crate::regions::{RegionsContext, load_split};
 use crate::serve::Calls;
 use config::{Settings, Switch};
 use hooks::StoreHooks;
+use local_routes::OwnRegions;
 use resp::RespHost;
 use services::Services;
 
@@ -209,8 +214,7 @@ impl Store {
         })?;
         let reporters = Tasks::new(Handle::current(), fatal.clone());
         let servers = Tasks::new(Handle::current(), fatal.clone());
-        let leaders = LeaderCalls::new(&members(&settings), placement.credentials());
-        let leaders = Arc::new(leaders);
+        let leaders = leader_calls(&settings, &node.handle(), &stores);
         let platform = |tasks: &Tasks| NodePlatform {
             node: node.handle(),
             env: Arc::clone(&env),
@@ -262,7 +266,9 @@ impl Store {
         let health = move || Health::of_parts(&fatal).unwrap_or_else(&health);
         let pages = pages::router(health, Arc::new(registry));
         let grpc = listeners.grpc.watching(&shares, &memory);
-        let grpc = grpc.with_direct(node.peer_service().direct_handler());
+        let grpc = grpc
+            .with_direct(node.peer_service().direct_handler())
+            .answering_to(is_recipient(identity));
         let until = serving.clone();
         servers.spawn_lasting("server", async move {
             server::serve(grpc, routes, pages, until.requested()).await;
@@ -350,6 +356,30 @@ fn store_context(
         stop,
         fatal,
     }
+}
+
+/// Creates the store's client for the leaders of other regions.
+fn leader_calls(
+    settings: &Settings,
+    node: &NodeHandle<StoreMachine>,
+    stores: &Arc<Stores>,
+) -> Arc<LeaderCalls> {
+    let known = |view| Arc::new(OwnRegions::new(node.clone(), stores, view));
+    Arc::new(LeaderCalls::beside(
+        known(KeyView::Raw),
+        known(KeyView::Encoded),
+        &members(settings),
+        &stores.credentials(),
+    ))
+}
+
+fn is_recipient(identity: Identity) -> IsRecipient {
+    Arc::new(move |recipient| match recipient {
+        Recipient::Store { cluster, store } => {
+            cluster == identity.cluster_id && store.is_none_or(|id| id == identity.member_id)
+        }
+        _ => false,
+    })
 }
 
 fn announce(identity: &Identity, address: SocketAddr) {

@@ -36,6 +36,7 @@ use tinykv_process::memory::{Memory, Shares};
 use tinykv_process::process::Stop;
 use tinykv_process::security::Session;
 use tinykv_proto::errorpb;
+use tinykv_proto::kvrpcpb::Context;
 use tinykv_replica::{Refusal, StoreId};
 use tonic::Status;
 
@@ -115,7 +116,8 @@ impl Failed {
             Failed::Refused(_) | Failed::Backup(_) => "a bad request",
             Failed::Broken(_) => "damaged data",
             Failed::Region(error) => match error {
-                RegionError::StoreNotMatch { .. }
+                RegionError::OtherCluster { .. }
+                | RegionError::StoreNotMatch { .. }
                 | RegionError::RegionNotFound { .. }
                 | RegionError::PeerMismatch { .. } => "the peer is not on this store",
                 RegionError::StaleCommand => "a stale command",
@@ -219,6 +221,20 @@ impl Calls {
             Err(_) => Ended::DefinitelyNot,
         };
         self.shared.figures.count(kind, ended);
+    }
+
+    /// Checks the cluster and the store that a request names (M12). Some of TiKV's clients name no
+    /// cluster, and some calls no store.
+    pub(crate) fn check_recipient(&self, context: Option<&Context>) -> Result<(), RegionError> {
+        let cluster = context.map_or(0, |it| it.cluster_id);
+        let (asked, here) = (convert::target(context).store, self.shared.store);
+        if ![0, self.shared.cluster.id].contains(&cluster) {
+            return Err(RegionError::OtherCluster { asked });
+        }
+        match [StoreId(0), here].contains(&asked) {
+            true => Ok(()),
+            false => Err(RegionError::StoreNotMatch { asked, here }),
+        }
     }
 
     /// Converts a replica's refusal into a region error.

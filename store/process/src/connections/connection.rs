@@ -52,6 +52,8 @@ pub(crate) struct Origin {
     pub(super) login: Mutex<Option<LastLogin>>,
     /// Cancelled by the first authenticated request.
     pub(super) identified: CancellationToken,
+    /// Cancelled when the caller has reached the wrong process, to close the connection.
+    pub(crate) misdirected: CancellationToken,
     /// Number of unauthenticated calls to gRPC's health service.
     pub(super) health_calls: AtomicUsize,
 }
@@ -91,6 +93,7 @@ impl Connection {
                 place,
                 session,
                 login: Mutex::default(),
+                misdirected: CancellationToken::new(),
                 health_calls: AtomicUsize::new(0),
                 identified,
             }),

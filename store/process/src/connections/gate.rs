@@ -1,4 +1,4 @@
-//! Checks each request's identity, permission and connection slot before its body is read.
+//! Checks each request's recipient, identity, permission and connection slot before its body is read.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -13,6 +13,7 @@ use futures::future::Either::{Left, Right};
 use futures::{FutureExt, TryFutureExt};
 use subtle::ConstantTimeEq;
 use tinykv_access::Login;
+use tinykv_tls::Recipient;
 use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::{Status, TimeoutExpired};
@@ -32,12 +33,16 @@ const UNREAD_TIME_MAX: Duration = Duration::from_millis(800);
 /// and hold buffers.
 const HEALTH_CALLS_MAX: usize = 16;
 
+/// Returns whether this process is the one that a request names.
+pub type IsRecipient = Arc<dyn Fn(Recipient) -> bool + Send + Sync>;
+
 /// A service that forwards permitted requests to the router, each with its [`Session`] as an
 /// extension.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Gate {
     pub(crate) router: Router,
     pub(crate) memory: Option<Memory>,
+    pub(crate) is_recipient: IsRecipient,
 }
 
 impl Gate {
@@ -66,6 +71,10 @@ impl Gate {
     ) -> impl Future<Output = Result<Response, Infallible>> {
         let refuse = |response| Left(ready(Ok(response)));
         let (path, headers) = (request.uri().path(), request.headers());
+        if Recipient::of(headers).is_some_and(|it| !(self.is_recipient)(it)) {
+            origin.misdirected.cancel();
+            return refuse(Recipient::refusal("another process has this address").into_http());
+        }
         let session = match origin.authorize(path, headers).await {
             Ok(Some(session)) => session,
             Ok(None) => return refuse(unknown_path(headers)),

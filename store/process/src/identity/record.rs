@@ -42,6 +42,11 @@ impl IdentityRecord {
         &self.dir
     }
 
+    /// Returns the directory's identity, once it is established.
+    pub fn identity(&self) -> Option<Identity> {
+        self.written.lock().0
+    }
+
     /// Returns the directory's start history, which ends with the current start.
     pub fn starts(&self) -> Starts {
         self.written.lock().1.starts.clone()

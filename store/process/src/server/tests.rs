@@ -115,7 +115,10 @@ async fn a_stopping_server_closes_idle_connections_and_finishes_open_requests() 
 #[tokio::test]
 async fn an_address_in_use_is_a_configuration_failure_that_names_it() {
     let first = Listener::bind(loopback()).await.expect("bind");
-    let failure = Listener::bind(first.address()).await.expect_err("taken");
+    let failure = Listener::bind(first.address())
+        .await
+        .map(drop)
+        .expect_err("taken");
     assert_eq!(failure.exit_code(), 2);
     let sentence = format!("the address {} is already in use", first.address());
     assert_eq!(failure.to_string(), sentence);

@@ -26,9 +26,10 @@ pub trait Network: Send + Sync {
     /// Returns the addresses of the stores within a second, if necessary from an earlier list.
     fn stores(&self) -> BoxFuture<'_, BTreeMap<StoreId, String>>;
 
-    /// Opens a link that passes `frames` to [`Hub::answer`] at `address`, and returns the responses.
+    /// Opens a link that passes `frames` to [`Hub::answer`] at a store, and returns the responses.
     fn link(
         &self,
+        store: StoreId,
         address: String,
         frames: mpsc::Receiver<Bytes>,
     ) -> BoxStream<'static, Result<Bytes, LinkError>>;
@@ -104,7 +105,7 @@ impl Hub {
         {
             let link = links.entry(link).or_insert_with(|| {
                 let (frames, receiver) = mpsc::channel(1);
-                let responses = network.link(address, receiver);
+                let responses = network.link(frame.to, address, receiver);
                 Link { frames, responses }
             });
             // One batch is in flight at most, so only a broken link fails, which its responses report.

@@ -13,6 +13,8 @@ use tinykv_transaction::Timestamp;
 /// The latest cluster state that this store received from placement.
 #[derive(Debug)]
 pub struct ClusterState {
+    /// The cluster's id, from the data directory.
+    pub(crate) id: u64,
     wanted_replicas: AtomicU32,
     hears: AtomicBool,
     cluster_version: AtomicU32,
@@ -33,6 +35,7 @@ impl ClusterState {
     /// by an earlier start.
     pub fn new(record: Arc<IdentityRecord>) -> ClusterState {
         ClusterState {
+            id: record.identity().map_or(0, |it| it.cluster_id),
             wanted_replicas: AtomicU32::default(),
             hears: AtomicBool::default(),
             cluster_version: AtomicU32::new(record.versions().in_force),

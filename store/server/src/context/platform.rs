@@ -251,7 +251,10 @@ pub(crate) async fn insist<'a, 'b, T>(
             () = stop.requested() => return None,
         };
         match answer {
-            Err(error) if error.is_temporary() => {
+            // Another cluster may have placement's address for a while.
+            Err(error)
+                if error.is_temporary() || matches!(error, CallError::OtherCluster { .. }) =>
+            {
                 if !waited {
                     tracing::warn!("{error}; trying again twice a second");
                     waited = true;

@@ -17,7 +17,7 @@ use tinykv_proto::store::BusFrame;
 use tinykv_proto::store::bus_client::BusClient;
 use tinykv_proto::store::bus_server::{Bus, BusServer};
 use tinykv_redis::pubsub::{FRAME_BYTES_MAX, Hub, LinkError, Network, StoreId};
-use tinykv_tls::Credentials;
+use tinykv_tls::{Credentials, Recipient};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -75,10 +75,12 @@ impl Network for GrpcNetwork {
 
     fn link(
         &self,
+        store: StoreId,
         address: String,
         frames: mpsc::Receiver<Bytes>,
     ) -> BoxStream<'static, Result<Bytes, LinkError>> {
-        let opened = open(address.clone(), self.0.credentials(), frames).boxed();
+        let recipient = Recipient::store(self.0.cluster_id(), store.0);
+        let opened = open(address.clone(), recipient, self.0.credentials(), frames).boxed();
         let classify = move |status: Status| {
             tracing::debug!(%address, "a link for published messages has ended: {status}");
             match status.code() {
@@ -93,12 +95,14 @@ impl Network for GrpcNetwork {
 
 async fn open(
     address: String,
+    recipient: Recipient,
     credentials: Credentials,
     frames: mpsc::Receiver<Bytes>,
 ) -> Result<Streaming<BusFrame>, Status> {
     let channel = credentials.open_channel(&address).await;
     let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
-    let mut client = BusClient::new(channel).max_decoding_message_size(FRAME_BYTES_MAX);
+    let mut client =
+        BusClient::new(channel.to(recipient)).max_decoding_message_size(FRAME_BYTES_MAX);
     let frames = ReceiverStream::new(frames).map(|contents| BusFrame { contents });
     Ok(client.link(frames).await?.into_inner())
 }

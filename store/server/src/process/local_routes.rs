@@ -24,8 +24,25 @@ pub(crate) struct OwnRegions {
     pub(crate) node: NodeHandle<StoreMachine>,
     /// The addresses of all stores.
     pub(crate) stores: Arc<Stores>,
-    /// This store's handlers.
-    pub(crate) services: Arc<Services>,
+    /// The kind of keys that the client routes.
+    pub(crate) key_view: KeyView,
+    /// This store's handlers, if the client calls them directly.
+    pub(crate) services: Option<Arc<Services>>,
+}
+
+impl OwnRegions {
+    pub(crate) fn new(
+        node: NodeHandle<StoreMachine>,
+        stores: &Arc<Stores>,
+        key_view: KeyView,
+    ) -> OwnRegions {
+        OwnRegions {
+            node,
+            stores: Arc::clone(stores),
+            key_view,
+            services: None,
+        }
+    }
 }
 
 impl fmt::Debug for OwnRegions {
@@ -37,7 +54,7 @@ impl fmt::Debug for OwnRegions {
 impl RouteFallback for OwnRegions {
     fn route(&self, point: &Point) -> Option<Route> {
         let routes = self.node.directory().all().into_iter();
-        let mut routes = routes.filter_map(|entry| route(&entry));
+        let mut routes = routes.filter_map(|entry| route(&entry, self.key_view));
         routes.find(|route| route.contains(point))
     }
 
@@ -48,16 +65,25 @@ impl RouteFallback for OwnRegions {
         }
     }
 
+    fn cluster_id(&self) -> Option<u64> {
+        Some(self.node.identity().cluster_id)
+    }
+
     fn direct_store(&self) -> Option<DirectStore> {
         let id = StoreId(self.node.identity().member_id);
-        Some(DirectStore::new(id, Arc::clone(&self.services)))
+        Some(DirectStore::new(id, self.services.clone()?))
     }
 }
 
-fn route(entry: &RegionEntry) -> Option<Route> {
+fn route(entry: &RegionEntry, key_view: KeyView) -> Option<Route> {
     let view = entry.view();
     let region = &view.state.as_ref()?.region;
     let leader = view.leader.and_then(|id| region.peer(id));
     let leader = leader.map(peer_to_proto);
-    wire::route(region_to_proto(region, KeyView::Raw)?, leader.as_ref())
+    let region = region_to_proto(region, key_view)?;
+    let region = match key_view {
+        KeyView::Encoded => wire::decode_bounds(region),
+        KeyView::Raw | KeyView::Stored => region,
+    };
+    wire::route(region, leader.as_ref())
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use tinykv_client::{Options, RawClient};
 use tinykv_env::Env;
+use tinykv_keys::KeyView;
 use tinykv_lua::Scripts;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
@@ -96,9 +97,8 @@ impl RespHost<'_> {
     /// information. Calls wait until a route is found.
     fn client(&self) -> RawClient {
         let known = OwnRegions {
-            node: self.node.clone(),
-            stores: Arc::clone(&self.stores),
-            services: Arc::new(self.services.clone()),
+            services: Some(Arc::new(self.services.clone())),
+            ..OwnRegions::new(self.node.clone(), &self.stores, KeyView::Raw)
         };
         RawClient::beside_with(
             Arc::new(known),

@@ -39,6 +39,7 @@ use tinykv_raft::{EntryId, GroupId, LogIndex, Term};
 use tinykv_replica::{
     AdminAction, AdminCommand, Answer, Outcome, Peer, Refusal, Region, RegionEpoch,
 };
+use tinykv_tls::Recipient;
 use tonic::Request;
 
 use compare::Compared;
@@ -246,6 +247,8 @@ impl Checker {
             .open_channel(&store.address)
             .await
             .map_err(unreachable)?;
+        let cluster = self.shared.node.identity().cluster_id;
+        let channel = channel.to(Recipient::store(cluster, peer.store.0));
         let mut request = Request::new(pb::ReplicaSumRequest {
             region_id: group.0,
             check_id: id,

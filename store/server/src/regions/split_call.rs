@@ -26,7 +26,10 @@ pub(crate) async fn split_region(
         region_error: Some(error),
         ..pb::SplitRegionResponse::default()
     };
-    if let Err(error) = calls.check_here(&target) {
+    if let Err(error) = calls
+        .check_recipient(context)
+        .and_then(|()| calls.check_here(&target))
+    {
         return told(convert::error_to_proto(&error, key_view));
     }
     let keys = match routing_keys(request) {

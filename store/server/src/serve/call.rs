@@ -104,6 +104,11 @@ async fn respond<C: Call>(
     let calls = service.calls();
     calls.authorize(&call)?;
     let key_view = call.key_view();
+    if let Err(error) = calls.check_recipient(call.context()) {
+        return Failed::Region(error)
+            .into_fields(key_view)
+            .map(C::Response::from);
+    }
     let (id, region) = call
         .context()
         .map_or((0, GroupId(0)), |it| (it.task_id, GroupId(it.region_id)));

@@ -45,6 +45,13 @@ pub fn space(context: Option<&kvrpcpb::Context>) -> Result<Space, Refused> {
 pub fn error_to_proto(error: &RegionError, key_view: KeyView) -> errorpb::Error {
     let mut out = errorpb::Error::default();
     match error {
+        RegionError::OtherCluster { asked } => {
+            out.message = "this store belongs to another cluster".to_owned();
+            out.store_not_match = Some(errorpb::StoreNotMatch {
+                request_store_id: asked.0,
+                actual_store_id: 0,
+            });
+        }
         RegionError::StoreNotMatch { asked, here } => {
             out.message = format!("this is store {here}, not store {asked}");
             out.store_not_match = Some(errorpb::StoreNotMatch {

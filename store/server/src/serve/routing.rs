@@ -1,4 +1,5 @@
-//! The checks that every request must pass before it is served: store, peer, term, epoch and range.
+//! The checks that every request must pass before it is served: cluster, store, peer, term, epoch
+//! and range.
 //!
 //! The checks use the store's own view of the region ([`Here`]). They do not establish leadership
 //! for safety purposes; a lease, a ReadIndex or a proposal does that. Their purpose is to redirect
@@ -44,6 +45,11 @@ pub struct Here {
 /// for `Undetermined`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegionError {
+    /// The request was addressed to a store of another cluster.
+    OtherCluster {
+        /// The store that the request was addressed to.
+        asked: StoreId,
+    },
     /// The request was addressed to another store, which no longer has this address.
     StoreNotMatch {
         /// The store that the request was addressed to.

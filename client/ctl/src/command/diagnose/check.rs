@@ -18,6 +18,7 @@ use tinykv_proto::check::check_client::CheckClient;
 use tinykv_proto::check::{CheckRegionRequest, CheckRegionResponse, Refusal};
 use tinykv_proto::metapb;
 use tinykv_proto::placement::{OverviewRequest, OverviewResponse};
+use tinykv_tls::Recipient;
 use tokio::time::{Instant, sleep};
 use tonic::Request;
 
@@ -138,7 +139,7 @@ async fn check(
         }
         let answer = match leader {
             None => Err("it has no leader".to_owned()),
-            Some(address) => ask(global, &address, region.id).await,
+            Some(address) => ask(global, link.cluster_id(), &address, region.id).await,
         };
         let problem = match answer {
             Ok(answer) if answer.refusal() == Refusal::None => {
@@ -178,14 +179,25 @@ async fn place(link: &Link, start: &Bytes) -> Result<Place, Failure> {
     Ok(Place { region, leader })
 }
 
-async fn ask(global: &Global, address: &str, region: u64) -> Result<CheckRegionResponse, String> {
+async fn ask(
+    global: &Global,
+    cluster: u64,
+    address: &str,
+    region: u64,
+) -> Result<CheckRegionResponse, String> {
     let unreachable =
         |error| format!("the store of its leader, at {address}, cannot be reached: {error}");
     let channel = global.credentials.for_long_calls().open_channel(address);
     let channel = channel.await.map_err(unreachable)?;
+    let recipient = Recipient::Store {
+        cluster,
+        store: None,
+    };
     let mut request = Request::new(CheckRegionRequest { region_id: region });
     request.set_timeout(global.timeout.unwrap_or(REGION_TIME));
-    let answer = CheckClient::new(channel).check_region(request).await;
+    let answer = CheckClient::new(channel.to(recipient))
+        .check_region(request)
+        .await;
     let answer = answer.map_err(|status| status.message().to_owned())?;
     Ok(answer.into_inner())
 }

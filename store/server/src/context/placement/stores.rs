@@ -83,6 +83,11 @@ impl Stores {
         })
     }
 
+    /// Returns the id of the stores' cluster.
+    pub(crate) fn cluster_id(&self) -> u64 {
+        self.placement.header().cluster_id
+    }
+
     /// Returns the addresses of all stores, from the cache if placement does not respond.
     pub(crate) async fn all(&self) -> Addresses {
         if let Ok(Ok(stores)) = tokio::time::timeout(ASK_TIME_MAX, self.placement.stores()).await {

@@ -86,6 +86,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
                 context.fatal.report(failure);
                 return;
             }
+            Err(error @ CallError::OtherCluster { .. }) => tracing::warn!("{error}"),
             Err(error) => tracing::debug!("the store's heartbeat failed: {error}"),
         }
         if context.stop.is_requested() {
@@ -113,11 +114,9 @@ fn unreachable(mut stores: Vec<Unreachable>) -> Vec<pdpb::UnreachableStore> {
 }
 
 /// Returns whether an error means that this process must stop: it runs on a copy of a directory
-/// that has since been started elsewhere, it was removed from the cluster, or placement belongs to
-/// another cluster (D9).
+/// that has since been started elsewhere, or it was removed from the cluster (D9).
 fn is_final(error: &CallError) -> bool {
     match error {
-        CallError::OtherCluster { .. } => true,
         CallError::Refused { kind, .. } => {
             matches!(kind, ErrorType::Unknown | ErrorType::StoreTombstone)
         }
