@@ -11,6 +11,13 @@ use std::ops::Range;
 /// Number of ids reserved at once. A leader change wastes at most this many.
 pub const RUN: u32 = 1_000;
 
+/// Returns the number of ids that a new cluster skips, so that its first id is a random number of five
+/// digits. Some of TiKV's clients name no cluster, and only these ids keep a request of theirs from
+/// being served by another cluster that has taken over an address.
+pub fn skipped_at_first(random: u64) -> u32 {
+    9_000 + (random % 90_000) as u32
+}
+
 /// The unused part of a reserved id range.
 #[derive(Clone, Debug, Default)]
 pub struct IdRun {

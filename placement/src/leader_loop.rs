@@ -25,7 +25,7 @@ use crate::leadership::Leadership;
 use crate::members::clients::MemberClients;
 use crate::membership::{Step, next_step};
 use crate::schedule::OperatorIds;
-use crate::state::{Command, IDS_PER_COMMAND_MAX, MemberRecord, Reply, StoreLife};
+use crate::state::{Command, FIRST_ID, IDS_PER_COMMAND_MAX, MemberRecord, Reply, StoreLife};
 use crate::timestamps::{Draw, Oracle, Timestamp};
 
 /// The first cluster version that supports [`Command::RecordClockLag`].
@@ -146,6 +146,12 @@ impl LeaderLoop {
             // Another task may have refilled the range while this one waited for the lock.
             if let Some(taken) = self.take_reserved(leadership, count) {
                 return taken;
+            }
+            if self.group.state().read().next_id() == FIRST_ID {
+                let skip = Command::ReserveIds {
+                    count: ids::skipped_at_first(self.group.random()),
+                };
+                self.group.propose(&skip, Some(leadership.term)).await?;
             }
             let count = count.clamp(ids::RUN, IDS_PER_COMMAND_MAX);
             let command = Command::ReserveIds { count };
