@@ -76,7 +76,8 @@ impl Resolver for MemberResolver {
     }
 
     fn introduced(&self, store: StoreId, destination: Destination) {
-        let Some(incarnation) = destination.incarnation else {
+        let is_unknown = self.destination(PeerId(store.0)).is_none();
+        let Some(incarnation) = destination.incarnation.filter(|_| is_unknown) else {
             return;
         };
         let url = format!("http://{}", destination.address);

@@ -10,6 +10,9 @@ use super::records::{StoreLife, StoreRecord};
 use super::rows::RowChange;
 use super::{FIRST_ID, Refusal, Reply, State};
 
+/// The first cluster version in which a store may return at the last address of another.
+const ADDRESS_REUSE_FROM: u32 = 7;
+
 impl State {
     pub(super) fn put_store(
         &mut self,
@@ -70,6 +73,10 @@ impl State {
                     known: known.start_number,
                     found: store.start_number,
                 });
+            }
+            // The other store keeps its outdated address until it returns too. Calls for it are refused there.
+            if self.cluster_version >= ADDRESS_REUSE_FROM {
+                return Ok(());
             }
         }
         let holder = self.stores.values().find(|other| {

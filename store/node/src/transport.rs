@@ -115,8 +115,8 @@ pub trait Resolver: Send + Sync + 'static {
         String::new()
     }
 
-    /// Called when a store that cannot be resolved has passed the hello checks and announced its
-    /// address.
+    /// Called when a store has passed the hello checks, and has announced an address to which it is
+    /// not resolved.
     fn introduced(&self, _store: StoreId, _destination: Destination) {}
 }
 
@@ -272,7 +272,7 @@ impl Transport {
                 .any(|(_, queue)| queue.is_connected())
     }
 
-    /// Reconnects if a store's registered address has changed. After a restart its old address may
+    /// Reconnects if a store's address has changed. After a restart its old address may
     /// still work from here, although clients could not reach the regions that it leads.
     fn follow(&self, store: StoreId, address: &str) {
         for (_, queue) in self.shared.queues.lock().range(lanes_of(store)) {

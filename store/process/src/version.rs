@@ -15,7 +15,8 @@
 //! | 3 | 963b46b | log entries of several steps: transactions on the keys of one region; prefixes that are never split |
 //! | 4 | 963b46b | log entries and records of transactions over all regions; locks on raw keys; users and grants |
 //! | 5 | 963b46b | log entries that carry tables; a new format of tables needs a new version from here on |
-//! | 6 | the next one | log entries with tables that replace no value; the lag of placement's time; support between stores; Redis's collections, effects and receipts; journals and their settings |
+//! | 6 | 9625d27 | log entries with tables that replace no value; the lag of placement's time; support between stores; Redis's collections, effects and receipts; journals and their settings |
+//! | 7 | the next one | a store that returns at another store's address; the bandwidth of moves |
 //!
 //! # Raising the version
 //!
@@ -35,7 +36,7 @@
 //! Protobuf fields that older processes can safely skip need no new version.
 
 /// The newest cluster version that this program supports.
-pub const CLUSTER_VERSION_MAX: u32 = 6;
+pub const CLUSTER_VERSION_MAX: u32 = 7;
 
 /// The version of a cluster that has not recorded one.
 pub const CLUSTER_VERSION_MIN: u32 = 1;

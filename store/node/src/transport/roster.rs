@@ -154,9 +154,10 @@ impl Roster {
 }
 
 /// Returns the destination that an admitted store announces in its hello, or `None` if the store is
-/// registered or announces no address.
+/// known at that address or announces none.
 pub fn destination_of(hello: &Hello, registered: Option<&Destination>) -> Option<Destination> {
-    let is_new = registered.is_none() && !hello.from_address.is_empty();
+    let is_new = registered.is_none_or(|it| it.address != hello.from_address)
+        && !hello.from_address.is_empty();
     is_new.then(|| Destination {
         address: hello.from_address.clone(),
         incarnation: Some(hello.from_incarnation),

@@ -113,11 +113,12 @@ impl PeerService {
         let admitted = shared
             .roster
             .admit(&shared.identity, hello, registered.as_ref())?;
-        if let Some(destination) = destination_of(hello, registered.as_ref()) {
-            shared.resolver.introduced(store, destination);
+        let announced = destination_of(hello, registered.as_ref());
+        if let Some(destination) = &announced {
+            shared.resolver.introduced(store, destination.clone());
         }
-        if let Some(registered) = &registered {
-            self.transport.follow(store, &registered.address);
+        if let Some(destination) = announced.or(registered) {
+            self.transport.follow(store, &destination.address);
         }
         Ok(match admitted {
             Admitted::Known(guest) => guest,

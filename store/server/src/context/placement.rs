@@ -4,6 +4,7 @@
 //! Each call is a single attempt. [`Placement::insist`] retries a call that must succeed.
 
 mod address_book;
+mod known_addresses;
 mod policy;
 mod stores;
 
@@ -29,6 +30,7 @@ use tonic::Status;
 use super::convert;
 use super::platform;
 
+pub use known_addresses::{Addresses, KnownAddresses};
 pub use stores::Stores;
 pub use tinykv_client::placement::CallError;
 

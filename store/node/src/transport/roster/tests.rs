@@ -94,12 +94,18 @@ fn a_newer_start_ends_the_streams_of_the_older_one() {
 }
 
 #[test]
-fn only_who_is_not_registered_is_taken_at_its_word() {
+fn an_announced_address_counts_unless_it_is_known() {
     let said = Hello {
         from_address: "127.0.0.1:9".to_owned(),
         ..hello()
     };
-    let known = registered(0xb, 5);
+    let mut known = registered(0xb, 5);
+    assert_eq!(
+        destination_of(&said, Some(&known)),
+        destination_of(&said, None),
+        "it has moved"
+    );
+    known.address.clone_from(&said.from_address);
     assert_eq!(destination_of(&said, Some(&known)), None);
     assert_eq!(destination_of(&hello(), None), None, "it said nothing");
     let found = destination_of(&said, None).expect("a destination");

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use tinykv_env::Env;
 use tinykv_replica::StoreId;
 
+use super::Addresses;
+
 const BOOK: &str = "STORES";
 const BOOK_NEW: &str = "STORES.new";
 const FORMAT: u32 = 1;
@@ -21,9 +23,6 @@ const FORMAT: u32 = 1;
 /// Maximum size of the file. Real books are far smaller; a longer file is read only in part and so
 /// counts as damaged.
 const BOOK_BYTES_MAX: u64 = 4 << 20;
-
-/// The peer address (`host:port`) of each store.
-pub(super) type Addresses = BTreeMap<StoreId, String>;
 
 /// The address book file in a data directory.
 #[derive(Debug)]

@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -15,27 +14,21 @@ use tinykv_proto::metapb;
 use tinykv_replica::StoreId;
 use tinykv_tls::Credentials;
 
-use super::address_book::{AddressBook, Addresses};
-use super::{CALL_TIME_MAX, Placement};
+use super::address_book::AddressBook;
+use super::{Addresses, CALL_TIME_MAX, KnownAddresses, Placement};
 
 /// Timeout for an address lookup at placement, if there is a cached address to use instead.
 const ASK_TIME_MAX: Duration = Duration::from_millis(900);
 
-/// Maximum number of announced addresses that are kept until placement responds again.
-const ANNOUNCED_MAX: usize = 1_024;
-
 /// The addresses of the cluster's stores. They are looked up for each connection and cached, also
 /// across restarts, for when placement does not respond.
-///
-/// The cache lacks the stores that joined after the last lookup. Their own caches contain this
-/// store, so they can connect to it, and they announce their addresses in the hello.
 #[derive(Debug)]
 pub struct Stores {
     placement: Arc<Placement>,
     own_address: String,
-    known: ArcSwap<Addresses>,
-    /// The addresses that unknown stores have announced since the last successful lookup.
-    announced: Mutex<Addresses>,
+    known: Mutex<KnownAddresses>,
+    /// The last list that was passed to the book.
+    saved: Mutex<Option<Addresses>>,
     book: Arc<AddressBook>,
 }
 
@@ -51,8 +44,8 @@ impl Stores {
         Stores {
             placement,
             own_address,
-            known: ArcSwap::from_pointee(book.read()),
-            announced: Mutex::default(),
+            known: Mutex::new(KnownAddresses::listed(book.read())),
+            saved: Mutex::default(),
             book: Arc::new(book),
         }
     }
@@ -93,24 +86,20 @@ impl Stores {
         if let Ok(Ok(stores)) = tokio::time::timeout(ASK_TIME_MAX, self.placement.stores()).await {
             self.learn(addresses(&stores)).await;
         }
-        let mut all = self.announced.lock().clone();
-        all.extend(Addresses::clone(&self.known.load()));
-        all
+        self.known.lock().all().clone()
     }
 
-    /// Returns a store's address from the last lookup, or else the one that it announced.
+    /// Returns a store's last known address.
     pub fn remembered(&self, store: StoreId) -> Option<String> {
-        let known = self.known.load().get(&store).cloned();
-        known.or_else(|| self.announced.lock().get(&store).cloned())
+        self.known.lock().all().get(&store).cloned()
     }
 
     async fn learn(&self, addresses: Addresses) {
-        self.announced.lock().clear();
-        if **self.known.load() == addresses {
+        *self.known.lock() = KnownAddresses::listed(addresses.clone());
+        // Unchanged addresses need no thread, and do not wait for a disk that hangs.
+        if self.saved.lock().replace(addresses.clone()).as_ref() == Some(&addresses) {
             return;
         }
-        let addresses = Arc::new(addresses);
-        self.known.store(Arc::clone(&addresses));
         let book = Arc::clone(&self.book);
         let written = tokio::task::spawn_blocking(move || book.write(&addresses));
         match written.await {
@@ -136,11 +125,8 @@ impl Resolver for Stores {
     }
 
     fn introduced(&self, store: StoreId, destination: Destination) {
-        let mut announced = self.announced.lock();
-        if announced.len() < ANNOUNCED_MAX {
-            announced.insert(store, destination.address);
-        } else {
-            tracing::warn!(%store, "ignoring an address: {ANNOUNCED_MAX} unknown stores have connected");
+        if !self.known.lock().on_announced(store, destination.address) {
+            tracing::warn!(%store, "ignoring an address: too many unknown stores have connected");
         }
     }
 }
@@ -172,12 +158,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn announced_addresses_are_limited_and_yield_to_those_of_placement() {
+    async fn announced_addresses_are_used_until_placement_lists_the_stores() {
         let temp = tempfile::tempdir().expect("temp dir");
         let stores = without_placement(temp.path());
         let listed = Addresses::from([(StoreId(1), "listed:1".to_owned())]);
         stores.learn(listed.clone()).await;
-        for id in 1..=2 * ANNOUNCED_MAX as u64 {
+        for id in 1..=2 {
             let destination = Destination {
                 address: format!("announced:{id}"),
                 incarnation: None,
@@ -187,8 +173,7 @@ mod tests {
             stores.introduced(StoreId(id), destination);
         }
         let all = stores.all().await;
-        assert_eq!(all.len(), ANNOUNCED_MAX);
-        for (id, address) in [(StoreId(1), "listed:1"), (StoreId(2), "announced:2")] {
+        for (id, address) in [(StoreId(1), "announced:1"), (StoreId(2), "announced:2")] {
             assert_eq!(stores.find(id).await.expect("known").address, address);
             assert_eq!(all[&id], address);
         }
