@@ -3,7 +3,8 @@
 //! A process has one *lane* to another for each of its shards, up to eight. A group's id
 //! selects its lane, so its messages stay in order. A lane is a stream of frames, and a frame carries
 //! messages of many groups under one checksum. Heartbeats between the processes (`watch`) travel on
-//! the first lane. Snapshots use separate gRPC streams (`snapshot`).
+//! one more lane, the *control lane*, and so do the messages that overtake a lane's `backlog`.
+//! Snapshots use separate gRPC streams (`snapshot`).
 //!
 //! A lane is normally a *direct* TCP or TLS connection to the other process's port (`frames`). The
 //! sending thread writes to the socket (`outgoing`), and the receiving shard reads it (`incoming`), so
@@ -20,6 +21,7 @@
 //! The parts that need no socket are public, so that the simulator can use them for traffic between
 //! stores: message encoding, frame checksums and hello validation.
 
+mod backlog;
 mod codec;
 mod connection;
 mod frames;
@@ -79,6 +81,9 @@ const GRPC_BYTES_MAX: usize = 64 << 20;
 
 /// Maximum number of lanes to one process, which bounds the connections of large clusters.
 const LANES_MAX: usize = 8;
+
+/// The number of the control lane, which never carries entries.
+const CONTROL_LANE: u8 = u8::MAX;
 
 /// Maximum number of lanes that one call of [`Transport::send`] fills before it flushes them.
 const OPEN_LANES_MAX: usize = 16;
@@ -229,11 +234,8 @@ impl Transport {
     /// may be called from any thread.
     pub(crate) fn send(&self, messages: impl IntoIterator<Item = PeerMessage>) {
         let mut open: [Option<Arc<PeerQueue>>; OPEN_LANES_MAX] = Default::default();
-        for message in messages {
-            let (store, lane) = (
-                message.to.store,
-                home_shard(message.group, self.shared.lanes) as u8,
-            );
+        let mut push = |lane: u8, message: PeerMessage| {
+            let store = message.to.store;
             let fits = |slot: &Option<Arc<PeerQueue>>| {
                 slot.as_ref()
                     .is_none_or(|it| (it.store(), it.lane()) == (store, lane))
@@ -246,7 +248,13 @@ impl Transport {
             });
             open[position]
                 .get_or_insert_with(|| self.queue(store, lane))
-                .push(message);
+                .push(message)
+        };
+        for message in messages {
+            let lane = home_shard(message.group, self.shared.lanes) as u8;
+            if let Some(overtaking) = push(lane, message) {
+                push(CONTROL_LANE, overtaking);
+            }
         }
         open.iter().flatten().for_each(|queue| queue.flush());
     }
@@ -300,7 +308,7 @@ impl Transport {
     fn queue(&self, store: StoreId, lane: u8) -> Arc<PeerQueue> {
         let mut queues = self.shared.queues.lock();
         let queue = queues.entry((store, lane)).or_insert_with(|| {
-            let queue = Arc::new(PeerQueue::new(store, lane));
+            let queue = Arc::new(PeerQueue::new(store, lane, Arc::clone(&self.shared.env)));
             let task = connection::run(self.clone(), Arc::clone(&queue));
             self.shared.tasks.spawn("connection to a peer", task);
             queue

@@ -20,7 +20,9 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::outgoing::{self, Offer};
 use super::queue::{Load, PeerQueue};
-use super::{Destination, GRPC_BYTES_MAX, Reach, Shared, Transport, WIRE_VERSION, codec, watch};
+use super::{
+    CONTROL_LANE, Destination, GRPC_BYTES_MAX, Reach, Shared, Transport, WIRE_VERSION, codec, watch,
+};
 
 /// Duration of a connection after which the next failure is logged and retried quickly.
 const LASTED_AFTER: Duration = Duration::from_secs(2);
@@ -76,6 +78,7 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
                         tracing::debug!(%store, protocol = link.protocol(), "connected to a peer");
                         shared.metrics.connections(link.protocol()).inc();
                         connected_at = Some(tokio::time::Instant::now());
+                        transport.queue(store, CONTROL_LANE).request_connection();
                         let moved = queue.connect(&destination.address);
                         reach(&|reach, now| reach.connect(store, now));
                         tokio::select! {

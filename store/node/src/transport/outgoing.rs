@@ -117,11 +117,16 @@ pub(super) async fn keep(queue: &PeerQueue, stream: Stream, ping_timeout: Durati
 impl Outgoing {
     /// Writes the queue's content as far as the socket takes it. Never blocks.
     pub(super) fn write_from(&mut self, queue: &PeerQueue) {
-        if self.failure.is_none()
-            && let Poll::Ready(Err(error)) = self.poll_write(queue)
-        {
-            self.failure = Some(error);
-            self.waker.wake_by_ref();
+        if self.failure.is_some() {
+            return;
+        }
+        match self.poll_write(queue) {
+            Poll::Ready(Ok(())) => {}
+            Poll::Ready(Err(error)) => {
+                self.failure = Some(error);
+                self.waker.wake_by_ref();
+            }
+            Poll::Pending => queue.on_blocked(),
         }
     }
 

@@ -1,16 +1,19 @@
 //! The outgoing queue of a connection. Heartbeats are sent ahead of messages.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::BytesMut;
 use parking_lot::{Mutex, MutexGuard};
+use tinykv_env::Env;
 use tinykv_replica::{Heartbeat, PeerMessage, StoreId};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::backlog::{Backlog, overtake};
 use super::outgoing::Outgoing;
-use super::{codec, frames, watch};
+use super::{CONTROL_LANE, codec, frames, watch};
 
 /// Maximum number of bytes queued for one store. Further messages are dropped.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -21,6 +24,7 @@ const FRAME_BYTES: usize = 1 << 20;
 pub(super) struct PeerQueue {
     store: StoreId,
     lane: u8,
+    env: Arc<dyn Env>,
     /// The direct connection, if one is open. Lock order: this first, then `waiting`. The lock is
     /// held across writes, which never block; passing them to a task would cost a wakeup each.
     outgoing: Mutex<Option<Outgoing>>,
@@ -46,6 +50,9 @@ struct Waiting {
     /// The newest heartbeat call and the newest answer. Each supersedes earlier ones of its kind.
     call: Option<Heartbeat>,
     answer: Option<Heartbeat>,
+    backlog: Backlog,
+    /// Whether to connect even without anything to send.
+    is_requested: bool,
 }
 
 impl Waiting {
@@ -81,10 +88,11 @@ pub(super) struct Load {
 }
 
 impl PeerQueue {
-    pub(super) fn new(store: StoreId, lane: u8) -> PeerQueue {
+    pub(super) fn new(store: StoreId, lane: u8, env: Arc<dyn Env>) -> PeerQueue {
         PeerQueue {
             store,
             lane,
+            env,
             outgoing: Mutex::default(),
             waiting: Mutex::default(),
             wake: Notify::new(),
@@ -148,6 +156,7 @@ impl PeerQueue {
     pub(super) fn take_frames(&self, out: &mut BytesMut) -> bool {
         let mut waiting = self.waiting.lock();
         if waiting.is_empty() {
+            waiting.backlog.on_drained(|| self.env.now());
             return false;
         }
         for heartbeat in waiting.take_heartbeats() {
@@ -168,16 +177,42 @@ impl PeerQueue {
         }
     }
 
-    pub(super) fn push(&self, message: PeerMessage) {
+    /// Records that the socket takes no more for now.
+    pub(super) fn on_blocked(&self) {
+        if self.lane != CONTROL_LANE {
+            self.waiting.lock().backlog.on_blocked(|| self.env.now());
+        }
+    }
+
+    /// Queues a message. During a backlog, returns the part of it that belongs on the control lane.
+    pub(super) fn push(&self, message: PeerMessage) -> Option<PeerMessage> {
+        let mut waiting = self.waiting.lock();
+        if !waiting.backlog.exists(|| self.env.now()) {
+            self.append(&mut waiting, message);
+            return None;
+        }
+        let (overtaking, in_order) = overtake(message);
+        if let Some(message) = in_order {
+            self.append(&mut waiting, message);
+        }
+        Some(overtaking)
+    }
+
+    fn append(&self, waiting: &mut Waiting, message: PeerMessage) {
         self.pushed.fetch_add(1, Ordering::Relaxed);
         let size = codec::size(&message);
-        let mut waiting = self.waiting.lock();
         if waiting.bytes + size > QUEUE_BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
         waiting.bytes += size;
         waiting.messages.push_back(message);
+    }
+
+    /// Makes the lane connect before its first message.
+    pub(super) fn request_connection(&self) {
+        self.waiting.lock().is_requested = true;
+        self.wake.notify_one();
     }
 
     /// Waits for the next non-empty batch and returns it.
@@ -191,9 +226,9 @@ impl PeerQueue {
         }
     }
 
-    /// Waits until there is something to send.
+    /// Waits until there is something to send, or a connection is requested.
     pub(super) async fn filled(&self) {
-        while self.waiting.lock().is_empty() {
+        while self.is_empty() && !self.waiting.lock().is_requested {
             self.wake.notified().await;
         }
     }

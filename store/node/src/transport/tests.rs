@@ -67,7 +67,10 @@ impl Sink for Heard {
     }
 
     fn deliver(&self, messages: Drain<'_, PeerMessage>) {
-        let groups = messages.map(|message| message.group.0);
+        // The heartbeats that overtake a backlog are not part of the order.
+        let groups = messages
+            .filter(|it| it.carries_entries() || !matches!(it.body, PeerBody::Raft(_)))
+            .map(|message| message.group.0);
         self.received
             .send_modify(|received| received.groups.extend(groups));
     }
@@ -332,7 +335,7 @@ async fn unknown_and_false_stores_are_not_heard() {
 
 #[tokio::test]
 async fn a_queue_that_nobody_empties_drops_what_is_too_much() {
-    let queue = queue::PeerQueue::new(StoreId(2), 0);
+    let queue = queue::PeerQueue::new(StoreId(2), 0, OsEnv::shared());
     let size = message_size(&message(1, 2, 0));
     let fits = (64 << 20) / size;
     for group in 0..fits + 10 {

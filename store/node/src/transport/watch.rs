@@ -11,7 +11,7 @@ use tinykv_raft::{EntryId, GroupId, LogIndex, SupportEpoch, Term};
 use tinykv_replica::{Heartbeat, StoreId, StoreLiveness, SupportPromise, SupportRequest};
 
 use super::service::is_current;
-use super::{Guest, Refused, Shared, Transport};
+use super::{CONTROL_LANE, Guest, Refused, Shared, Transport};
 
 impl Transport {
     /// Replaces the set of stores whose liveness a shard watches.
@@ -83,7 +83,7 @@ impl Transport {
         }
         for (store, heartbeat) in news.heartbeats {
             self.shared.metrics.heartbeats("sent").inc();
-            let queue = self.queue(store, 0);
+            let queue = self.queue(store, CONTROL_LANE);
             queue.push_heartbeat(heartbeat);
             queue.flush();
         }

@@ -42,6 +42,10 @@ async fn both_protocols_carry_more_than_a_socket_holds_in_order() {
         two.heard
             .until("the first message", |it| it.groups == [0])
             .await;
+        one.transport.need(0, vec![StoreId(2)]);
+        one.heard
+            .until("a heartbeat", |it| !it.fresh.is_empty())
+            .await;
         let size = |group| {
             if group % 10 == 0 {
                 3 << 20
@@ -56,8 +60,8 @@ async fn both_protocols_carry_more_than_a_socket_holds_in_order() {
             .await;
         assert_eq!(
             one.transport.shared.metrics.connections(protocol).get(),
-            1,
-            "{protocol}"
+            2,
+            "a lane and the control lane by {protocol}"
         );
         one.end().await;
         two.end().await;
