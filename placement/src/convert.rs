@@ -181,6 +181,7 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
             requests_per_s: heartbeat.region_split_qps,
             bytes_per_s: heartbeat.region_split_flow,
         },
+        snapshot_bytes: heartbeat.snapshot_bytes,
         unreached: unreached(&heartbeat.unreachable_stores),
         feeds: heartbeat.feeds.as_ref().map(feeds::feed_stats_from_proto),
     }

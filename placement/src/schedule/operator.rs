@@ -148,7 +148,9 @@ impl Operator {
         }
         while let Some(step) = self.steps.get(self.position) {
             if !step.is_done(view, region) {
-                if now.saturating_sub(self.step_began_at) > step.time_max(region) {
+                if now.saturating_sub(self.progressed_at(step, view, region))
+                    > step.time_max(region)
+                {
                     return Progress::Ended(Ending::Timeout);
                 }
                 if let Some(cause) = self.is_in_vain(step, cluster, region) {
@@ -160,6 +162,15 @@ impl Operator {
             self.step_began_at = now;
         }
         Progress::Ended(Ending::Success)
+    }
+
+    /// Returns the time from which a step's timeout runs. A learner may be waiting for its turn as long
+    /// as its store or the leader's transfers any snapshot.
+    fn progressed_at(&self, step: &Step, view: &ClusterModel, region: &RegionView) -> Duration {
+        let ends = step.newcomer().zip(region.leader);
+        let stores = ends.into_iter().flat_map(|(to, from)| [to, from.store]);
+        let times = stores.filter_map(|store| Some(view.stores.get(&store)?.transferred_at));
+        times.fold(self.step_began_at, Duration::max)
     }
 
     /// Returns the reason why an awaited learner will not catch up: its store is draining or

@@ -243,6 +243,7 @@ impl Service {
             safe_point,
             cleared,
             feeds: Some(feed_settings_to_proto(&settings)),
+            move_bytes_per_s: u64::from(settings.move_kib_per_s) << 10,
         })
     }
 

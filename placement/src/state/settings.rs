@@ -67,6 +67,8 @@ pub struct Settings {
     pub watch_keep_ms: u64,
     /// Maximum size of a region's journal in MiB. Beyond it, the oldest changes are removed early.
     pub watch_region_mib_max: u32,
+    /// The bandwidth with which each store sends snapshots, and with which it receives them.
+    pub move_kib_per_s: u32,
 }
 
 impl Default for Settings {
@@ -92,6 +94,7 @@ impl Default for Settings {
             gc_life_ms: 10 * 60 * 1_000,
             watch_keep_ms: 10 * 60 * 1_000,
             watch_region_mib_max: 256,
+            move_kib_per_s: 400 << 10,
         }
     }
 }
@@ -107,6 +110,9 @@ const MIB_MAX: u32 = 1 << 20;
 
 /// Minimum of `watch_keep_ms` other than 0. A journal is renewed several times in that period.
 const WATCH_KEEP_MS_MIN: u64 = 100;
+
+/// The first cluster version with `move_kib_per_s`.
+const BANDWIDTH_FROM: u32 = 7;
 
 /// A mutable reference to one setting, with its valid range.
 enum Place<'a> {
@@ -176,7 +182,7 @@ impl Place<'_> {
 
 impl Settings {
     /// The names of all settings, in display order.
-    pub const NAMES: [&str; 20] = [
+    pub const NAMES: [&str; 21] = [
         "replica_count",
         "disconnected_after_ms",
         "down_after_ms",
@@ -197,6 +203,7 @@ impl Settings {
         "gc_life_ms",
         "watch_keep_ms",
         "watch_region_mib_max",
+        "move_kib_per_s",
     ];
 
     /// Number of settings with fixed positions in the encoding. The rest are encoded by name, so
@@ -205,7 +212,12 @@ impl Settings {
 
     /// The settings that are encoded only if they differ from their defaults, so that releases
     /// without them can still read the others.
-    const OPTIONAL: [&str; 3] = ["gc_life_ms", "watch_keep_ms", "watch_region_mib_max"];
+    const OPTIONAL: [&str; 4] = [
+        "gc_life_ms",
+        "watch_keep_ms",
+        "watch_region_mib_max",
+        "move_kib_per_s",
+    ];
 
     fn place(&mut self, name: &str) -> Option<Place<'_>> {
         let silence = 2 * u64::from(STORE_HEARTBEAT_INTERVAL_MS)..=MILLIS_MAX;
@@ -231,6 +243,7 @@ impl Settings {
             "gc_life_ms" => Place::Millis(&mut self.gc_life_ms, 1_000..=MILLIS_MAX),
             "watch_keep_ms" => Place::Millis(&mut self.watch_keep_ms, 0..=MILLIS_MAX),
             "watch_region_mib_max" => Place::Count(&mut self.watch_region_mib_max, 1..=MIB_MAX),
+            "move_kib_per_s" => Place::Count(&mut self.move_kib_per_s, 256..=u32::MAX),
             "split_merge_interval_ms" => {
                 Place::Millis(&mut self.split_merge_interval_ms, 0..=MILLIS_MAX)
             }
@@ -321,12 +334,22 @@ impl Settings {
     /// release refuses to change them, and cannot read a state in which they are changed.
     pub(super) fn check_version(&self, in_force: u32) -> Result<(), String> {
         let feeds = |it: &Settings| (it.watch_keep_ms, it.watch_region_mib_max);
-        if in_force < FEEDS_FROM && feeds(self) != feeds(&Settings::default()) {
-            return Err(format!(
-                "the settings of change feeds need cluster version {FEEDS_FROM}, and {in_force} is \
-                 in force: once all processes have the new release, run `tinykv-ctl config set \
-                 cluster_version {FEEDS_FROM}`"
-            ));
+        let defaults = Settings::default();
+        for (topic, needed, is_changed) in [
+            ("change feeds", FEEDS_FROM, feeds(self) != feeds(&defaults)),
+            (
+                "bandwidth",
+                BANDWIDTH_FROM,
+                self.move_kib_per_s != defaults.move_kib_per_s,
+            ),
+        ] {
+            if is_changed && in_force < needed {
+                return Err(format!(
+                    "the settings of {topic} need cluster version {needed}, and {in_force} is in \
+                     force: once all processes have the new release, run `tinykv-ctl config set \
+                     cluster_version {needed}`"
+                ));
+            }
         }
         Ok(())
     }

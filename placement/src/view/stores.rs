@@ -36,6 +36,8 @@ pub struct StoreView {
     pub damaged: BTreeMap<GroupId, PeerId>,
     /// The store's limit on concurrent peer additions.
     pub allowance: Allowance,
+    /// The time of the last heartbeat that showed progress of the store's snapshots.
+    pub transferred_at: Duration,
 }
 
 /// Maximum time that a new leader waits for stores to report their readers.
@@ -97,6 +99,8 @@ pub struct StoreStats {
     pub unreached: Vec<Unreached>,
     /// The change feeds of the regions that the store leads, if there are any.
     pub feeds: Option<FeedStats>,
+    /// The bytes of snapshots that the store has sent and received since it started.
+    pub snapshot_bytes: u64,
 }
 
 impl StoreStats {
@@ -184,6 +188,7 @@ impl StoreView {
             stats: StoreStats::default(),
             damaged: BTreeMap::new(),
             allowance: Allowance::default(),
+            transferred_at: Duration::ZERO,
         }
     }
 
@@ -197,6 +202,9 @@ impl StoreView {
         self.on_sign_of_life(now);
         self.heard_at = Some(now);
         self.allowance.hear(stats.slow_score, now);
+        if stats.snapshot_bytes > self.stats.snapshot_bytes {
+            self.transferred_at = now;
+        }
         self.stats = stats;
     }
 

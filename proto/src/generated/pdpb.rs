@@ -730,6 +730,9 @@ pub struct StoreHeartbeatRequest {
     /// TinyKV: the store's change feeds; absent if it has none.
     #[prost(message, optional, tag = "1015")]
     pub feeds: ::core::option::Option<FeedStats>,
+    /// The bytes of snapshots that the store has sent and received since it started.
+    #[prost(uint64, tag = "1016")]
+    pub snapshot_bytes: u64,
 }
 /// TinyKV: the change feeds of the regions that a store leads.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -836,6 +839,9 @@ pub struct StoreHeartbeatResponse {
     /// TinyKV: the settings for change feeds.
     #[prost(message, optional, tag = "1009")]
     pub feeds: ::core::option::Option<FeedSettings>,
+    /// The setting `move_kib_per_s`, in bytes per second; 0 from older releases.
+    #[prost(uint64, tag = "1010")]
+    pub move_bytes_per_s: u64,
 }
 /// A leader's report on its region.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -58,6 +58,8 @@ pub struct NodeFigures {
     pub transport_sent: u64,
     /// Number of hibernating groups.
     pub hibernating: usize,
+    /// Bytes of snapshots sent and received.
+    pub snapshot_bytes: u64,
 }
 
 /// A handle through which services use a running node. Cheap to clone. It stays valid after the
@@ -297,6 +299,11 @@ impl<S: StateMachine> NodeHandle<S> {
         self.inner.transport.unreachable()
     }
 
+    /// Limits the bandwidth of all snapshots in each direction.
+    pub fn limit_snapshots(&self, bytes_per_second: u64) {
+        self.inner.transport.limit_snapshots(bytes_per_second);
+    }
+
     /// Subscribes to the number of hibernating groups, which need neither ticks nor messages.
     pub fn hibernating(&self) -> watch::Receiver<usize> {
         self.inner.hibernating.subscribe()
@@ -354,6 +361,7 @@ impl<S: StateMachine> NodeHandle<S> {
             inbox_dropped: inboxes.iter().map(|inbox| inbox.dropped()).sum(),
             transport_dropped: self.inner.transport.dropped(),
             transport_sent: self.inner.transport.sent(),
+            snapshot_bytes: self.inner.transport.snapshot_bytes(),
             hibernating: *self.inner.hibernating.borrow(),
         }
     }

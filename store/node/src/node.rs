@@ -119,11 +119,10 @@ impl<S: StateMachine> Node<S> {
         let common = Common::new(&parts, inboxes, &other_threads)?;
         let found = parts.storage.recover::<S>(&parts.dir)?;
         let files = found.files.clone();
-        let snapshots = SnapshotSender::new(
-            &common.transport,
-            common.pool.clone(),
-            parts.options.snapshot_bytes_per_second,
-        );
+        let snapshots = SnapshotSender::new(&common.transport, common.pool.clone());
+        common
+            .transport
+            .limit_snapshots(parts.options.snapshot_bytes_per_second);
         let shard_threads = Threads::new(parts.fatal.clone());
         common.start_shards(&parts, (found, sockets), &snapshots, &shard_threads)?;
         let maintenance = Maintenance::start(

@@ -24,7 +24,7 @@ pub struct NodeOptions {
     /// Free bytes on the data directory's file system below which the disk counts as full (D8).
     /// Default: 128 MiB.
     pub disk_reserve_bytes: u64,
-    /// Rate limit for each snapshot sent to another store, in bytes per second. Default: 100 MiB.
+    /// Initial rate limit for all snapshots in each direction, in bytes per second. Default: 400 MiB.
     pub snapshot_bytes_per_second: u64,
     /// Maximum time that [`crate::node::Node::shutdown`] waits for leadership transfers. Default: 3
     /// s.
@@ -43,7 +43,7 @@ impl Default for NodeOptions {
             maintenance_threads: (processors / 2).max(2),
             log_queue_bytes_max: 64 << 20,
             disk_reserve_bytes: 128 << 20,
-            snapshot_bytes_per_second: 100 << 20,
+            snapshot_bytes_per_second: 400 << 20,
             evict_time_max: Duration::from_secs(3),
             lease_reads: true,
         }

@@ -127,6 +127,11 @@ fn encode_counters(
 ) -> Result<(), fmt::Error> {
     let counters = [
         (
+            "snapshot_bytes",
+            "Bytes of Raft snapshots sent and received",
+            figures.snapshot_bytes,
+        ),
+        (
             "log_lines_lost",
             "Lines of the process's log that could not be written",
             logging::lost_lines(),

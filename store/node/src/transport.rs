@@ -56,7 +56,9 @@ use tonic::{Code, Status, Streaming};
 
 use crate::metrics::NodeMetrics;
 use queue::PeerQueue;
+use snapshot::Pace;
 
+pub use backlog::{BACKLOG_AFTER, overtake};
 pub use codec::{
     SnapshotHeader, decode_messages, decode_snapshot_header, encode_messages,
     encode_snapshot_header,
@@ -177,6 +179,8 @@ struct Shared {
     env: Arc<dyn Env>,
     liveness: Mutex<StoreLiveness>,
     reach: Mutex<Reach>,
+    snapshots_out: Pace,
+    snapshots_in: Pace,
 }
 
 impl Shared {
@@ -226,6 +230,8 @@ impl Transport {
                 env,
                 liveness: Mutex::new(StoreLiveness::new(boot, LivenessConfig::default())),
                 reach: Mutex::default(),
+                snapshots_out: Pace::default(),
+                snapshots_in: Pace::default(),
             }),
         }
     }
@@ -291,6 +297,17 @@ impl Transport {
     /// Returns the stores that this process has messages for but cannot reach.
     pub(crate) fn unreachable(&self) -> Vec<Unreachable> {
         self.shared.reach.lock().unreachable(self.shared.env.now())
+    }
+
+    /// Limits the bandwidth of snapshots in each direction.
+    pub(crate) fn limit_snapshots(&self, bytes_per_second: u64) {
+        self.shared.snapshots_out.set_rate(bytes_per_second);
+        self.shared.snapshots_in.set_rate(bytes_per_second);
+    }
+
+    /// Returns the bytes of snapshots sent and received.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        self.shared.snapshots_out.bytes() + self.shared.snapshots_in.bytes()
     }
 
     /// Returns the number of messages dropped because a queue was full.

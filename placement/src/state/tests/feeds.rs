@@ -1,4 +1,4 @@
-//! The settings of change feeds, which older releases must never meet.
+//! The settings of change feeds and bandwidth, which older releases must never meet.
 
 use super::*;
 
@@ -37,7 +37,7 @@ fn an_older_cluster_neither_changes_nor_stores_them() {
         panic!("{changes:?}");
     };
     let stored = String::from_utf8_lossy(&row.value);
-    assert!(stored.contains("hot_limit") && !stored.contains("watch"));
+    assert!(stored.contains("hot_limit") && !stored.contains("watch") && !stored.contains("move"));
 }
 
 #[test]
@@ -58,4 +58,13 @@ fn an_upgraded_cluster_checks_and_restores_them() {
         let restored = State::restore([row]).expect("a valid row");
         assert!(restored.settings().list().contains(&(name, value.into())));
     }
+}
+
+#[test]
+fn the_bandwidth_of_moves_needs_version_7() {
+    refused(&mut at_version(6), set("move_kib_per_s", "500"));
+    let mut state = at_version(7);
+    refused(&mut state, set("move_kib_per_s", "0"));
+    apply(&mut state, set("move_kib_per_s", "500"));
+    assert_eq!(state.settings().move_kib_per_s, 500);
 }

@@ -200,17 +200,14 @@ fn report(transport: &Transport, store: StoreId, broken: &Broken, is_news: bool)
     transport.lose(store);
 }
 
-/// Opens a channel to a store, and returns its client and the hello to send.
-pub(super) async fn open(
-    shared: &Shared,
-    store: StoreId,
-) -> Result<(PeerClient<Channel>, Hello), String> {
+/// Opens a channel to a store, and returns it with the hello to send.
+pub(super) async fn open(shared: &Shared, store: StoreId) -> Result<(Channel, Hello), String> {
     let destination = shared.resolver.resolve(store).await;
     let destination = destination.ok_or_else(|| Broken::Unknown.to_string())?;
     let credentials = shared.resolver.credentials().for_long_calls();
     let channel = credentials.open_channel(&destination.address).await;
     let channel = channel.map_err(|error| error.to_string())?;
-    Ok((client(channel), hello(shared, store, &destination)))
+    Ok((channel, hello(shared, store, &destination)))
 }
 
 /// Sends frames until the stream breaks, and returns the reason.
@@ -254,7 +251,7 @@ async fn stream(
     }
 }
 
-fn client(channel: Channel) -> PeerClient<Channel> {
+pub(super) fn client(channel: Channel) -> PeerClient<Channel> {
     PeerClient::new(channel)
         .max_decoding_message_size(GRPC_BYTES_MAX)
         .max_encoding_message_size(GRPC_BYTES_MAX)

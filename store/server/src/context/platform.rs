@@ -17,7 +17,7 @@ use tinykv_backup::Place;
 use tinykv_command::Reply;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
-use tinykv_node::handle::Target;
+use tinykv_node::handle::{NodeFigures, Target};
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
 use tinykv_node::regions::directory::Directory;
@@ -135,6 +135,12 @@ pub trait LocalNode {
     }
     /// Returns the duration of the current disk stall, if any.
     fn stalled_for(&self) -> Option<Duration>;
+    /// Returns the node's statistics.
+    fn figures(&self) -> NodeFigures {
+        NodeFigures::default()
+    }
+    /// Limits the bandwidth of snapshots.
+    fn limit_snapshots(&self, _bytes_per_second: u64) {}
 }
 
 /// Calls to the placement driver and to the leaders of other regions.

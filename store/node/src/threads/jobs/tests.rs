@@ -88,7 +88,7 @@ impl Bench {
             pool: pool.clone(),
             engine,
             files: files.expect("a folder"),
-            snapshots: SnapshotSender::new(&transport, pool, 1 << 20),
+            snapshots: SnapshotSender::new(&transport, pool),
             shards: Arc::new(Shards::new(
                 vec![Inbox::new(|| ())],
                 Arc::new(Throttle::new(1 << 20)),

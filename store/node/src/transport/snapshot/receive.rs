@@ -154,6 +154,10 @@ impl SnapshotReceiver {
             match shared.next(stream).await?.and_then(|request| request.kind) {
                 Some(Kind::Chunk(frame)) => {
                     check(guest, &frame).map_err(|refused| shared.refuse(refused))?;
+                    shared
+                        .snapshots_in
+                        .wait(frame.payload.len(), shared.env.now())
+                        .await;
                     writer = self.add_chunk(writer, frame).await?;
                 }
                 Some(Kind::End(frame)) => {

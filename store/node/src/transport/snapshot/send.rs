@@ -9,13 +9,14 @@ use tinykv_lsm::{Iter, LsmError, Snapshot};
 use tinykv_proto::peer::SnapshotRequest;
 use tinykv_proto::peer::snapshot_request::Kind;
 use tinykv_replica::{KeyRange, SnapshotSend};
+use tinykv_tls::Traffic;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::chunk::{ChunkBuilder, Totals};
 use crate::pool::Pool;
 use crate::transport::codec::{SnapshotHeader, encode_snapshot_header};
-use crate::transport::connection::{open, seal};
+use crate::transport::connection::{client, open, seal};
 use crate::transport::{Shared, Transport};
 
 /// Maximum number of snapshots sent concurrently. Further ones wait and hold only a view of the
@@ -28,8 +29,11 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 /// Minimum delay before a failed snapshot is resent to the same peer. It is needed because a
 /// receiver without space rejects snapshots immediately.
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
-/// The transfer is aborted if the receiver accepts nothing for this long.
-const STALL_MAX: Duration = Duration::from_secs(30);
+/// A transfer is aborted if it sends less than `PROGRESS_BYTES_MIN` in this time. At the lowest
+/// `move_kib_per_s`, a receiver with four snapshots needs 64 s to empty one's flow-control window.
+const STALL_MAX: Duration = Duration::from_secs(80);
+/// More than the pings of that time.
+const PROGRESS_BYTES_MIN: u64 = 4 << 10;
 
 /// Sends snapshots. Cheap to clone.
 #[derive(Clone)]
@@ -41,18 +45,15 @@ struct Inner {
     shared: Arc<Shared>,
     pool: Pool,
     slots: Semaphore,
-    bytes_per_second: u64,
 }
 
 impl SnapshotSender {
-    /// Creates a sender that throttles each snapshot to `bytes_per_second`.
-    pub(crate) fn new(transport: &Transport, pool: Pool, bytes_per_second: u64) -> SnapshotSender {
+    pub(crate) fn new(transport: &Transport, pool: Pool) -> SnapshotSender {
         SnapshotSender {
             inner: Arc::new(Inner {
                 shared: Arc::clone(&transport.shared),
                 pool,
                 slots: Semaphore::new(SEND_MAX),
-                bytes_per_second: bytes_per_second.max(1),
             }),
         }
     }
@@ -94,39 +95,42 @@ impl Inner {
     async fn stream(&self, send: SnapshotSend, view: Snapshot) -> Result<Totals, String> {
         let slot = self.slots.acquire().await;
         let _slot = slot.map_err(|_| "the process is stopping")?;
-        let (mut client, hello) = open(&self.shared, send.message.to.store).await?;
+        let (channel, hello) = open(&self.shared, send.message.to.store).await?;
+        let mut client = client(channel.clone());
         let header = encode_snapshot_header(&SnapshotHeader {
             message: send.message,
             state: tinykv_replica::RegionState::clone(&send.state),
         });
         let (requests, receiver) = mpsc::channel(CHUNKS_IN_FLIGHT);
         let feed = async {
-            put(&requests, Kind::Hello(hello)).await?;
-            put(&requests, Kind::Header(seal(header))).await?;
+            put(&requests, Kind::Hello(hello)).await;
+            put(&requests, Kind::Header(seal(header))).await;
             let totals = self
                 .feed_chunks(&requests, Cursor::new(view, send.ranges))
                 .await?;
-            put(&requests, Kind::End(seal(totals.encode()))).await?;
+            put(&requests, Kind::End(seal(totals.encode()))).await;
             drop(requests);
             Ok::<Totals, String>(totals)
         };
         let call = client.send_snapshot(ReceiverStream::new(receiver));
         // The call ends early only on a rejection, whose status is more informative than an error
         // from the interrupted feed.
-        tokio::pin!(feed, call);
-        tokio::select! {
-            fed = &mut feed => {
-                let totals = fed?;
-                match tokio::time::timeout(STALL_MAX, call).await {
-                    Ok(Ok(_)) => Ok(totals),
-                    Ok(Err(status)) => Err(status.message().to_owned()),
-                    Err(_) => Err("the receiver does not answer".to_owned()),
+        tokio::pin!(call);
+        let transfer = async {
+            tokio::select! {
+                fed = feed => {
+                    let totals = fed?;
+                    call.await.map(|_| totals).map_err(|status| status.message().to_owned())
                 }
+                answer = &mut call => Err(match answer {
+                    Ok(_) => "the receiver ended the stream".to_owned(),
+                    Err(status) => status.message().to_owned(),
+                }),
             }
-            answer = &mut call => Err(match answer {
-                Ok(_) => "the receiver ended the stream".to_owned(),
-                Err(status) => status.message().to_owned(),
-            }),
+        };
+        tokio::select! {
+            outcome = transfer => outcome,
+            () = stalled(channel.traffic()) => Err(format!("no progress for {STALL_MAX:?}")),
         }
     }
 
@@ -146,21 +150,34 @@ impl Inner {
             let Some(chunk) = chunk else {
                 return Ok(cursor.totals);
             };
-            let nanos = chunk.len() as u64 * 1_000_000_000 / self.bytes_per_second;
-            let pace = tokio::time::sleep(Duration::from_nanos(nanos));
-            put(requests, Kind::Chunk(seal(chunk))).await?;
-            pace.await;
+            self.shared
+                .snapshots_out
+                .wait(chunk.len(), self.shared.env.now())
+                .await;
+            put(requests, Kind::Chunk(seal(chunk))).await;
         }
     }
 }
 
-async fn put(requests: &mpsc::Sender<SnapshotRequest>, kind: Kind) -> Result<(), String> {
-    let request = SnapshotRequest { kind: Some(kind) };
-    match requests.send_timeout(request, STALL_MAX).await {
-        Ok(()) => Ok(()),
-        Err(mpsc::error::SendTimeoutError::Timeout(_)) => Err("the receiver is stalled".to_owned()),
+async fn put(requests: &mpsc::Sender<SnapshotRequest>, kind: Kind) {
+    if requests
+        .send(SnapshotRequest { kind: Some(kind) })
+        .await
+        .is_err()
+    {
         // The call is polled concurrently and reports why the channel closed.
-        Err(mpsc::error::SendTimeoutError::Closed(_)) => std::future::pending().await,
+        std::future::pending().await
+    }
+}
+
+/// Resolves when a transfer has stopped making progress.
+async fn stalled(traffic: &Traffic) {
+    loop {
+        let before = traffic.sent();
+        tokio::time::sleep(STALL_MAX).await;
+        if traffic.sent() < before + PROGRESS_BYTES_MIN {
+            return;
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use tinykv_command::Reply;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
 use tinykv_machine::apply::StoreMachine;
-use tinykv_node::handle::{NodeHandle, Target};
+use tinykv_node::handle::{NodeFigures, NodeHandle, Target};
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
 use tinykv_node::regions::directory::Directory;
@@ -150,6 +150,14 @@ impl LocalNode for NodePlatform {
 
     fn shortage_lasts(&self) -> bool {
         self.node.shortage_lasts()
+    }
+
+    fn figures(&self) -> NodeFigures {
+        self.node.figures()
+    }
+
+    fn limit_snapshots(&self, bytes_per_second: u64) {
+        self.node.limit_snapshots(bytes_per_second);
     }
 
     fn stalled_for(&self) -> Option<Duration> {

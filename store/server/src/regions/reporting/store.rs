@@ -67,6 +67,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             cleared: context.cluster.cleared_here().0,
             read_from_ms: context.long_reads.earliest_ms(now),
             feeds: context.feeds.stats(),
+            snapshot_bytes: platform.figures().snapshot_bytes,
         };
         let answer = platform.store_heartbeat(heartbeat).await;
         if answer.is_ok() && (told.is_some() || baseline.is_new()) {
@@ -129,6 +130,9 @@ fn hear(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) -> Dura
     let time = PlacementTime(answer.time_ms);
     context.clock.observe(time, context.platform.now());
     context.feeds.set_limits(answer.feeds.as_ref());
+    if answer.move_bytes_per_s > 0 {
+        context.platform.limit_snapshots(answer.move_bytes_per_s);
+    }
     let before = context.cluster.wanted_replicas();
     context.cluster.set_wanted_replicas(answer.wanted_replicas);
     if context.cluster.wanted_replicas() != before {
