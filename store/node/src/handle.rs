@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
 use tinykv_process::identity::Identity;
@@ -18,6 +19,7 @@ use tokio::sync::{oneshot, watch};
 use crate::metrics::NodeMetrics;
 use crate::metrics::slowness::Latencies;
 use crate::pool::Pool;
+use crate::readiness::Readiness;
 use crate::regions::checksum::Checksums;
 use crate::regions::directory::Directory;
 use crate::threads::inbox::Refused;
@@ -79,6 +81,7 @@ pub(crate) struct Inner<S: StateMachine> {
     pub(crate) shards: Arc<Shards<S>>,
     pub(crate) transport: Transport,
     pub(crate) record_bytes_max: usize,
+    pub(crate) readiness: Mutex<Readiness>,
     pub(crate) last_waiter: AtomicU64,
     pub(crate) metrics: NodeMetrics,
     pub(crate) hibernating: Arc<watch::Sender<usize>>,
@@ -302,6 +305,11 @@ impl<S: StateMachine> NodeHandle<S> {
     /// Limits the bandwidth of all snapshots in each direction.
     pub fn limit_snapshots(&self, bytes_per_second: u64) {
         self.inner.transport.limit_snapshots(bytes_per_second);
+    }
+
+    /// Returns whether the node reaches its peers and has caught up.
+    pub fn readiness(&self) -> Readiness {
+        self.inner.readiness.lock().clone()
     }
 
     /// Subscribes to the number of hibernating groups, which need neither ticks nor messages.

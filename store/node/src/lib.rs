@@ -39,6 +39,7 @@ pub mod hooks;
 pub mod metrics;
 pub mod node;
 pub mod pool;
+pub mod readiness;
 pub mod scrape;
 pub mod transport;
 

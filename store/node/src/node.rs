@@ -1,17 +1,21 @@
 //! A node: the threads of one process, from recovery to shutdown.
 
+mod readiness_task;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tinykv_env::Env;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity};
 use tinykv_process::spawn::{Fatal, Tasks, Threads};
 use tinykv_raft::GroupId;
 use tinykv_replica::{
-    Event, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId, divide_recovered,
+    CatchUp, Event, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId,
+    divide_recovered,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -21,6 +25,7 @@ use crate::hooks::Hooks;
 use crate::metrics::NodeMetrics;
 use crate::options::NodeOptions;
 use crate::pool::{Pool, PoolWatch};
+use crate::readiness::Readiness;
 use crate::regions::checksum::Checksums;
 use crate::regions::directory::Directory;
 use crate::storage::fatal_errors::{FatalErrors, wait_for_shortage};
@@ -144,6 +149,9 @@ impl<S: StateMachine> Node<S> {
         let receiver = common.snapshot_receiver(&files);
         let wal_threads = Threads::new(parts.fatal.clone());
         common.start_log(parts.storage, files, &wal_threads)?;
+        common
+            .transport
+            .spawn("readiness", readiness_task::run(handle.clone()));
         Ok(Node {
             service: PeerService::new(&common.transport, receiver),
             handle,
@@ -423,6 +431,7 @@ impl<S: StateMachine> Common<S> {
                 shards: Arc::clone(&self.shards),
                 transport: self.transport.clone(),
                 record_bytes_max: storage.wal.record_bytes_max(),
+                readiness: Mutex::new(Readiness::Starting(CatchUp::default())),
                 last_waiter: AtomicU64::new(0),
                 metrics: self.metrics.clone(),
                 hibernating: Arc::clone(&self.hibernating),

@@ -17,6 +17,7 @@ use tinykv_process::logging;
 use tinykv_replica::StateMachine;
 
 use crate::handle::{NodeFigures, NodeHandle};
+use crate::readiness::Readiness;
 
 /// Registers all metrics of a node.
 pub fn register<S: StateMachine>(registry: &mut Registry, node: &NodeHandle<S>) {
@@ -81,6 +82,11 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
         let figures = self.node.figures();
         let directory = self.node.directory();
         let gauges = [
+            (
+                "is_ready",
+                "1 if the process reaches its peers and has caught up",
+                u64::from(self.node.readiness() == Readiness::Ready),
+            ),
             (
                 "regions",
                 "Replicas that live here",

@@ -42,6 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::vec::Drain;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_env::Env;
@@ -268,6 +269,16 @@ impl Transport {
     /// Closes all connections in both directions. Queued messages are lost, as in a crash.
     pub(crate) fn stop(&self) {
         self.shared.stop.cancel();
+    }
+
+    /// Runs a task until the transport stops.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let task = self.shared.stop.clone().run_until_cancelled_owned(task);
+        self.shared.tasks.spawn(name, task.map(drop));
     }
 
     /// Returns the tasks of all connections.

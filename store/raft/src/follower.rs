@@ -26,6 +26,7 @@ impl Raft {
         }
         self.check_leader(from, term)?;
         self.check_committed(from, &append)?;
+        let (had_leader, commit) = (self.leader.is_some(), append.commit);
         self.follow(from, term);
         let seq = self.hold_votes(append.round);
         if let Some(epoch) = support.filter(|_| seq > Seq(0)) {
@@ -40,6 +41,13 @@ impl Raft {
         } else {
             self.accept(append)
         };
+        if !had_leader || !matches!(outcome, AppendOutcome::Accepted { .. }) {
+            self.caught_up_at = None;
+        }
+        // A heartbeat that matches any log has no commit index.
+        if (LogIndex(1)..=self.log.commit()).contains(&commit) {
+            self.caught_up_at.get_or_insert(commit);
+        }
         self.reply(from, seq, outcome, wait);
         Ok(())
     }

@@ -65,6 +65,9 @@ pub struct Raft {
     pub(crate) pending_timeout_now: Option<TransferToken>,
     /// Whether the peer is hibernating, so that ticks have no effect.
     pub(crate) hibernating: bool,
+    /// The leader's commit index when this follower's log first reached it, since it last had no leader
+    /// or lacked entries. Later lag does not reset it, because that is only flow control.
+    pub(crate) caught_up_at: Option<LogIndex>,
     /// The snapshot being installed, if any.
     pub(crate) installing: Option<SnapshotMetadata>,
     pub(crate) outbox: Outbox,
@@ -172,6 +175,7 @@ impl Raft {
             unseen_upto,
             pending_timeout_now: None,
             hibernating: false,
+            caught_up_at: None,
             installing: None,
             outbox: Outbox::default(),
             log,

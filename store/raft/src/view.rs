@@ -35,6 +35,13 @@ impl Raft {
         })
     }
 
+    /// Returns whether this peer leads, or has a leader and has applied all that it missed without one.
+    /// It can then lack at most the bytes that were written since.
+    pub fn is_caught_up(&self) -> bool {
+        let has_applied = self.caught_up_at.is_some_and(|at| self.log.applied() >= at);
+        self.role() == Role::Leader || (self.leader.is_some() && has_applied)
+    }
+
     /// Returns a copy of the group's state.
     pub fn status(&self) -> Status {
         let lead = match &self.role_state {

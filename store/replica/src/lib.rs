@@ -212,7 +212,7 @@ pub use record::{BirthRecord, InstallRecord, SplitPoint, TombstoneRecord};
 pub use region::{
     FIRST_ENTRY, Peer, PeerRole, Region, RegionEpoch, RegionState, RoutingRange, StoreId,
 };
-pub use replica::{GroupStatus, Replica, continue_without};
+pub use replica::{CatchUp, GroupStatus, Replica, continue_without};
 pub use shard::{
     Factory, Handover, RecoverError, RecoveredReplica, RecoveredShard, RecoveredTombstone, Shard,
     divide_recovered,

@@ -41,7 +41,7 @@ pub(crate) use self::absorbing::Stopped;
 pub use self::continuing::continue_without;
 pub(crate) use self::life::{Life, Origin};
 pub(crate) use self::lifecycle::stored_state;
-pub use self::status::GroupStatus;
+pub use self::status::{CatchUp, GroupStatus};
 pub(crate) use self::support::{Pace, Timer};
 
 use self::hibernation::IdleState;

@@ -27,7 +27,7 @@ use crate::machine::{Reader, StateMachine, Write};
 use crate::presence::Presence;
 use crate::range_owners::RangeOwners;
 use crate::region::{Peer, StoreId};
-use crate::replica::{GroupStatus, Life, Pace, Replica};
+use crate::replica::{CatchUp, GroupStatus, Life, Pace, Replica};
 use crate::run::{Awaiting, Run};
 use crate::stall::StallDetector;
 use crate::store_support::HOLD_MAX;
@@ -281,6 +281,15 @@ impl<S: StateMachine> Shard<S> {
     /// Returns the local peer of `group`.
     pub fn peer(&self, group: GroupId) -> Option<Peer> {
         self.replicas.get(group).map(Replica::peer)
+    }
+
+    /// Counts the voters that have to catch up.
+    pub fn catch_up(&self) -> CatchUp {
+        let mut counts = CatchUp::default();
+        for (_, replica) in self.replicas.iter() {
+            replica.count_catch_up(&mut counts);
+        }
+        counts
     }
 
     /// Returns a copy of a group's status. Not for hot paths.

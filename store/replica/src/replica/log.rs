@@ -133,7 +133,7 @@ impl LogExtent {
     }
 
     /// Returns the bytes of the entries after an index, rounded up to a mark.
-    fn bytes_after(&self, index: LogIndex) -> u64 {
+    pub(super) fn bytes_after(&self, index: LogIndex) -> u64 {
         let marks_before = self.marks.partition_point(|(at, _)| *at <= index);
         match marks_before.checked_sub(1) {
             Some(last) => self.appended_bytes - self.marks[last].1,

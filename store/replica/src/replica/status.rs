@@ -4,12 +4,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_raft::{EntryId, PeerId, Role, Status};
+use tinykv_raft::{EntryId, PeerId, PeerStatus, Role, Status};
 
 use super::{Pace, Replica};
 use crate::config::ShardConfig;
 use crate::machine::StateMachine;
-use crate::region::{Peer, RegionEpoch, RegionState};
+use crate::region::{Peer, PeerRole, RegionEpoch, RegionState};
+
+/// A peer that lacks more committed log than this is pending, however few the entries.
+const LAG_BYTES_MAX: u64 = 8 << 20;
+
+/// The number of voters on a shard that could not yet replace another replica in a majority.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CatchUp {
+    /// Voters that are receiving the data that they have missed.
+    pub behind: usize,
+    /// Voters that know no leader.
+    pub leaderless: usize,
+}
 
 /// A copy of a group's current status.
 #[derive(Clone, Debug)]
@@ -30,6 +42,8 @@ pub struct GroupStatus {
     /// On a leader, the peers that are not caught up: still being probed, receiving a snapshot, or
     /// too far behind. A learner in this list cannot be promoted.
     pub pending_peers: Vec<PeerId>,
+    /// On a leader, the pending peer that lacks the most committed log, with the approximate bytes.
+    pub lag: Option<(PeerId, u64)>,
     /// On a leader, each other peer and the time since its last message, or since it last owed no
     /// reply.
     pub silent: Vec<(PeerId, Duration)>,
@@ -45,6 +59,28 @@ pub struct GroupStatus {
 }
 
 impl<S: StateMachine> Replica<S> {
+    /// Counts this peer if it is a voter that has to catch up.
+    pub(crate) fn count_catch_up(&self, counts: &mut CatchUp) {
+        let role = self.region.peer(self.peer.id).unwrap_or(self.peer).role;
+        let is_leaving =
+            self.life.is_damaged() || self.life.is_removing() || self.life.stopped().is_some();
+        if role == PeerRole::Learner || is_leaving || self.raft.is_caught_up() {
+            return;
+        }
+        match self.raft.leader() {
+            Some(_) => counts.behind += 1,
+            // Without a region, this may be the remains of a cancelled move.
+            None => counts.leaderless += usize::from(self.state.is_some()),
+        }
+    }
+
+    fn lag_bytes(&self, peer: &PeerStatus) -> u64 {
+        let uncommitted = self.log.bytes_after(self.raft.commit());
+        self.log
+            .bytes_after(peer.matched)
+            .saturating_sub(uncommitted)
+    }
+
     pub(crate) fn status(&self, now: Duration, config: &ShardConfig) -> GroupStatus {
         let mut raft = self.raft.status();
         if self.life.stopped().is_some() {
@@ -53,10 +89,13 @@ impl<S: StateMachine> Replica<S> {
             raft.leader = None;
         }
         let lag_max = config.promote_lag_max;
-        let pending = raft
-            .peers
-            .iter()
-            .filter(|(_, peer)| !self.keeps_up(peer, lag_max));
+        let pending = raft.peers.iter().filter(|(_, peer)| {
+            !self.keeps_up(peer, lag_max) || self.lag_bytes(peer) > LAG_BYTES_MAX
+        });
+        let lags = pending
+            .clone()
+            .map(|(id, peer)| (*id, self.lag_bytes(peer)));
+        let lag = lags.max_by_key(|(_, bytes)| *bytes);
         let pending_peers = pending.map(|(id, _)| *id).collect();
         let hibernating = self.raft.is_hibernating();
         let heard = self.heard.iter().filter(|_| raft.role == Role::Leader);
@@ -75,6 +114,7 @@ impl<S: StateMachine> Replica<S> {
             start: self.region.start.clone(),
             applied: self.applied,
             pending_peers,
+            lag,
             silent,
             log_bytes: self.log.bytes(),
             waiters: self.requests.len(),
