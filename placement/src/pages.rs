@@ -1,4 +1,5 @@
-//! HTTP endpoints on the gRPC port: `/health`, `/metrics`, `/dashboard` and `/pd/api/v1/regions`.
+//! HTTP endpoints on the gRPC port: health checks, `/metrics`, `/dashboard` and
+//! `/pd/api/v1/regions`.
 
 mod dashboard;
 mod regions;
@@ -11,11 +12,12 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tinykv_node::handle::NodeHandle;
+use tinykv_node::readiness::Readiness;
 use tinykv_node::scrape;
-use tinykv_process::pages::{self, Health};
+use tinykv_process::pages;
+use tinykv_process::probes::{Health, Probes};
 use tinykv_process::process::Stop;
-use tinykv_process::server::Listener;
-use tinykv_process::spawn::Fatal;
+use tinykv_process::server::Server;
 use tinykv_tls::Credentials;
 
 use crate::leader_loop::LeaderLoop;
@@ -40,24 +42,24 @@ pub(crate) struct ToLeader {
 pub(crate) fn router(
     leader_loop: &Arc<LeaderLoop>,
     node: &NodeHandle<Machine>,
-    listener: &Listener,
-    fatal: Fatal,
+    server: &Server,
+    probes: &Probes,
     leader: ToLeader,
 ) -> Router {
     let mut registry = Registry::default();
     scrape::register(&mut registry, node);
-    listener.register(&mut registry);
+    server.register(&mut registry);
     registry.register_collector(Box::new(Figures {
         leader_loop: Arc::clone(leader_loop),
     }));
-    let asked = Arc::clone(leader_loop);
-    let health = move || Health::of_parts(&fatal).unwrap_or_else(|| health(&asked));
-    pages::router(health, Arc::new(registry))
+    pages::router(Arc::new(registry))
+        .merge(probes.router())
         .merge(dashboard::router(leader.clone()))
         .merge(regions::router(leader))
 }
 
-fn health(leader_loop: &LeaderLoop) -> Health {
+/// Returns whether the member has a leader and has caught up.
+pub(crate) fn health(leader_loop: &LeaderLoop, readiness: Readiness) -> Health {
     let known_leader = leader_loop.group().known_leader();
     let (healthy, message) = match (leader_loop.leadership(), known_leader.leader) {
         (Some(leadership), _) => {
@@ -70,6 +72,7 @@ fn health(leader_loop: &LeaderLoop) -> Health {
             let full: String = full.take(NAMED_MAX).collect();
             (true, format!("this member leads the placement group{full}"))
         }
+        (None, Some(_)) if readiness != Readiness::Ready => (false, readiness.to_string()),
         (None, Some(leader)) if !known_leader.leads => {
             (true, format!("member {leader} leads the placement group"))
         }

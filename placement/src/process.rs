@@ -14,10 +14,11 @@ use tinykv_process::descriptors;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity, Role};
 use tinykv_process::memory::{DECODE_BYTES_MAX, Shares};
+use tinykv_process::probes::Probes;
 use tinykv_process::process::Stop;
 use tinykv_process::reachable::warn_if_chosen;
 use tinykv_process::security::{FOLLOW_INTERVAL, Guard};
-use tinykv_process::server::{self, Listener};
+use tinykv_process::server::{Listener, Server};
 use tinykv_process::spawn::{Fatal, Tasks};
 use tinykv_proto::etcdserverpb::kv_server::KvServer;
 use tinykv_proto::explain::process_server::ProcessServer;
@@ -49,7 +50,7 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// Use this to run a member inside another process. [`crate::main`] runs one as a standalone
 /// process.
 pub struct Member {
-    listener: Listener,
+    server: Server,
     guard: Arc<Guard>,
     node: Node<Machine>,
     core: Core,
@@ -72,25 +73,19 @@ impl Member {
         let founders = founders(args, &listener)?;
         let env: Arc<dyn Env> = OsEnv::shared();
         let mut dir = DataDir::open(Arc::clone(&env), &args.data_dir, Role::Placement)?;
-        let known_members = KnownMembers::open(Arc::clone(&env), dir.path())?;
-        let known_members = Arc::new(known_members);
-        let cluster = find_cluster(
-            args,
-            founders,
-            &listener,
-            &dir,
-            &known_members,
-            &credentials,
-        )
-        .await?;
-        check_addresses(&cluster)?;
-        let identity = establish(&mut dir, args, &cluster)?;
         let guard = Guard::open(
             &args.common.security,
             &credentials,
             (&env, dir.path()),
             [args.addr],
         )?;
+        let server = listener.guarded(Arc::clone(&guard)).start();
+        let known_members = KnownMembers::open(Arc::clone(&env), dir.path())?;
+        let known_members = Arc::new(known_members);
+        let cluster =
+            find_cluster(args, founders, &server, &dir, &known_members, &credentials).await?;
+        check_addresses(&cluster)?;
+        let identity = establish(&mut dir, args, &cluster)?;
         if args.advertise_addr.is_none() {
             warn_if_chosen(args.addr, &cluster.own().address);
         }
@@ -131,7 +126,7 @@ impl Member {
         let cloned = state.clone();
         let parent = Parent {
             data_dir: args.data_dir.clone(),
-            addr: listener.address(),
+            addr: server.address(),
             advertised: cluster.own().address.clone(),
             resp_addr: None,
             security: args.common.security.clone(),
@@ -140,7 +135,7 @@ impl Member {
                 cloning::seed(&cloned, request.cluster_id, path, address)
             }),
         };
-        let listener = listener.answering_to(is_recipient(identity, state.clone()));
+        let server = server.answering_to(is_recipient(identity, state.clone()));
         let core = Core::new(CoreParts {
             platform: Arc::new(NodePlatform::new(node.handle(), env, directory, resolver)),
             state,
@@ -151,7 +146,7 @@ impl Member {
             is_new,
         });
         Ok(Member {
-            listener: listener.guarded(Arc::clone(&guard)),
+            server,
             guard,
             node,
             core,
@@ -164,7 +159,7 @@ impl Member {
 
     /// Returns the address that this member listens on.
     pub fn address(&self) -> std::net::SocketAddr {
-        self.listener.address()
+        self.server.address()
     }
 
     /// Serves until `stop` is requested. Then transfers leadership, completes in-flight requests
@@ -181,21 +176,20 @@ impl Member {
                 () = until.requested() => {}
             }
         });
+        let (leader_loop, node) = (Arc::clone(self.core.leader_loop()), self.node.handle());
+        let health = move || pages::health(&leader_loop, node.readiness());
+        let probes = Probes::new(self.fatal.clone(), stop.clone(), health);
         let pages = pages::router(
             self.core.leader_loop(),
             &self.node.handle(),
-            &self.listener,
-            self.fatal.clone(),
+            &self.server,
+            &probes,
             pages::ToLeader {
                 service: self.core.service(),
                 credentials: self.credentials,
                 stop: core_stop.clone(),
             },
         );
-        let (reporter, health) = tonic_health::server::health_reporter();
-        reporter
-            .set_service_status("", tonic_health::ServingStatus::Serving)
-            .await;
         let service = self.core.service();
         let routes =
             Routes::new(PdServer::new(service.clone()).max_decoding_message_size(DECODE_BYTES_MAX))
@@ -207,7 +201,7 @@ impl Member {
                 .add_service(self.node.peer_service().into_server())
                 .add_service(Clones::server(self.parent))
                 .add_service(ProcessServer::new(self.node.handle()))
-                .add_service(health);
+                .add_service(probes.service());
         let state = self.core.leader_loop().group().state().clone();
         let (leader_loop, registration) = self.core.run(core_stop.clone());
         self.tasks.spawn_lasting("leader_loop", leader_loop);
@@ -224,10 +218,10 @@ impl Member {
         });
         let drained = Stop::new();
         let until = drained.clone();
-        let listener = self
-            .listener
+        let server = self
+            .server
             .with_direct(self.node.peer_service().direct_handler());
-        let serving = server::serve(listener, routes, pages, async move {
+        let serving = server.serve(routes, pages, async move {
             until.requested().await;
         });
         tokio::pin!(serving);
@@ -306,14 +300,14 @@ fn founders(args: &Args, listener: &Listener) -> Result<Option<InitialCluster>, 
 async fn find_cluster(
     args: &Args,
     founders: Option<InitialCluster>,
-    listener: &Listener,
+    server: &Server,
     dir: &DataDir,
     known_members: &KnownMembers,
     credentials: &Credentials,
 ) -> Result<InitialCluster, Failure> {
     match founders {
         None => {
-            let own = args.own_address(listener.address())?;
+            let own = args.own_address(server.address())?;
             find_group(
                 dir,
                 known_members,

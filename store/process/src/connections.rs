@@ -22,6 +22,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
+use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
 use crate::accept::Acceptor;
@@ -31,7 +32,7 @@ use crate::security::Guard;
 pub(crate) use connection::Connection;
 pub use direct::{DIRECT_MARK, Direct, DirectHandler};
 pub use gate::IsRecipient;
-pub(crate) use gate::{Gate, unknown_path};
+pub(crate) use gate::{Gate, Handlers, unknown_path};
 use places::{Kind, Places, Purpose};
 
 /// The connections of a port. Clones share the same state.
@@ -63,13 +64,13 @@ impl Connections {
         registry.register_collector(Box::new(open));
     }
 
-    /// Returns a stream of the accepted connections that obtained a slot. Direct ones go to `handler`
+    /// Returns a stream of the accepted connections that obtained a slot. Direct ones go to their handler
     /// instead.
     pub(crate) fn take(
         self,
         acceptor: Acceptor,
         guard: Arc<Guard>,
-        handler: Option<DirectHandler>,
+        handlers: Arc<SetOnce<Handlers>>,
     ) -> impl Stream<Item = Connection> {
         let admitted =
             futures::stream::unfold((self, acceptor), |(connections, mut acceptor)| async move {
@@ -93,7 +94,7 @@ impl Connections {
             })
             .buffer_unordered(handshakes_max)
             .filter_map(ready)
-            .map(move |connection| direct::divert(connection, handler.clone()))
+            .map(move |connection| { let handlers = Arc::clone(&handlers); direct::divert(connection, async move { handlers.wait().await.direct.clone() }) })
             // The slots bound the number of connections that wait for their first byte.
             .buffer_unordered(usize::MAX)
             .filter_map(ready)

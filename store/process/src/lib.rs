@@ -20,6 +20,7 @@ pub mod identity;
 pub mod logging;
 pub mod memory;
 pub mod pages;
+pub mod probes;
 pub mod process;
 pub mod reachable;
 pub mod security;

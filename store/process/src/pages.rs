@@ -1,4 +1,4 @@
-//! The HTTP endpoints `/health` and `/metrics`.
+//! The HTTP endpoint `/metrics`.
 
 use std::sync::Arc;
 
@@ -8,54 +8,14 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
-use serde::Serialize;
 
-use crate::spawn::Fatal;
-
-/// The result of a process's health check.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Health {
-    /// Whether the process can do its work. The HTTP status is 200 if so, and 503 otherwise.
-    pub healthy: bool,
-    /// A human-readable sentence that describes the problem or confirms that there is none.
-    pub message: String,
-}
-
-impl Health {
-    /// Returns an unhealthy result if a thread or long-running task has exited, and `None`
-    /// otherwise.
-    pub fn of_parts(fatal: &Fatal) -> Option<Health> {
-        fatal.ended_part().map(|part| Health {
-            healthy: false,
-            message: format!("{part} has ended"),
-        })
-    }
-}
-
-/// Returns a router for the pages that every process serves. `health` is called for each request
-/// and must not block.
-pub fn router(
-    health: impl Fn() -> Health + Send + Sync + 'static,
-    metrics: Arc<Registry>,
-) -> Router {
-    let health = Arc::new(health);
-    let health = move || {
-        let answer = health();
-        async move {
-            let code = match answer.healthy {
-                true => StatusCode::OK,
-                false => StatusCode::SERVICE_UNAVAILABLE,
-            };
-            (code, axum::Json(answer))
-        }
-    };
+/// Returns the router for the page of metrics.
+pub fn router(metrics: Arc<Registry>) -> Router {
     let metrics = move |headers: HeaderMap| {
         let metrics = Arc::clone(&metrics);
         async move { render(&metrics, wants_plain(&headers)) }
     };
-    Router::new()
-        .route("/health", get(health))
-        .route("/metrics", get(metrics))
+    Router::new().route("/metrics", get(metrics))
 }
 
 /// Returns whether the client accepts the Prometheus text format but not OpenMetrics.

@@ -8,8 +8,8 @@
 //! | | without an identity | user | process of the cluster |
 //! | --- | --- | --- | --- |
 //! | TLS not required, authentication disabled | everything | everything | everything |
-//! | TLS required, authentication disabled | `/health` | all but the calls of processes | everything |
-//! | authentication enabled | `/health` | as granted | everything |
+//! | TLS required, authentication disabled | health checks | all but the calls of processes | everything |
+//! | authentication enabled | health checks | as granted | everything |
 
 mod args;
 mod audit;

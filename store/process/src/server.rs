@@ -16,20 +16,24 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, Request};
 use futures::StreamExt;
-use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tinykv_proto::security::protection_server::ProtectionServer;
+use tokio::sync::SetOnce;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 use tonic::service::Routes;
 
 use crate::accept::{Acceptor, listen};
-use crate::connections::{Connection, Connections, DirectHandler, Gate, IsRecipient, unknown_path};
+use crate::connections::{
+    Connection, Connections, DirectHandler, Gate, Handlers, IsRecipient, unknown_path,
+};
 use crate::descriptors::{self, Shares};
 use crate::failure::Failure;
 use crate::memory::{self, Memory};
@@ -53,6 +57,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A bound port that does not serve yet.
+#[derive(Debug)]
 pub struct Listener {
     acceptor: Acceptor,
     connections: Connections,
@@ -60,8 +65,20 @@ pub struct Listener {
     window_bytes: u32,
     memory: Option<Memory>,
     guard: Arc<Guard>,
+}
+
+/// A port that answers health checks. Other requests wait for [`Server::serve`]. Dropping it closes the
+/// port and drains its connections.
+pub struct Server {
+    address: SocketAddr,
+    connections: Connections,
+    guard: Arc<Guard>,
+    accept_failures: Counter,
     direct: Option<DirectHandler>,
     is_recipient: IsRecipient,
+    handlers: Arc<SetOnce<Handlers>>,
+    closing: CancellationToken,
+    task: JoinSet<()>,
 }
 
 impl Listener {
@@ -85,8 +102,6 @@ impl Listener {
             window_bytes: CONNECTION_WINDOW_BYTES,
             memory: None,
             guard: Arc::default(),
-            direct: None,
-            is_recipient: Arc::new(|_| true),
         })
     }
 
@@ -114,10 +129,38 @@ impl Listener {
         Listener { guard, ..self }
     }
 
+    /// Starts accepting connections.
+    pub fn start(self) -> Server {
+        let mut server = Server {
+            address: self.address,
+            connections: self.connections.clone(),
+            guard: Arc::clone(&self.guard),
+            accept_failures: self.acceptor.failures(),
+            direct: None,
+            is_recipient: Arc::new(|_| true),
+            handlers: Arc::default(),
+            closing: CancellationToken::new(),
+            task: JoinSet::new(),
+        };
+        server.task.spawn(run(
+            self,
+            Arc::clone(&server.handlers),
+            server.closing.clone(),
+        ));
+        server
+    }
+
+    /// Returns the bound address. It differs from the requested one if that had port 0.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+impl Server {
     /// Sets the receiver of the connections on which other processes send frames instead of HTTP.
     #[must_use]
-    pub fn with_direct(self, handler: DirectHandler) -> Listener {
-        Listener {
+    pub fn with_direct(self, handler: DirectHandler) -> Server {
+        Server {
             direct: Some(handler),
             ..self
         }
@@ -125,8 +168,8 @@ impl Listener {
 
     /// Sets the check of the recipient that a request names.
     #[must_use]
-    pub fn answering_to(self, is_recipient: IsRecipient) -> Listener {
-        Listener {
+    pub fn answering_to(self, is_recipient: IsRecipient) -> Server {
+        Server {
             is_recipient,
             ..self
         }
@@ -139,68 +182,66 @@ impl Listener {
         registry.register(
             "tinykv_grpc_accept_failures",
             "Failed attempts to accept a gRPC or HTTP connection, usually for lack of file descriptors",
-            self.acceptor.failures(),
-        );
+self.accept_failures.clone());
     }
 
-    /// Returns the bound address. It differs from the requested one if that had port 0.
+    /// Returns the bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
+
+    /// Serves until `stop` resolves, then lets open requests finish. Endless streams must be closed by
+    /// their services.
+    pub async fn serve(
+        mut self,
+        services: Routes,
+        pages: axum::Router,
+        stop: impl Future<Output = ()> + Send,
+    ) {
+        self.install(services, pages);
+        stop.await;
+        self.closing.cancel();
+        self.task.join_all().await;
+    }
+
+    fn install(&mut self, services: Routes, pages: axum::Router) {
+        for warning in self.guard.warnings() {
+            tracing::warn!("this process {warning}");
+        }
+        let router = services
+            .add_service(ProtectionServer::from_arc(Arc::clone(&self.guard)))
+            .into_axum_router()
+            .reset_fallback()
+            .merge(pages)
+            .fallback(async |headers: HeaderMap| unknown_path(&headers));
+        let installed = self.handlers.set(Handlers {
+            router: router.with_state::<()>(()),
+            is_recipient: Arc::clone(&self.is_recipient),
+            direct: self.direct.take(),
+        });
+        assert!(installed.is_ok(), "a server is served once");
+    }
 }
 
-/// Serves until `stop` resolves, then lets open requests finish. Endless streams must be closed by
-/// their services.
-pub async fn serve(
-    listener: Listener,
-    services: Routes,
-    pages: axum::Router,
-    stop: impl Future<Output = ()> + Send,
-) {
-    serve_boxed(listener, services, pages, Box::pin(stop)).await;
-}
-
-/// Boxes the server's future in a non-generic function, so that the HTTP server is compiled only
-/// once, in this crate.
-fn serve_boxed(
-    listener: Listener,
-    services: Routes,
-    pages: axum::Router,
-    stop: BoxFuture<'_, ()>,
-) -> BoxFuture<'_, ()> {
-    Box::pin(run(listener, services, pages, stop))
-}
-
-async fn run(listener: Listener, services: Routes, pages: axum::Router, stop: BoxFuture<'_, ()>) {
+async fn run(listener: Listener, handlers: Arc<SetOnce<Handlers>>, closing: CancellationToken) {
     let Listener {
         acceptor,
         connections,
         window_bytes,
         memory,
         guard,
-        direct,
-        is_recipient,
         ..
     } = listener;
-    for warning in guard.warnings() {
-        tracing::warn!("this process {warning}");
-    }
-    let router = services
-        .add_service(ProtectionServer::from_arc(Arc::clone(&guard)))
-        .into_axum_router()
-        .reset_fallback()
-        .merge(pages)
-        .fallback(async |headers: HeaderMap| unknown_path(&headers));
     let gate = Gate {
-        router: router.with_state::<()>(()),
-        is_recipient,
+        handlers: Arc::clone(&handlers),
         memory,
     };
-    let (tasks, closing) = (TaskTracker::new(), CancellationToken::new());
+    let tasks = TaskTracker::new();
     {
         // Leaving this block, or dropping the future, closes the port and drains the connections.
         let _closing = closing.clone().drop_guard();
-        let mut accepted = pin!(connections.take(acceptor, guard, direct).take_until(stop));
+        let accepted = connections.take(acceptor, guard, handlers);
+        let mut accepted = pin!(accepted.take_until(closing.cancelled()));
         while let Some(connection) = accepted.next().await {
             // A token of its own, because polling a shared one would take a shared lock.
             let closing = closing.child_token();

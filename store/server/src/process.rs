@@ -29,6 +29,7 @@ use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::node::{Node, NodeParts};
 use tinykv_node::options::{NodeOptions, limit_engine, limit_node};
+use tinykv_node::readiness::Readiness;
 use tinykv_node::scrape;
 use tinykv_node::storage::Storage;
 use tinykv_node::transport::Resolver;
@@ -37,18 +38,17 @@ use tinykv_process::descriptors;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity, Role};
 use tinykv_process::memory::{self, Memory};
-use tinykv_process::pages::{self, Health};
+use tinykv_process::pages;
+use tinykv_process::probes::{Health, Probes};
 use tinykv_process::process::{self, Stop};
 use tinykv_process::security::Guard;
-use tinykv_process::server::{self, Listener};
+use tinykv_process::server::{Listener, Server};
 use tinykv_process::spawn::{Fatal, Tasks};
 use tinykv_proto::explain::process_server::ProcessServer;
 use tinykv_proto::metapb;
 use tinykv_replica::{ShardConfig, StoreId};
 use tinykv_tls::Recipient;
 use tokio::runtime::Handle;
-use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
 
 use crate::context::StoreContext;
 use crate::context::cluster::ClusterState;
@@ -90,7 +90,7 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         Some(_) => shares,
         None => shares.without_resp(),
     };
-    let memory = memory::Shares::find(settings.common.memory.map(|size| size.0))?;
+    let budget = memory::Shares::find(settings.common.memory.map(|size| size.0))?;
     let listener = Listener::bind(settings.addr).await?.within(shares);
     let resp = match settings.resp_addr {
         Some(address) => Some(tinykv_redis::Listener::bind(address).await?),
@@ -98,6 +98,18 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     };
     let env = OsEnv::shared();
     let mut dir = DataDir::open(Arc::clone(&env), &settings.data_dir, Role::Store)?;
+    let addresses = std::iter::once(settings.addr).chain(settings.resp_addr);
+    let guard = Guard::open(
+        &settings.common.security,
+        &credentials,
+        (&env, dir.path()),
+        addresses,
+    )?;
+    let memory = Memory::new(&budget);
+    let server = listener
+        .guarded(Arc::clone(&guard))
+        .watching(&budget, &memory)
+        .start();
     let placement = Arc::new(Placement::new(
         &settings.placement,
         dir.identity(),
@@ -109,18 +121,11 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     }
     let identity = dir.identity().expect("established before");
     let store = StoreId(identity.member_id);
-    let card = join::card(&settings, listener.address(), store, env.wall_clock());
+    let card = join::card(&settings, server.address(), store, env.wall_clock());
     if !is_new {
         placement.identify(identity, dir.record().starts());
         join::come_back(&placement, &card, &settings.data_dir).await?;
     }
-    let addresses = std::iter::once(settings.addr).chain(settings.resp_addr);
-    let guard = Guard::open(
-        &settings.common.security,
-        placement.credentials(),
-        (&env, dir.path()),
-        addresses,
-    )?;
     if !placement
         .first_policy(&guard, &stop)
         .await
@@ -130,9 +135,9 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     }
     let follow_policy = Arc::clone(&placement).follow_policy(Arc::clone(&guard), stop.clone());
     let listeners = Listeners {
-        grpc: listener.guarded(Arc::clone(&guard)),
+        grpc: server,
         resp: resp.map(|listener| listener.guarded(guard)),
-        memory,
+        memory: (budget, memory),
     };
     let store = Store::start(settings, listeners, env, dir, placement, &stop)?;
     store.reporters.spawn("policy", follow_policy);
@@ -149,11 +154,11 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
 
 /// A store's listening sockets, which are bound first during startup.
 struct Listeners {
-    grpc: Listener,
+    grpc: Server,
     /// The listener for Redis clients, if enabled.
     resp: Option<tinykv_redis::Listener>,
     /// The memory limits for incoming requests.
-    memory: memory::Shares,
+    memory: (memory::Shares, Memory),
 }
 
 /// A running store.
@@ -176,8 +181,6 @@ struct Store {
     servers: Tasks,
     /// The signal that stops the server.
     serving: Stop,
-    /// Sets the status that `grpc.health.v1.Health` returns.
-    grpc_health: HealthReporter,
 }
 
 impl Store {
@@ -191,7 +194,7 @@ impl Store {
     ) -> Result<Store, Failure> {
         let fatal = Fatal::exit_process();
         let expiry = Arc::new(Expiry::default());
-        let shares = listeners.memory;
+        let (shares, memory) = listeners.memory;
         let storage = Storage::open(&dir, engine_options(&expiry, &shares))?;
         let was_damaged = storage.was_damaged();
         let identity = dir.identity().expect("established before");
@@ -226,21 +229,20 @@ impl Store {
         let context = store_context(platform(&reporters), &settings, shared);
         let context = RegionsContext::new(context, Arc::clone(&hooks.changed_regions));
         let serving = Stop::new();
-        let memory = Memory::new(&shares);
         memory.watch(&reporters, stop.clone());
         let platform = platform(&servers);
         let memories = (&shares, memory.clone());
         let calls = Calls::new(Arc::new(platform), &context, serving.clone(), memories);
         let tails = Arc::clone(&hooks.tails);
         let services = Services::new(calls, &context, resp::unit_options(&settings), tails);
-        let (grpc_health, health_service) = tonic_health::server::health_reporter();
+        let probes = Probes::new(fatal, stop.clone(), health(cluster, node.handle()));
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
         let process = (listening_on, placement.credentials(), shares.budget);
         let mut routes = routes::routes(&services, &context, &hooks, &settings, process)?
             .add_service(ProcessServer::new(node.handle()))
             .add_service(consistency::grpc::server(checker.clone()))
             .add_service(node.peer_service().into_server())
-            .add_service(health_service);
+            .add_service(probes.service());
         let load_splits = load_split::Figures::default();
         let mut registry = Registry::default();
         scrape::register(&mut registry, &node.handle());
@@ -262,16 +264,14 @@ impl Store {
             };
             routes = routes.add_service(host.serve(listener, &mut registry, (&servers, &serving)));
         }
-        let health = health(cluster, node.handle());
-        let health = move || Health::of_parts(&fatal).unwrap_or_else(&health);
-        let pages = pages::router(health, Arc::new(registry));
-        let grpc = listeners.grpc.watching(&shares, &memory);
-        let grpc = grpc
+        let pages = pages::router(Arc::new(registry)).merge(probes.router());
+        let grpc = listeners
+            .grpc
             .with_direct(node.peer_service().direct_handler())
             .answering_to(is_recipient(identity));
         let until = serving.clone();
         servers.spawn_lasting("server", async move {
-            server::serve(grpc, routes, pages, until.requested()).await;
+            grpc.serve(routes, pages, until.requested()).await;
         });
         announce(&identity, listening_on);
         Ok(Store {
@@ -287,7 +287,6 @@ impl Store {
             reporters,
             servers,
             serving,
-            grpc_health,
         })
     }
 
@@ -328,9 +327,6 @@ impl Store {
     /// order.
     async fn end(self, stop: &Stop) {
         stop.request();
-        self.grpc_health
-            .set_service_status("", ServingStatus::NotServing)
-            .await;
         self.reporters.join(LAST_WORDS_TIME_MAX).await;
         self.node.shutdown().await;
         self.serving.request();
@@ -424,18 +420,19 @@ fn members(settings: &Settings) -> Vec<String> {
     settings.placement.iter().map(ToString::to_string).collect()
 }
 
-/// Returns the function that computes the `/health` response.
+/// Returns the function that decides whether the running store is ready.
 fn health(cluster: Arc<ClusterState>, node: NodeHandle<StoreMachine>) -> impl Fn() -> Health {
-    let answer = |healthy, message: &str| Health {
-        healthy,
-        message: message.to_owned(),
-    };
-    move || match (cluster.placement_responds(), node.is_out_of_space()) {
-        (true, false) => answer(true, "serving"),
-        (true, true) => answer(
-            true,
-            "serving reads and deletes; the disk has no room for writes",
-        ),
-        (false, _) => answer(false, "the placement driver does not answer this store"),
+    // A store without replicas cannot serve anything before placement has answered.
+    let is_empty = node.directory().all().is_empty();
+    move || match node.readiness() {
+        _ if is_empty && cluster.wanted_replicas().is_none() => Health::bad("joining the cluster"),
+        Readiness::Ready if node.is_out_of_space() => {
+            Health::good("serving reads and deletes; the disk has no room for writes")
+        }
+        Readiness::Ready if !cluster.placement_responds() => {
+            Health::good("serving; the placement driver does not answer this store")
+        }
+        Readiness::Ready => Health::good("serving"),
+        unready => Health::bad(unready),
     }
 }

@@ -16,7 +16,7 @@ use tinykv_env::OsEnv;
 use tinykv_lsm::{Changes, LsmOptions};
 use tinykv_process::identity::Role;
 use tinykv_process::process::Stop;
-use tinykv_process::server::{self, Listener};
+use tinykv_process::server::Listener;
 use tinykv_process::spawn::{Fatal, Threads};
 use tinykv_raft::{GroupId, LogIndex, PeerId};
 use tinykv_replica::{Peer, PeerBody, RegionEpoch};
@@ -181,7 +181,7 @@ impl End {
         );
         let service = PeerService::new(&transport, receiver);
         let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
-        let mut listener = Listener::bind(loopback).await.expect("a free port");
+        let mut listener = Listener::bind(loopback).await.expect("a free port").start();
         if is_direct {
             listener = listener.with_direct(service.clone().direct_handler());
             let (transport, heard) = (transport.clone(), Arc::clone(&heard));
@@ -195,7 +195,7 @@ impl End {
         tasks.spawn("server", async move {
             let services = Routes::new(service.into_server());
             let until = async move { stopped.requested().await };
-            server::serve(listener, services, Router::new(), until).await;
+            listener.serve(services, Router::new(), until).await;
         });
         End {
             transport,

@@ -22,9 +22,9 @@ use tinykv_node::storage::Storage;
 use tinykv_node::transport::{Destination, Resolver};
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Role};
-use tinykv_process::pages::{self, Health};
+use tinykv_process::pages;
 use tinykv_process::process::Stop;
-use tinykv_process::server::{self, Listener};
+use tinykv_process::server::Listener;
 use tinykv_process::spawn::{Fatal, Tasks};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::testing::{Map, engine_key};
@@ -227,23 +227,19 @@ impl Cluster {
         })
         .expect("the node starts");
         let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
-        let listener = Listener::bind(loopback).await.expect("a free port");
+        let listener = Listener::bind(loopback).await.expect("a free port").start();
         let listener = listener.with_direct(node.peer_service().direct_handler());
         let address = listener.address();
         self.addresses.known.lock().insert(StoreId(store), address);
-        let health = || Health {
-            healthy: true,
-            message: "ok".to_owned(),
-        };
         let services = Routes::new(node.peer_service().into_server());
         let mut registry = Registry::default();
         scrape::register(&mut registry, &node.handle());
-        let pages = pages::router(health, Arc::new(registry));
+        let pages = pages::router(Arc::new(registry));
         let stop = Stop::new();
         let stopped = stop.clone();
         let tasks = Tasks::new(runtime, fatal);
         tasks.spawn("server", async move {
-            server::serve(listener, services, pages, stopped.requested()).await;
+            listener.serve(services, pages, stopped.requested()).await;
         });
         let running = Running { node, stop, tasks };
         self.running.insert(store, running);

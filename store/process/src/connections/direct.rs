@@ -39,14 +39,14 @@ impl fmt::Debug for DirectHandler {
 /// Waits for a connection's first byte. Returns the connection if it is for the HTTP server.
 pub(super) async fn divert(
     mut connection: Connection,
-    handler: Option<DirectHandler>,
+    handler: impl Future<Output = Option<DirectHandler>>,
 ) -> Option<Connection> {
-    let Some(handler) = handler else {
-        return Some(connection);
-    };
     if connection.peek().await.ok()? != DIRECT_MARK {
         return Some(connection);
     }
+    let Some(handler) = handler.await else {
+        return Some(connection);
+    };
     if connection.origin().admits(METHOD).await {
         (handler.0)(connection.into_direct());
     }

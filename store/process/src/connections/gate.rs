@@ -14,15 +14,18 @@ use futures::{FutureExt, TryFutureExt};
 use subtle::ConstantTimeEq;
 use tinykv_access::Login;
 use tinykv_tls::Recipient;
+use tokio::sync::SetOnce;
 use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::{Status, TimeoutExpired};
 use tower_service::Service;
 
 use super::connection::{LastLogin, Origin};
+use super::direct::DirectHandler;
 use super::places::Purpose;
 use crate::grpc_timeout;
 use crate::memory::Memory;
+use crate::probes::Health;
 use crate::security::rules::Need;
 use crate::security::{Denial, Session};
 
@@ -36,13 +39,20 @@ const HEALTH_CALLS_MAX: usize = 16;
 /// Returns whether this process is the one that a request names.
 pub type IsRecipient = Arc<dyn Fn(Recipient) -> bool + Send + Sync>;
 
+/// The parts of a process that answer its port.
+pub(crate) struct Handlers {
+    pub(crate) router: Router,
+    pub(crate) is_recipient: IsRecipient,
+    pub(crate) direct: Option<DirectHandler>,
+}
+
 /// A service that forwards permitted requests to the router, each with its [`Session`] as an
 /// extension.
 #[derive(Clone)]
 pub(crate) struct Gate {
-    pub(crate) router: Router,
+    /// Set once the process has started.
+    pub(crate) handlers: Arc<SetOnce<Handlers>>,
     pub(crate) memory: Option<Memory>,
-    pub(crate) is_recipient: IsRecipient,
 }
 
 impl Gate {
@@ -65,13 +75,24 @@ impl Gate {
 
     /// Checks a request, and returns the future of its refusal or of its handler.
     async fn route(
-        mut self,
+        self,
         origin: Arc<Origin>,
         mut request: Request<Body>,
     ) -> impl Future<Output = Result<Response, Infallible>> {
         let refuse = |response| Left(ready(Ok(response)));
         let (path, headers) = (request.uri().path(), request.headers());
-        if Recipient::of(headers).is_some_and(|it| !(self.is_recipient)(it)) {
+        let recipient = Recipient::of(headers);
+        if !self.handlers.initialized() {
+            if let Some(health) = Health::while_starting(path) {
+                return refuse(health.into_response());
+            }
+            // Other callers would take the refusal for a lost request, so they wait.
+            if recipient.is_some() {
+                return refuse(Recipient::refusal("the process is starting").into_http());
+            }
+        }
+        let handlers = self.handlers.wait().await;
+        if recipient.is_some_and(|it| !(handlers.is_recipient)(it)) {
             origin.misdirected.cancel();
             return refuse(Recipient::refusal("another process has this address").into_http());
         }
@@ -95,7 +116,7 @@ impl Gate {
         request.extensions_mut().insert(origin.addresses.clone());
         request.extensions_mut().insert(session);
         // A router is always ready.
-        Right(self.router.call(request))
+        Right(handlers.router.clone().call(request))
     }
 }
 

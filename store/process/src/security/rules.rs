@@ -18,7 +18,9 @@ pub(crate) enum Need {
 impl Need {
     pub(crate) fn of(path: &str) -> Option<Need> {
         Some(match path.rsplit_once('/')? {
-            ("", "health") | ("/grpc.health.v1.Health", "Check" | "Watch") => Need::Nothing,
+            ("", "health" | "livez" | "readyz") | ("/grpc.health.v1.Health", "Check" | "Watch") => {
+                Need::Nothing
+            }
 
             ("/tinykv.peer.Peer" | "/tinykv.placement.Members" | "/tinykv.store.Bus", _)
             | ("/tinykv.store.Store", "RawLocking")

@@ -11,12 +11,19 @@ use tokio::net::TcpStream;
 use tonic::service::Routes;
 
 use super::*;
-use crate::pages::{self, Health};
+use crate::pages;
+use crate::probes::{Health, Probes};
+use crate::process::Stop;
+use crate::spawn::Fatal;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
 fn loopback() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 0))
+}
+
+fn probes(role: fn() -> Health) -> axum::Router {
+    Probes::new(Fatal::exit_process(), Stop::new(), role).router()
 }
 
 async fn ask(address: SocketAddr, path: &str, content_type: &str) -> String {
@@ -43,14 +50,14 @@ async fn pages_answer_over_http1_and_unknown_paths_are_404() {
         healthy: false,
         message: "no quorum".to_owned(),
     };
-    let pages = pages::router(health, Arc::new(registry));
-    let listener = Listener::bind(loopback()).await.expect("bind");
+    let pages = pages::router(Arc::new(registry)).merge(probes(health));
+    let listener = Listener::bind(loopback()).await.expect("bind").start();
     let address = listener.address();
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let stopped = async move {
         stopped.await.expect("the test asks");
     };
-    let server = serve(listener, Routes::default(), pages, stopped);
+    let server = listener.serve(Routes::default(), pages, stopped);
     let asking = async {
         let health = ask(address, "/health", "text/plain").await;
         assert!(health.starts_with("HTTP/1.1 503"), "{health}");
@@ -74,7 +81,7 @@ async fn pages_answer_over_http1_and_unknown_paths_are_404() {
 
 #[tokio::test]
 async fn a_request_is_cancelled_after_its_grpc_timeout() {
-    let listener = Listener::bind(loopback()).await.expect("bind");
+    let listener = Listener::bind(loopback()).await.expect("bind").start();
     let address = listener.address();
     let pages = axum::Router::new().route("/never", get(std::future::pending::<()>));
     let asking = async {
@@ -82,13 +89,13 @@ async fn a_request_is_cancelled_after_its_grpc_timeout() {
         assert!(reply.contains("grpc-status: 1\r\n"), "{reply}");
         assert!(reply.contains("grpc-message: Timeout%20expired"), "{reply}");
     };
-    let server = serve(listener, Routes::default(), pages, asking);
+    let server = listener.serve(Routes::default(), pages, asking);
     tokio::time::timeout(LIMIT, server).await.expect("in time");
 }
 
 #[tokio::test]
 async fn a_stopping_server_closes_idle_connections_and_finishes_open_requests() {
-    let listener = Listener::bind(loopback()).await.expect("bind");
+    let listener = Listener::bind(loopback()).await.expect("bind").start();
     let address = listener.address();
     let (begun, may_end) = (CancellationToken::new(), CancellationToken::new());
     let tokens = (begun.clone(), may_end.clone());
@@ -100,7 +107,9 @@ async fn a_stopping_server_closes_idle_connections_and_finishes_open_requests() 
     let pages = axum::Router::new().route("/slow", get(slow));
     let idle = TcpStream::connect(address).await.expect("connect");
     let server = async {
-        serve(listener, Routes::default(), pages, begun.cancelled()).await;
+        listener
+            .serve(Routes::default(), pages, begun.cancelled())
+            .await;
         assert!(may_end.is_cancelled(), "the server left an open request");
     };
     let watching = async {
@@ -115,10 +124,7 @@ async fn a_stopping_server_closes_idle_connections_and_finishes_open_requests() 
 #[tokio::test]
 async fn an_address_in_use_is_a_configuration_failure_that_names_it() {
     let first = Listener::bind(loopback()).await.expect("bind");
-    let failure = Listener::bind(first.address())
-        .await
-        .map(drop)
-        .expect_err("taken");
+    let failure = Listener::bind(first.address()).await.expect_err("taken");
     assert_eq!(failure.exit_code(), 2);
     let sentence = format!("the address {} is already in use", first.address());
     assert_eq!(failure.to_string(), sentence);
@@ -143,7 +149,8 @@ async fn connections_beyond_the_share_are_refused_and_questions_answered() {
     let listener = Listener::bind(loopback())
         .await
         .expect("bind")
-        .within(shares);
+        .within(shares)
+        .start();
     let address = listener.address();
     let mut registry = Registry::default();
     listener.register(&mut registry);
@@ -151,12 +158,12 @@ async fn connections_beyond_the_share_are_refused_and_questions_answered() {
         healthy: true,
         message: "fine".to_owned(),
     };
-    let pages = pages::router(health, Arc::new(registry));
+    let pages = pages::router(Arc::new(registry)).merge(probes(health));
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let stopped = async move {
         stopped.await.expect("the test asks");
     };
-    let server = serve(listener, Routes::default(), pages, stopped);
+    let server = listener.serve(Routes::default(), pages, stopped);
     let asking = async {
         let mut silent = Vec::new();
         for _ in 0..4 {
@@ -188,4 +195,45 @@ async fn connections_beyond_the_share_are_refused_and_questions_answered() {
     };
     let both = async { tokio::join!(server, asking) };
     tokio::time::timeout(LIMIT, both).await.expect("in time");
+}
+
+#[tokio::test]
+async fn health_checks_are_answered_from_the_start_to_the_stop() {
+    let server = Listener::bind(loopback()).await.expect("bind").start();
+    let (address, stop) = (server.address(), Stop::new());
+    let code = |path| async move { ask(address, path, "text/plain").await[9..12].to_owned() };
+    let codes = || futures::future::join_all(["/livez", "/readyz", "/health"].map(code));
+    assert_eq!(codes().await, ["200", "503", "503"]);
+    let call = ask_with(address, "/a.Service/Call", "tinykv-recipient: store 7").await;
+    assert!(call.contains("is%20starting"), "{call}");
+    let probes = Probes::new(Fatal::exit_process(), stop.clone(), || Health::good("fine"));
+    let asking = async {
+        assert_eq!(codes().await, ["200"; 3]);
+        stop.request();
+        assert_eq!(codes().await, ["200", "503", "503"]);
+    };
+    server
+        .serve(Routes::default(), probes.router(), asking)
+        .await;
+}
+
+#[tokio::test]
+async fn a_request_for_another_recipient_is_refused_and_its_connection_closed() {
+    let server = Listener::bind(loopback()).await.expect("bind").start();
+    let server = server.answering_to(Arc::new(|it| it == tinykv_tls::Recipient::store(7, 1)));
+    let address = server.address();
+    let asking = async {
+        let reply = ask_with(address, "/livez", "tinykv-recipient: store 7 1").await;
+        assert!(reply.contains("running"), "{reply}");
+        for other in ["store 8 1", "store 7 2", "placement 7", "member 7"] {
+            let mut stream = TcpStream::connect(address).await.expect("connect");
+            let request = format!("GET /livez HTTP/1.1\r\ntinykv-recipient: {other}\r\n\r\n");
+            stream.write_all(request.as_bytes()).await.expect("send");
+            let mut reply = String::new();
+            stream.read_to_string(&mut reply).await.expect("closed");
+            assert!(reply.contains("another%20process"), "{reply}");
+        }
+    };
+    let server = server.serve(Routes::default(), probes(|| Health::good("fine")), asking);
+    tokio::time::timeout(LIMIT, server).await.expect("in time");
 }

@@ -34,7 +34,7 @@ pub struct Settings {
     #[command(flatten)]
     pub common: CommonArgs,
 
-    /// Address to listen on: gRPC for clients and stores, /health and /metrics over HTTP
+    /// Address to listen on: gRPC for clients and stores, /livez, /readyz and /metrics over HTTP
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:20160")]
     pub addr: SocketAddr,
 
