@@ -30,10 +30,10 @@ use tinykv_proto::pdpb;
 use tinykv_tls::{Channel, Credentials, Recipient};
 use tokio::time::{sleep, timeout_at};
 use tonic::metadata::MetadataValue;
-use tonic::{Code, ConnectError, Request, Status};
+use tonic::{Code, Request, Status};
 
 use crate::address::Address;
-use crate::shell::{Clock, Connections, has_cause, last_cause};
+use crate::shell::{Clock, Connections, is_unsent, last_cause};
 use erased::{AnyRequest, AnyResponse, downcast};
 use members::Members;
 
@@ -414,7 +414,7 @@ impl Link {
                 Some(source) => {
                     self.connections.on_failure(&connection);
                     let cause = last_cause(source);
-                    Err(match has_cause::<ConnectError>(&status) {
+                    Err(match is_unsent(&status) {
                         true => unreachable(&cause),
                         false => CallError::NoAnswer {
                             cause: about(&cause),

@@ -17,7 +17,7 @@ mod rpc;
 mod task;
 
 pub(crate) use clock::Clock;
-pub(crate) use connections::{Connections, has_cause, last_cause};
+pub(crate) use connections::{Connections, is_unsent, last_cause};
 pub(crate) use drive::Driver;
 pub(crate) use parts::PARTS_AT_ONCE;
 pub(crate) use rpc::Rpc;

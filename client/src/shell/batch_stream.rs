@@ -14,8 +14,8 @@
 //! they do not delay small ones.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::Stream;
@@ -56,6 +56,8 @@ const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct BatchStream {
     state: Mutex<State>,
+    /// Whether the store has announced that it is stopping.
+    is_closing: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -67,9 +69,9 @@ enum State {
     Opening(#[expect(dead_code, reason = "aborts its task when dropped")] JoinSet<()>),
     /// The stream is open.
     Open(Arc<OpenStream>),
-    /// The stream could not be opened.
+    /// The stream could not be opened, or was closed.
     Failed {
-        /// The time of the next attempt; `None` if the store does not support batch streams.
+        /// The time of the next attempt; `None` if the store is stopping or has no batch streams.
         again_at: Option<Instant>,
     },
 }
@@ -120,6 +122,25 @@ pub(super) enum Broken {
 }
 
 impl BatchStream {
+    pub(super) fn is_closing(&self) -> bool {
+        self.is_closing.load(Ordering::Relaxed)
+    }
+
+    /// Gives the stream to no further call, so that it ends with the last of its current ones.
+    fn close(&self) {
+        self.is_closing.store(true, Ordering::Relaxed);
+        self.set_state(State::Unused);
+    }
+
+    fn set_state(&self, next: State) {
+        let mut state = self.state.lock();
+        *state = if self.is_closing() {
+            State::Failed { again_at: None }
+        } else {
+            next
+        };
+    }
+
     /// Returns the stream if it is open. Otherwise starts opening it, unless that is in progress or
     /// has failed recently.
     pub(super) fn stream(
@@ -139,7 +160,11 @@ impl BatchStream {
         let mut opening = JoinSet::new();
         opening.spawn(async move {
             let until = Instant::now() + OPEN_TIMEOUT;
-            let opened = timeout_at(until, OpenStream::open(channel, last_received, until)).await;
+            let opened = timeout_at(
+                until,
+                OpenStream::open(channel, batch_stream.clone(), last_received, until),
+            )
+            .await;
             let state = match opened {
                 Ok(Ok(stream)) => State::Open(Arc::new(stream)),
                 Ok(Err(status)) if status.code() == Code::Unimplemented => {
@@ -151,7 +176,7 @@ impl BatchStream {
             };
             // Replacing the state aborts this task, so this must be its last step.
             if let Some(batch_stream) = batch_stream.upgrade() {
-                *batch_stream.state.lock() = state;
+                batch_stream.set_state(state);
             }
         });
         *state = State::Opening(opening);
@@ -163,6 +188,7 @@ impl OpenStream {
     /// Opens a stream and waits for the response to a no-op command.
     async fn open(
         channel: Channel,
+        owner: Weak<BatchStream>,
         last_received: LastReceived,
         until: Instant,
     ) -> Result<OpenStream, Status> {
@@ -182,7 +208,12 @@ impl OpenStream {
             let mut reader = JoinSet::new();
             match answers.await {
                 Ok(answers) => {
-                    reader.spawn(read(answers.into_inner(), waiting.clone(), last_received));
+                    reader.spawn(read(
+                        answers.into_inner(),
+                        waiting.clone(),
+                        owner,
+                        last_received,
+                    ));
                     Ok(reader)
                 }
                 Err(status) => {
@@ -330,12 +361,18 @@ fn batches(
 async fn read(
     mut answers: Streaming<BatchCommandsResponse>,
     waiting: Arc<Waiting>,
+    owner: Weak<BatchStream>,
     last_received: LastReceived,
 ) {
     let cause = loop {
         match answers.message().await {
             Ok(Some(message)) => {
                 last_received.now();
+                if message.is_closing
+                    && let Some(owner) = owner.upgrade()
+                {
+                    owner.close();
+                }
                 waiting.answer(message);
             }
             Ok(None) => break "the store ended the stream".to_owned(),

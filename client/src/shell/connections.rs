@@ -16,7 +16,7 @@ use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 use tinykv_tls::{Channel, Credentials, Recipient};
 use tokio::task::JoinSet;
-use tonic::Status;
+use tonic::{ConnectError, Status};
 
 use super::batch_stream::{BatchStream, OpenStream};
 use super::clock::Clock;
@@ -178,7 +178,7 @@ impl Pooled {
                 .is_ok_and(|it| !it.traffic().was_closed())
         };
         match self.channel.peek() {
-            Some(connected) => is_open(connected),
+            Some(connected) => is_open(connected) && !self.batch_stream.is_closing(),
             None => self
                 .channel
                 .clone()
@@ -243,16 +243,26 @@ fn connect(address: &str, credentials: &Credentials) -> Connecting {
         .shared()
 }
 
+/// Returns whether a request provably did not reach the server: there was no connection, the connection
+/// closed before it took the request, or the server's GOAWAY excluded the request (RFC 9113, 8.7).
+pub(crate) fn is_unsent(status: &Status) -> bool {
+    let is_excluded = |it: &h2::Error| {
+        it.is_go_away() && it.is_remote() && it.reason() == Some(h2::Reason::NO_ERROR)
+    };
+    causes(status).any(|cause| {
+        cause.is::<ConnectError>()
+            || cause.downcast_ref().is_some_and(hyper::Error::is_canceled)
+            || cause.downcast_ref().is_some_and(is_excluded)
+    })
+}
+
 /// Returns whether the source chain of `status` contains an error of type `E`.
-pub(crate) fn has_cause<E: Error + 'static>(status: &Status) -> bool {
-    let mut cause: Option<&(dyn Error + 'static)> = status.source();
-    while let Some(error) = cause {
-        if error.is::<E>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+pub(super) fn has_cause<E: Error + 'static>(status: &Status) -> bool {
+    causes(status).any(|cause| cause.is::<E>())
+}
+
+fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(status.source(), |&cause| cause.source())
 }
 
 /// Returns the message of an error's root cause. The outer layers only say "transport error".

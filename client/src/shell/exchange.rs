@@ -7,11 +7,11 @@ use tinykv_proto::TOO_MANY_CONNECTIONS;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_tls::Recipient;
 use tokio::time::timeout_at;
-use tonic::{Code, ConnectError, Status};
+use tonic::{Code, Status};
 
 use super::Driver;
 use super::batch_stream::Broken;
-use super::connections::{Connection, Connections, has_cause, last_cause};
+use super::connections::{Connection, Connections, has_cause, is_unsent, last_cause};
 use super::messages::{Messages, Via};
 use crate::retry::{Failure, Target};
 
@@ -136,7 +136,7 @@ fn classify(status: &Status, timeout: Duration) -> Failure {
             cause: cause.to_owned(),
         };
     }
-    if has_cause::<ConnectError>(status) {
+    if is_unsent(status) {
         return Failure::NotSent {
             cause: last_cause(status),
         };

@@ -150,6 +150,10 @@ pub struct BatchCommandsResponse {
     /// The store's load; 0 if unreported.
     #[prost(uint64, tag = "3")]
     pub transport_layer_load: u64,
+    /// The store is stopping. The client should send no further requests, and close the stream once the
+    /// others are answered.
+    #[prost(bool, tag = "1000")]
+    pub is_closing: bool,
 }
 /// Nested message and enum types in `BatchCommandsResponse`.
 pub mod batch_commands_response {

@@ -207,7 +207,8 @@ impl<S: StateMachine> Node<S> {
         self.handle.inner.lsm.close();
     }
 
-    async fn evict_leaders(&self) {
+    /// Transfers all leaderships that can be transferred within [`NodeOptions::evict_time_max`].
+    pub async fn evict_leaders(&self) {
         let inner = &self.handle.inner;
         let time_max = self.options.evict_time_max;
         let deadline = inner.env.now() + time_max;

@@ -116,7 +116,7 @@ impl Probes {
 
     fn readiness(&self) -> Health {
         match self.liveness() {
-            _ if self.stop.is_requested() => Health::bad("stopping"),
+            _ if self.stop.is_announced() => Health::bad("stopping"),
             liveness if !liveness.healthy => liveness,
             _ => (self.role)(),
         }

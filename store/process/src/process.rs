@@ -16,7 +16,7 @@ use crate::failure::Failure;
 use crate::logging;
 use crate::settings::{self, CommonArgs, Loaded, Sources};
 
-/// Maximum time from the first signal to the exit. Unfinished work is then abandoned, which is no
+/// Maximum time from the request to stop to the exit. Unfinished work is then abandoned, which is no
 /// worse than a crash.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(20);
 
@@ -24,6 +24,8 @@ const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug, Default)]
 pub struct Stop {
     token: CancellationToken,
+    /// Cancelled by the signal, which precedes the request by `--shutdown-delay-ms`.
+    announced: CancellationToken,
 }
 
 impl Stop {
@@ -40,6 +42,11 @@ impl Stop {
     /// Returns whether the stop has been requested.
     pub fn is_requested(&self) -> bool {
         self.token.is_cancelled()
+    }
+
+    /// Returns whether the stop has been requested, or soon will be.
+    pub(crate) fn is_announced(&self) -> bool {
+        self.announced.is_cancelled() || self.is_requested()
     }
 
     /// Waits until the stop is requested.
@@ -98,7 +105,8 @@ where
             )?;
             descriptors::raise_limit()?;
             let has_log_file = common.log_file.is_some();
-            run_role(has_log_file, |stop| role(settings, stop))
+            let delay = Duration::from_millis(common.shutdown_delay_ms);
+            run_role(has_log_file, delay, |stop| role(settings, stop))
         }
     });
     if let (Err(failure), true) = (&outcome, logging::is_file()) {
@@ -114,7 +122,11 @@ where
     }
 }
 
-fn run_role<F>(has_log_file: bool, role: impl FnOnce(Stop) -> F) -> Result<(), Failure>
+fn run_role<F>(
+    has_log_file: bool,
+    delay: Duration,
+    role: impl FnOnce(Stop) -> F,
+) -> Result<(), Failure>
 where
     F: Future<Output = Result<(), Failure>>,
 {
@@ -129,7 +141,7 @@ where
         let role = role(stop.clone());
         tokio::select! {
             outcome = role => outcome,
-            outcome = end_after_signal(&stop) => outcome,
+            outcome = end_after_signal(&stop, delay) => outcome,
             outcome = reopen_log_file(), if has_log_file => outcome,
         }
     });
@@ -148,8 +160,8 @@ async fn reopen_log_file() -> Result<(), Failure> {
     std::future::pending().await
 }
 
-/// Requests the stop on the first signal. Returns when the role must be abandoned.
-async fn end_after_signal(stop: &Stop) -> Result<(), Failure> {
+/// Requests the stop `delay` after the first signal. Returns when the role must be abandoned.
+async fn end_after_signal(stop: &Stop, delay: Duration) -> Result<(), Failure> {
     let listen = |kind| {
         signal(kind).map_err(|error| Failure::other(format!("cannot listen for signals: {error}")))
     };
@@ -163,8 +175,13 @@ async fn end_after_signal(stop: &Stop) -> Result<(), Failure> {
     };
     let signal = wait().await;
     tracing::info!(signal, "stopping");
-    stop.request();
-    match tokio::time::timeout(SHUTDOWN_TIME_MAX, wait()).await {
+    stop.announced.cancel();
+    let mut second = tokio::time::timeout(delay, wait()).await;
+    if second.is_err() {
+        stop.request();
+        second = tokio::time::timeout(SHUTDOWN_TIME_MAX, wait()).await;
+    }
+    match second {
         Ok(signal) => Err(Failure::other(format!(
             "stopped at once by a second {signal}"
         ))),

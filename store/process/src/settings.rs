@@ -64,6 +64,11 @@ pub struct CommonArgs {
     #[arg(long, value_name = "MS", default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(2_000..=10_000))]
     pub ping_timeout_ms: u64,
 
+    /// Time for which the process keeps serving after SIGTERM while /readyz fails, so that load
+    /// balancers can notice
+    #[arg(long, value_name = "MS", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=300_000))]
+    pub shutdown_delay_ms: u64,
+
     /// Certificates, connection limits and the audit log.
     #[command(flatten)]
     pub security: SecurityArgs,

@@ -114,14 +114,18 @@ impl Tasks {
     /// Waits for all tasks to exit. Tasks still running after `limit` are cancelled at their
     /// current await point.
     pub async fn join(&self, limit: Duration) {
-        self.tracker.close();
-        if tokio::time::timeout(limit, self.tracker.wait())
-            .await
-            .is_err()
-        {
+        if !self.finish_within(limit).await {
             self.abort.cancel();
             self.tracker.wait().await;
         }
+    }
+
+    /// Waits up to `limit` for all tasks to finish, and returns whether they have.
+    pub async fn finish_within(&self, limit: Duration) -> bool {
+        self.tracker.close();
+        tokio::time::timeout(limit, self.tracker.wait())
+            .await
+            .is_ok()
     }
 }
 

@@ -67,7 +67,9 @@ use services::Services;
 
 /// Write rate per processor for flushes and compactions that are not urgent, in bytes per second.
 const UNHURRIED_BYTES_PER_PROCESSOR: u64 = 8 << 20;
-/// Time allowed for in-flight requests to finish at shutdown.
+/// Time allowed for in-flight requests to finish at shutdown, while the replicas still run.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
+/// Time allowed for answering the remaining requests after the replicas have stopped.
 const LAST_ANSWERS_TIME_MAX: Duration = Duration::from_secs(1);
 /// Time allowed for the final reports to placement at shutdown.
 const LAST_WORDS_TIME_MAX: Duration = Duration::from_millis(500);
@@ -323,13 +325,15 @@ impl Store {
         Ok(())
     }
 
-    /// Transfers leaderships away while everything is still running, then shuts the store down in
-    /// order.
+    /// Transfers leaderships away while everything is still running, answers the requests on their
+    /// way, and only then stops the replicas.
     async fn end(self, stop: &Stop) {
         stop.request();
         self.reporters.join(LAST_WORDS_TIME_MAX).await;
-        self.node.shutdown().await;
+        self.node.evict_leaders().await;
         self.serving.request();
+        self.servers.finish_within(DRAIN_TIME_MAX).await;
+        self.node.halt().await;
         self.servers.join(LAST_ANSWERS_TIME_MAX).await;
         tracing::info!("stopped");
     }

@@ -6,6 +6,9 @@
 //! [`BYTES_MAX`] or [`CALLS_MAX`], or while the client is not consuming responses, so a stream
 //! holds at most those limits plus one message. When the client disconnects, reads are dropped and
 //! writes finish in separate tasks.
+//!
+//! A stopping store asks the client to close the stream, and keeps answering until it has done so.
+//! Closing first would leave the requests on their way undetermined.
 
 mod command;
 
@@ -13,8 +16,9 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, Stream, StreamExt};
 use prost::Message;
@@ -23,6 +27,7 @@ use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::Response;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_proto::tikvpb::{BatchCommandsRequest, BatchCommandsResponse};
+use tokio::time::{Instant, sleep_until};
 use tonic::{Status, Streaming};
 
 use super::services::Services;
@@ -45,6 +50,9 @@ const GROUP_BYTES_MAX: usize = 1 << 20;
 const GROUPS: usize = 4;
 const GROUP_CALLS_MIN: usize = 16;
 
+/// Time for which a stopping store reads the stream of a client that does not close it, such as TiKV's.
+const CLOSING_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// Receives the next message, first waiting while memory is short.
 async fn message(
     services: &Services,
@@ -60,6 +68,8 @@ pub(crate) struct Batch {
     requests: Streaming<BatchCommandsRequest>,
     /// Whether more requests may arrive.
     open: bool,
+    /// The time at which a stopping store ceases to read requests.
+    closes_at: Option<Instant>,
     /// Whether the last group was full, and should be sent before more work is done.
     is_group_full: bool,
     /// Calls that were received but not yet started.
@@ -100,6 +110,7 @@ impl Batch {
             services: Arc::new(services),
             requests,
             open: true,
+            closes_at: None,
             is_group_full: false,
             waiting: VecDeque::new(),
             running: FuturesUnordered::new(),
@@ -124,6 +135,17 @@ impl Batch {
         }
         let stop = self.services.calls().shared.stop.clone();
         loop {
+            match self.closes_at {
+                Some(at) => self.open &= Instant::now() < at,
+                None if stop.is_requested() => {
+                    self.closes_at = Some(Instant::now() + CLOSING_TIME_MAX);
+                    return Some(Ok(BatchCommandsResponse {
+                        is_closing: true,
+                        ..BatchCommandsResponse::default()
+                    }));
+                }
+                None => {}
+            }
             self.begin();
             if !self.open && self.running.is_empty() {
                 return None;
@@ -137,7 +159,8 @@ impl Batch {
                         return Some(Err(status));
                     }
                 }
-                () = stop.requested(), if self.open => self.open = false,
+                () = stop.requested(), if self.closes_at.is_none() => {}
+                Some(()) = OptionFuture::from(self.closes_at.map(sleep_until)), if self.open => {}
             }
         }
     }
