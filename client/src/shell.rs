@@ -1,6 +1,7 @@
 //! The network layer: connections, lookups, requests to stores, and the driver of a call.
 //!
-//! This layer makes no decisions. The driver ([`drive`]) executes the steps of a
+//! This layer decides only when to stop waiting ([`silence`]).
+//! The driver ([`drive`]) executes the steps of a
 //! [`crate::retry::Call`]. Only [`exchange`] sends requests to stores, so calls can transparently
 //! share one stream ([`batch_stream`]).
 
@@ -14,6 +15,7 @@ mod lookup;
 mod messages;
 mod parts;
 mod rpc;
+mod silence;
 mod task;
 
 pub(crate) use clock::Clock;

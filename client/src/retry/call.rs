@@ -186,6 +186,10 @@ impl Call {
         self.deadline
     }
 
+    pub(crate) fn access(&self) -> Access {
+        self.access
+    }
+
     /// Moves the deadline by the time that a request has deliberately waited at a store.
     pub(crate) fn extend(&mut self, waited: Duration) {
         self.deadline = self.deadline.saturating_add(waited);

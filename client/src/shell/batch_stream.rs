@@ -14,6 +14,8 @@
 //! they do not delay small ones.
 
 use std::collections::BTreeMap;
+use std::future::pending;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -31,11 +33,12 @@ use tinykv_proto::tikvpb::{
 use tinykv_tls::Channel;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 use tonic::{Code, Status, Streaming};
 
 use super::connections::{LastReceived, last_cause};
 use super::rpc::RESPONSE_BYTES_MAX;
+use crate::retry::Failure;
 
 /// Maximum size of a request on the stream, in bytes.
 pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -118,7 +121,7 @@ pub(super) enum Broken {
     /// The request was taken, and then the stream ended.
     Lost(Arc<str>),
     /// The request was taken, but no response arrived in time.
-    Silent,
+    Silent(Failure),
 }
 
 impl BatchStream {
@@ -159,10 +162,9 @@ impl BatchStream {
             (Arc::downgrade(self), channel.clone(), last_received.clone());
         let mut opening = JoinSet::new();
         opening.spawn(async move {
-            let until = Instant::now() + OPEN_TIMEOUT;
-            let opened = timeout_at(
-                until,
-                OpenStream::open(channel, batch_stream.clone(), last_received, until),
+            let opened = timeout(
+                OPEN_TIMEOUT,
+                OpenStream::open(channel, batch_stream.clone(), last_received),
             )
             .await;
             let state = match opened {
@@ -190,7 +192,6 @@ impl OpenStream {
         channel: Channel,
         owner: Weak<BatchStream>,
         last_received: LastReceived,
-        until: Instant,
     ) -> Result<OpenStream, Status> {
         let (queue, requests) = mpsc::channel(QUEUE_CALLS_MAX);
         let waiting = Arc::new(Waiting {
@@ -223,7 +224,7 @@ impl OpenStream {
             }
         };
         let nothing = Asked::Empty(BatchCommandsEmptyRequest::default());
-        let (reader, answered) = tokio::join!(opened, stream.call(nothing, until));
+        let (reader, answered) = tokio::join!(opened, stream.call(nothing, pending()));
         stream._reader = reader?;
         match answered {
             Ok(_) => Ok(stream),
@@ -231,9 +232,13 @@ impl OpenStream {
         }
     }
 
-    /// Sends one request and waits for its response until `until`. Dropping the future cancels the
-    /// request.
-    pub(super) async fn call(&self, asked: Asked, until: Instant) -> Result<Answer, Broken> {
+    /// Sends one request and waits for its response until `give_up` resolves. Dropping the
+    /// future cancels the request.
+    pub(super) async fn call(
+        &self,
+        asked: Asked,
+        give_up: impl Future<Output = Failure>,
+    ) -> Result<Answer, Broken> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
         let called = Called {
@@ -247,16 +252,23 @@ impl OpenStream {
             ticket: called.ticket.clone(),
             reply,
         };
-        let Ok(Ok(())) = timeout_at(until, self.queue.send(queued)).await else {
-            return Err(Broken::NotTaken);
+        let mut give_up = pin!(give_up);
+        tokio::select! {
+            biased;
+            sent = self.queue.send(queued) => sent.map_err(|_| Broken::NotTaken)?,
+            _ = &mut give_up => return Err(Broken::NotTaken),
+        }
+        let answered = tokio::select! {
+            biased;
+            answer = answer => Ok(answer),
+            failure = give_up => Err(failure),
         };
-        let answered = timeout_at(until, answer).await;
         match answered {
             Ok(Ok(Ok(answer))) => Ok(answer),
             Ok(Ok(Err(cause))) => Err(Broken::Lost(cause)),
             _ if called.ticket.have() => Err(Broken::NotTaken),
             Ok(Err(_)) => Err(Broken::Lost("the stream ended".into())),
-            Err(_) => Err(Broken::Silent),
+            Err(failure) => Err(Broken::Silent(failure)),
         }
     }
 }

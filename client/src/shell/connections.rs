@@ -20,6 +20,7 @@ use tonic::{ConnectError, Status};
 
 use super::batch_stream::{BatchStream, OpenStream};
 use super::clock::Clock;
+use super::silence::Probe;
 
 /// Maximum number of pooled connections. Beyond it, the lowest address in sort order is evicted.
 const CONNECTIONS_MAX: usize = 1_024;
@@ -48,10 +49,18 @@ type Connecting = Shared<BoxFuture<'static, Result<Channel, Arc<str>>>>;
 struct Pooled {
     number: u64,
     channel: Connecting,
+    state: Arc<State>,
+}
+
+/// The state that all calls on a connection share.
+#[derive(Debug)]
+struct State {
     last_received: LastReceived,
     /// The connection's batch stream; used only for stores.
     batch_stream: Arc<BatchStream>,
-    to_store: Arc<OnceLock<Channel>>,
+    /// The channel with the header that names a store.
+    to_store: OnceLock<Channel>,
+    probe: Probe,
 }
 
 /// The time at which data was last received on a connection.
@@ -68,9 +77,7 @@ pub(crate) struct Connection {
     pub(crate) channel: Channel,
     address: Arc<str>,
     number: u64,
-    last_received: LastReceived,
-    batch_stream: Arc<BatchStream>,
-    to_store: Arc<OnceLock<Channel>>,
+    state: Arc<State>,
 }
 
 impl Connections {
@@ -94,9 +101,7 @@ impl Connections {
                 channel,
                 address,
                 number: pooled.number,
-                last_received: pooled.last_received,
-                batch_stream: pooled.batch_stream,
-                to_store: pooled.to_store,
+                state: pooled.state,
             }),
             Err(cause) => {
                 self.pool.lock().remove(&address, pooled.number);
@@ -115,7 +120,7 @@ impl Connections {
 
     /// Records a response on a connection.
     pub(crate) fn on_answer(&self, connection: &Connection) {
-        connection.last_received.now();
+        connection.state.last_received.now();
     }
 
     /// Removes a failed connection from the pool.
@@ -132,27 +137,33 @@ impl Connections {
 
     /// Handles a timeout: drops the connection if it has received nothing since `since`.
     pub(crate) fn on_silence(&self, connection: &Connection, since: Duration) {
-        if connection.last_received.last() < since {
+        if connection.state.last_received.last() < since {
             self.on_failure(connection);
         }
     }
 }
 
 impl Connection {
+    pub(super) fn probe(&self) -> &Probe {
+        &self.state.probe
+    }
+
     /// Returns the channel for requests to a store of `cluster`.
     pub(super) fn to_store(&self, cluster: u64) -> &Channel {
         let recipient = Recipient::Store {
             cluster,
             store: None,
         };
-        self.to_store
+        self.state
+            .to_store
             .get_or_init(|| self.channel.clone().to(recipient))
     }
 
     /// Returns the batch stream if it is open, and otherwise starts opening it.
     pub(super) fn stream(&self, cluster: u64) -> Option<Arc<OpenStream>> {
-        self.batch_stream
-            .stream(self.to_store(cluster), &self.last_received)
+        self.state
+            .batch_stream
+            .stream(self.to_store(cluster), &self.state.last_received)
     }
 }
 
@@ -178,7 +189,7 @@ impl Pooled {
                 .is_ok_and(|it| !it.traffic().was_closed())
         };
         match self.channel.peek() {
-            Some(connected) => is_open(connected) && !self.batch_stream.is_closing(),
+            Some(connected) => is_open(connected) && !self.state.batch_stream.is_closing(),
             None => self
                 .channel
                 .clone()
@@ -209,12 +220,15 @@ impl Pool {
         let pooled = Pooled {
             number: self.next_number,
             channel: connect(&address, credentials),
-            last_received: LastReceived {
-                clock,
-                at: Arc::default(),
-            },
-            batch_stream: Arc::default(),
-            to_store: Arc::default(),
+            state: Arc::new(State {
+                last_received: LastReceived {
+                    clock,
+                    at: Arc::default(),
+                },
+                batch_stream: Arc::default(),
+                to_store: OnceLock::new(),
+                probe: Probe::default(),
+            }),
         };
         self.by_address.insert(address.clone(), pooled.clone());
         (address, pooled)

@@ -5,6 +5,7 @@
 //! outcome is `ok`, `definitely_not` or `undetermined`, and is absent if the caller cancelled the
 //! call. Each failed attempt is an event in the span. Keys and values are never recorded.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use super::feed::FeedPools;
 use super::lookup;
 use super::messages::Messages;
 use super::rpc::Rpc;
+use super::silence::CHECK_INTERVAL;
 use crate::address::Address;
 use crate::error::{Error, Reason};
 use crate::placement::{self, CallError, Link, PlacementRequest};
@@ -57,6 +59,10 @@ pub(crate) struct Driver {
     /// The store of this process, if there is one.
     pub(super) own: Option<InProcess>,
     routes: Mutex<Routes>,
+    /// The last address that placement gave for each store, for when it does not answer.
+    addresses: Mutex<BTreeMap<StoreId, String>>,
+    /// The times of recent look-ups for [`Driver::has_other_leader`].
+    leader_checks: Mutex<BTreeMap<RegionId, Duration>>,
     /// Generates the seeds of calls.
     seeds: Mutex<Random>,
     /// Replaces the clock, the connections and placement in the simulator.
@@ -102,6 +108,8 @@ impl Driver {
             own: fallback.as_deref().and_then(InProcess::of),
             fallback,
             routes: Mutex::new(Routes::new()),
+            addresses: Mutex::default(),
+            leader_checks: Mutex::default(),
             seeds: Mutex::new(Random::new(random_seed())),
             host: None,
         }
@@ -214,7 +222,7 @@ impl Driver {
                 store: target.peer.store,
             };
             let answer = match &self.host {
-                None => exchange(self, &target, messages).await,
+                None => exchange(self, &call, &target, messages).await,
                 Some(host) => messages.simulate(host.as_ref(), &target).await,
             };
             match answer {
@@ -289,6 +297,51 @@ impl Driver {
                 error => LookupFailure::from(error).into(),
             })
         })
+    }
+
+    /// Returns whether the target's keys have a leader on another store by now, and caches its route.
+    pub(super) fn has_other_leader<'a>(
+        &'a self,
+        target: &'a Target,
+        deadline: Duration,
+    ) -> BoxFuture<'a, bool> {
+        let point = Point::At(target.route.start.clone());
+        let is_elsewhere = |route: &Route| {
+            let leader = route.leader.filter(|it| Some(*it) != target.route.leader);
+            leader
+                .and_then(|it| route.peer(it))
+                .is_some_and(|it| it.store != target.peer.store)
+        };
+        Box::pin(async move {
+            let is_cached = || {
+                self.routes
+                    .lock()
+                    .find(&point)
+                    .is_some_and(|it| is_elsewhere(it))
+            };
+            if !is_cached() && self.may_check_leader(target.route.region) {
+                let local = self.fallback.as_ref().and_then(|it| it.route(&point));
+                let found = match local {
+                    // A local replica learns of an election first, unless it is the one that is cut off.
+                    Some(route) if is_elsewhere(&route) => Ok(route),
+                    _ => {
+                        self.look_up(&point, PATIENCE.min(deadline.saturating_sub(self.now())))
+                            .await
+                    }
+                };
+                if let Some(route) = found.ok().filter(is_elsewhere) {
+                    self.routes.lock().insert(route);
+                }
+            }
+            is_cached()
+        })
+    }
+
+    /// Lets one of the calls that wait for a region look it up in each interval.
+    fn may_check_leader(&self, region: RegionId) -> bool {
+        let (mut checks, now) = (self.leader_checks.lock(), self.now());
+        checks.retain(|_, at| now < *at + CHECK_INTERVAL);
+        !checks.contains_key(&region) && checks.insert(region, now).is_none()
     }
 
     /// Evicts a region's route, so that the next call looks it up.
@@ -372,10 +425,19 @@ impl Driver {
         let deadline = self.lookup_deadline(timeout);
         Box::pin(async move {
             let found = lookup::store_address(&self.placement, store, deadline).await;
-            found.or_else(|failure| match (failure, &self.fallback) {
-                (failure @ LookupFailure::Unknown { .. }, _) | (failure, None) => Err(failure),
-                (failure, Some(known)) => known.address(store).ok_or(failure),
-            })
+            match found {
+                Ok(address) => {
+                    self.addresses.lock().insert(store, address.clone());
+                    Ok(address)
+                }
+                Err(failure @ LookupFailure::Unknown { .. }) => Err(failure),
+                Err(failure) => {
+                    let local = self.fallback.as_ref().and_then(|it| it.address(store));
+                    local
+                        .or_else(|| self.addresses.lock().get(&store).cloned())
+                        .ok_or(failure)
+                }
+            }
         })
     }
 

@@ -1,6 +1,7 @@
 //! Sends one request to a store and classifies the result.
 
 use std::error::Error;
+use std::pin::pin;
 use std::time::Duration;
 
 use tinykv_proto::TOO_MANY_CONNECTIONS;
@@ -13,11 +14,12 @@ use super::Driver;
 use super::batch_stream::Broken;
 use super::connections::{Connection, Connections, has_cause, is_unsent, last_cause};
 use super::messages::{Messages, Via};
-use crate::retry::{Failure, Target};
+use crate::retry::{Access, Call, Failure, Target};
 
 /// Sends the prepared request to its target. The request includes the deadline (K5).
 pub(super) async fn exchange(
     driver: &Driver,
+    call: &Call,
     target: &Target,
     messages: &mut dyn Messages,
 ) -> Result<(), Failure> {
@@ -36,32 +38,40 @@ pub(super) async fn exchange(
     }
     let pool = messages.pool();
     let connections = pool.as_deref().unwrap_or(connections);
-    let connected = timeout_at(clock.instant(deadline), connections.get(&target.address)).await;
-    let connection = match connected {
-        Ok(Ok(connection)) => connection,
-        Ok(Err(cause)) => {
-            return Err(Failure::NotSent {
-                cause: cause.to_string(),
-            });
+    let connection = tokio::select! {
+        biased;
+        connected = connections.get(&target.address) => {
+            connected.map_err(|cause| Failure::NotSent { cause: cause.to_string() })?
         }
-        Err(_) => {
-            return Err(Failure::NotSent {
-                cause: "no connection in time".to_owned(),
-            });
-        }
+        failure = driver.give_up_connecting(target, deadline) => return Err(failure),
     };
+    let give_up = pin!(async {
+        match call.access() {
+            Access::Write => driver.give_up_write(target, &connection, deadline).await,
+            Access::Read => {
+                driver
+                    .give_up_read(target, &connection, (deadline, call.deadline()))
+                    .await
+            }
+        }
+    });
     let cluster = driver.placement.cluster_id();
     if pool.is_none()
         && let Some(stream) = connection.stream(cluster)
         && let Some(asked) = messages.take_command()
     {
-        let called = stream.call(asked, clock.instant(deadline)).await;
-        let answer = on_stream(connections, &connection, called, began, target.timeout)?;
+        let called = stream.call(asked, give_up).await;
+        let answer = on_stream(connections, &connection, called, began)?;
         return messages.on_command_answered(answer);
     }
     let via = Via::Channel(connection.to_store(cluster).clone());
     let sent = messages.send(via, deadline.saturating_sub(clock.now()));
-    match timeout_at(clock.instant(deadline), sent).await {
+    let outcome = tokio::select! {
+        biased;
+        answer = sent => Ok(answer),
+        failure = give_up => Err(failure),
+    };
+    match outcome {
         Ok(Ok(verdict)) => {
             connections.on_answer(&connection);
             verdict
@@ -73,11 +83,9 @@ pub(super) async fn exchange(
             began,
             target.timeout,
         )),
-        Err(_) => {
+        Err(failure) => {
             connections.on_silence(&connection, began);
-            Err(Failure::TimedOut {
-                after: target.timeout,
-            })
+            Err(failure)
         }
     }
 }
@@ -88,7 +96,6 @@ fn on_stream(
     connection: &Connection,
     called: Result<Answer, Broken>,
     began: Duration,
-    timeout: Duration,
 ) -> Result<Answer, Failure> {
     match called {
         Ok(answer) => Ok(answer),
@@ -103,9 +110,9 @@ fn on_stream(
                 cause: cause.to_string(),
             })
         }
-        Err(Broken::Silent) => {
+        Err(Broken::Silent(failure)) => {
             connections.on_silence(connection, began);
-            Err(Failure::TimedOut { after: timeout })
+            Err(failure)
         }
     }
 }

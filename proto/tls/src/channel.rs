@@ -1,7 +1,9 @@
 //! Connections for gRPC.
 
 use std::error::Error;
+use std::future::poll_fn;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -11,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::body::Body;
-use tonic::codegen::BoxFuture;
+use tonic::codegen::{Body as _, BoxFuture};
 use tonic::transport::{self, Endpoint};
 use tower_service::Service;
 
@@ -27,6 +29,9 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
 /// The largest number that gRPC's timeout header can hold.
 const TIMEOUT_MS_MAX: u128 = 99_999_999;
+
+/// Size after which [`Channel::get`] stops reading a page, in bytes.
+const PAGE_BYTES_MAX: usize = 64 << 10;
 
 /// A connection for gRPC whose requests carry the password or token. It reconnects when necessary.
 #[derive(Clone, Debug)]
@@ -94,6 +99,34 @@ impl Channel {
     pub fn with_timeout(self, timeout: Duration) -> Channel {
         let ms = timeout.as_millis().min(TIMEOUT_MS_MAX);
         self.with_header("grpc-timeout", format!("{ms}m"))
+    }
+
+    /// Requests a short HTTP page, such as a health check.
+    ///
+    /// # Errors
+    /// Fails if the server does not answer.
+    pub fn get(&self, path: &'static str) -> BoxFuture<Response<Vec<u8>>, io::Error> {
+        let (mut channel, mut request) = (self.clone(), Request::new(Body::empty()));
+        *request.uri_mut() = Uri::from_static(path);
+        Box::pin(async move {
+            let ready = poll_fn(|context| channel.poll_ready(context)).await;
+            ready.map_err(|error| root_cause(&error))?;
+            let response = channel.call(request).await;
+            let (head, mut body) = response.map_err(|error| root_cause(&error))?.into_parts();
+            let mut page = Vec::new();
+            while page.len() < PAGE_BYTES_MAX
+                && let Some(frame) =
+                    poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+            {
+                page.extend(
+                    frame
+                        .map_err(|error| root_cause(&error))?
+                        .into_data()
+                        .unwrap_or_default(),
+                );
+            }
+            Ok(Response::from_parts(head, page))
+        })
     }
 
     /// Returns the channel's byte counters.
