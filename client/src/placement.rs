@@ -27,7 +27,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tinykv_proto::pdpb;
-use tinykv_tls::{Channel, Credentials, Recipient};
+use tinykv_tls::{Channel, Credentials, Recipient, RelayGroup};
 use tokio::time::{sleep, timeout_at};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
@@ -328,6 +328,8 @@ impl Link {
             let mut members = self.members.lock();
             match answer.and_then(|response| members.learn(&member, &response)) {
                 Ok(leader) if Some(&leader) != silent || leader == member => {
+                    self.credentials()
+                        .set_relays(RelayGroup::Members, members.all());
                     members.set_leader(leader.clone());
                     return Ok(leader);
                 }

@@ -102,6 +102,11 @@ impl Members {
         refusal.or_else(|| self.non_members.first().map(address::not_placement))
     }
 
+    /// Returns the addresses of all known members.
+    pub(super) fn all(&self) -> impl Iterator<Item = String> {
+        self.addresses.iter().map(Address::to_string)
+    }
+
     /// Returns all members in query order. Each call starts with a different member.
     pub(super) fn in_turn(&mut self) -> Vec<Address> {
         let mut members = self.addresses.clone();

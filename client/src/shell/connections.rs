@@ -16,11 +16,15 @@ use futures::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
 use tinykv_tls::{Channel, Credentials, Recipient};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tonic::{ConnectError, Status};
 
 use super::batch_stream::{BatchStream, OpenStream};
 use super::clock::Clock;
 use super::silence::Probe;
+
+/// Age at which a connection through a relay is replaced, by a direct one if the link is repaired.
+const RELAYED_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum number of pooled connections. Beyond it, the lowest address in sort order is evicted.
 const CONNECTIONS_MAX: usize = 1_024;
@@ -61,6 +65,7 @@ struct State {
     /// The channel with the header that names a store.
     to_store: OnceLock<Channel>,
     probe: Probe,
+    opened_at: Instant,
 }
 
 /// The time at which data was last received on a connection.
@@ -184,9 +189,11 @@ impl Pooled {
     /// itself, but a write that waits for that is not provably unsent.
     fn is_usable(&self) -> bool {
         let is_open = |connected: &Result<Channel, _>| {
-            connected
-                .as_ref()
-                .is_ok_and(|it| !it.traffic().was_closed())
+            connected.as_ref().is_ok_and(|it| {
+                let is_old =
+                    it.traffic().is_relayed() && self.state.opened_at.elapsed() > RELAYED_AGE_MAX;
+                !it.traffic().was_closed() && !is_old
+            })
         };
         match self.channel.peek() {
             Some(connected) => is_open(connected) && !self.state.batch_stream.is_closing(),
@@ -228,6 +235,7 @@ impl Pool {
                 batch_stream: Arc::default(),
                 to_store: OnceLock::new(),
                 probe: Probe::default(),
+                opened_at: Instant::now(),
             }),
         };
         self.by_address.insert(address.clone(), pooled.clone());

@@ -5,6 +5,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -228,9 +229,10 @@ impl Service<Uri> for Connector {
         } = self.clone();
         // A channel polls its connector only while a request waits, and requests may time out sooner.
         let mut task = JoinSet::new();
-        task.spawn(async move { credentials.open(&address).await });
+        task.spawn(async move { credentials.open_or_relay(&address).await });
         Box::pin(async move {
-            let stream = task.join_next().await.expect("the set has a task")??;
+            let (stream, is_relayed) = task.join_next().await.expect("the set has a task")??;
+            traffic.is_relayed.store(is_relayed, Ordering::Relaxed);
             Ok(TokioIo::new(Counted { stream, traffic }))
         })
     }

@@ -1,12 +1,14 @@
 //! The credentials of a client or process, and the connections that use them.
 
 use std::io;
+use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::future::BoxFuture;
 use http::HeaderValue;
 
 use crate::dial::{Host, Step};
+use crate::relay::Relays;
 use crate::{Stream, Timeouts, Tls, TlsError};
 
 /// TLS, an identity, and the time limits of connections. The default has neither TLS nor an identity.
@@ -18,6 +20,7 @@ pub struct Credentials {
     falls_back: bool,
     pub(crate) authorization: Option<HeaderValue>,
     timeouts: Timeouts,
+    pub(crate) relays: Option<Arc<Relays>>,
 }
 
 impl Credentials {
@@ -93,7 +96,7 @@ impl Credentials {
     /// # Errors
     /// Fails if the server is unreachable or not trusted.
     pub async fn open(&self, address: &str) -> io::Result<Stream> {
-        self.opening(address).await
+        self.opening(address, None).await
     }
 
     /// Runs a protocol's first exchange with `host:port` within the limit for handshakes.
@@ -111,17 +114,27 @@ impl Credentials {
     }
 
     /// Returns a boxed future, because an `async fn` is compiled in each crate that awaits it.
-    fn opening(&self, address: &str) -> BoxFuture<'_, io::Result<Stream>> {
+    pub(crate) fn opening<'a>(
+        &'a self,
+        address: &'a str,
+        relay: Option<&'a str>,
+    ) -> BoxFuture<'a, io::Result<Stream>> {
         let host = Host::of(address);
         Box::pin(async move {
-            let tcp = host.dial(self.timeouts).await?;
+            let dial = || async {
+                match relay {
+                    Some(relay) => self.tunnel(relay, address).await,
+                    None => host.dial(self.timeouts).await,
+                }
+            };
+            let tcp = dial().await?;
             let Some(tls) = &self.tls else {
                 return Ok(Stream::Left(tcp));
             };
             let handshake = tls.connect(host.name(), tcp);
             match host.limit(Step::Handshake, self.timeouts, handshake).await {
                 Err(error) if self.falls_back && error.kind() == io::ErrorKind::Unsupported => {
-                    host.dial(self.timeouts).await.map(Stream::Left)
+                    dial().await.map(Stream::Left)
                 }
                 connected => connected,
             }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
@@ -16,6 +16,7 @@ use crate::Stream;
 pub struct Traffic {
     received: AtomicU64,
     sent: AtomicU64,
+    pub(crate) is_relayed: AtomicBool,
     /// The reason for which the first connection ended.
     end: OnceLock<String>,
     /// Signals the first byte, or the end.
@@ -42,6 +43,11 @@ impl Traffic {
     /// Returns whether a connection has ended, so that a request may have to wait for a new one.
     pub fn was_closed(&self) -> bool {
         self.end.get().is_some()
+    }
+
+    /// Returns whether the latest connection passes through another process.
+    pub fn is_relayed(&self) -> bool {
+        self.is_relayed.load(Ordering::Relaxed)
     }
 
     /// Waits for the server's first byte. A frozen process accepts connections, but sends nothing.

@@ -33,6 +33,8 @@ pub struct NodeMetrics {
     pub(crate) heartbeats: Labelled,
     /// Connections that were opened to other processes, by protocol.
     pub(crate) connections: Labelled,
+    /// Connections that were relayed for other processes.
+    pub(crate) relayed: Counter,
 }
 
 /// A family of counters with one label.
@@ -50,6 +52,7 @@ impl Default for NodeMetrics {
             refused: Family::default(),
             heartbeats: Family::default(),
             connections: Family::default(),
+            relayed: Counter::default(),
         }
     }
 }

@@ -62,6 +62,11 @@ pub fn register<S: StateMachine>(registry: &mut Registry, node: &NodeHandle<S>) 
         "Connections opened to other processes for Raft messages, by protocol",
         metrics.connections.clone(),
     );
+    registry.register(
+        "tinykv_peer_connections_relayed",
+        "Connections relayed for stores that cannot reach one of this process's peers",
+        metrics.relayed.clone(),
+    );
     registry.register_collector(Box::new(NodeCollector { node: node.clone() }));
     registry.register_collector(Box::new(process::ProcessCollector));
 }

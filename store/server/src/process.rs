@@ -86,7 +86,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
 /// Returns the fatal error, described in one sentence.
 pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     settings.validate()?;
-    let credentials = settings.common.credentials()?;
+    let credentials = settings.common.credentials()?.with_relays();
     let shares = descriptors::shares();
     let shares = match settings.resp_addr {
         Some(_) => shares,

@@ -122,6 +122,17 @@ impl PeerQueue {
         self.connection.lock().is_some()
     }
 
+    /// Returns whether a process at `address` has accepted the hello of this lane's connection.
+    pub(super) fn is_connected_to(&self, address: &str) -> bool {
+        let is_direct = self.outgoing().is_some();
+        is_direct
+            && self
+                .connection
+                .lock()
+                .as_ref()
+                .is_some_and(|it| it.address == address)
+    }
+
     /// Closes the current stream if it is connected to an address other than `address`.
     pub(super) fn follow(&self, address: &str) {
         if let Some(connection) = &*self.connection.lock()

@@ -12,8 +12,9 @@ use tinykv_proto::peer::{
 };
 use tinykv_raft::MessageBody;
 use tinykv_replica::{PeerBody, PeerMessage, StoreId};
-use tinykv_tls::Stream;
+use tinykv_tls::{Stream, serve_relay};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::frames::{self, Payload};
@@ -56,26 +57,48 @@ impl PeerService {
     pub fn direct_handler(self) -> DirectHandler {
         DirectHandler(Arc::new(move |direct| {
             let service = self.clone();
-            self.transport
-                .shared
-                .tasks
-                .spawn("hello of a peer", async move {
-                    let accepting = tokio::time::timeout(HELLO_TIME_MAX, service.accept(direct));
-                    if let Some(Ok(Err(error))) = service
-                        .transport
-                        .shared
-                        .stop
-                        .run_until_cancelled(accepting)
+            self.transport.spawn("direct connection", async move {
+                let served = match direct.is_relay {
+                    true => service.relay(direct).await,
+                    false => timeout(HELLO_TIME_MAX, service.accept(direct))
                         .await
-                    {
-                        tracing::debug!("a peer's connection ended in its hello: {error}");
-                    }
-                });
+                        .unwrap_or_else(|late| Err(late.into())),
+                };
+                if let Err(error) = served {
+                    tracing::debug!("a peer's connection has ended: {error}");
+                }
+            });
         }))
     }
 
+    /// Connects another process to one of this process's peers. It must have accepted a hello at that
+    /// address, so no caller reaches anything outside the cluster.
+    async fn relay(&self, direct: Direct) -> std::io::Result<()> {
+        let shared = &self.transport.shared;
+        let is_peer = |address: &str| {
+            let is_peer = shared
+                .queues
+                .lock()
+                .values()
+                .any(|it| it.is_connected_to(address));
+            shared.metrics.relayed.inc_by(is_peer.into());
+            is_peer
+        };
+        serve_relay(
+            direct.stream,
+            shared.resolver.credentials().timeouts(),
+            is_peer,
+        )
+        .await
+    }
+
     /// Answers the hello of a direct connection, and passes the connection to the shard of its lane.
-    async fn accept(&self, Direct { mut stream, slot }: Direct) -> std::io::Result<()> {
+    async fn accept(
+        &self,
+        Direct {
+            mut stream, slot, ..
+        }: Direct,
+    ) -> std::io::Result<()> {
         let shared = &self.transport.shared;
         let admitted = match read_hello(&mut stream).await? {
             Ok((lane, hello)) => self.check_hello(&hello).await.map(|guest| (lane, guest)),

@@ -117,6 +117,7 @@ impl Connection {
     pub(super) fn into_direct(self) -> Direct {
         let (stream, counted) = self.accepted.into_parts();
         Direct {
+            is_relay: self.peeked == Some(tinykv_tls::RELAY_MARK),
             stream,
             slot: Box::new((counted, self.occupied)),
         }

@@ -1,4 +1,5 @@
-//! Connections on which another process of the cluster sends frames instead of HTTP.
+//! Connections on which another process of the cluster sends frames instead of HTTP, or asks for a
+//! relay.
 //!
 //! They share the port, the TLS handshake, the authorisation and the connection slots of the gRPC
 //! stream that they replace. A connection that is not admitted is closed, and its sender then learns
@@ -7,7 +8,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tinykv_tls::Stream;
+use tinykv_tls::{RELAY_MARK, Stream};
 
 use super::connection::Connection;
 
@@ -20,6 +21,8 @@ const METHOD: &str = "/tinykv.peer.Peer/Deliver";
 
 /// An admitted direct connection, positioned after its first byte.
 pub struct Direct {
+    /// Whether the caller asks for a relay.
+    pub is_relay: bool,
     /// The connection's byte stream.
     pub stream: Stream,
     /// Counts the connection against its limits until it is dropped.
@@ -41,7 +44,7 @@ pub(super) async fn divert(
     mut connection: Connection,
     handler: impl Future<Output = Option<DirectHandler>>,
 ) -> Option<Connection> {
-    if connection.peek().await.ok()? != DIRECT_MARK {
+    if ![DIRECT_MARK, RELAY_MARK].contains(&connection.peek().await.ok()?) {
         return Some(connection);
     }
     let Some(handler) = handler.await else {

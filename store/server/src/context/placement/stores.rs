@@ -12,7 +12,7 @@ use tinykv_node::transport::{Destination, Resolver};
 use tinykv_process::identity::Start;
 use tinykv_proto::metapb;
 use tinykv_replica::StoreId;
-use tinykv_tls::Credentials;
+use tinykv_tls::{Credentials, RelayGroup};
 
 use super::address_book::AddressBook;
 use super::{Addresses, CALL_TIME_MAX, KnownAddresses, Placement};
@@ -41,13 +41,23 @@ impl Stores {
         data_dir: &Path,
     ) -> Stores {
         let book = AddressBook::new(env, data_dir);
-        Stores {
+        let stores = Stores {
             placement,
             own_address,
             known: Mutex::new(KnownAddresses::listed(book.read())),
             saved: Mutex::default(),
             book: Arc::new(book),
-        }
+        };
+        stores.list_relays();
+        stores
+    }
+
+    fn list_relays(&self) {
+        let all = self.known.lock().all().clone();
+        let others = all.into_values().filter(|it| *it != self.own_address);
+        self.placement
+            .credentials()
+            .set_relays(RelayGroup::Stores, others);
     }
 
     async fn find(&self, store: StoreId) -> Option<Destination> {
@@ -96,6 +106,7 @@ impl Stores {
 
     async fn learn(&self, addresses: Addresses) {
         *self.known.lock() = KnownAddresses::listed(addresses.clone());
+        self.list_relays();
         // Unchanged addresses need no thread, and do not wait for a disk that hangs.
         if self.saved.lock().replace(addresses.clone()).as_ref() == Some(&addresses) {
             return;
