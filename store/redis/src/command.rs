@@ -171,12 +171,7 @@ fn submit(command: Result<Command, Reply>, words: &[Bytes], session: &mut Sessio
     } else {
         Work::Command(command?)
     };
-    let legacy = legacy::for_command(words, session);
-    Ok(Job {
-        legacy,
-        ..Job::new(work, words)
-    }
-    .into())
+    Ok(Job::new(work, words).into())
 }
 
 /// A command's arguments, whose number has been checked against its arity.

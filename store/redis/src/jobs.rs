@@ -23,7 +23,7 @@ use crate::command::{Item, Job, Work};
 use crate::library::Pins;
 use crate::reply::{Protocol, Reply};
 use crate::units::{Attachments, Sent};
-use crate::{RespServer, access, legacy};
+use crate::{RespServer, access};
 use draft::Draft;
 
 pub(crate) use draft::only_reply;
@@ -57,11 +57,6 @@ impl Runner<'_> {
         match access::grants(&self.caller) {
             Ok(grants) => self.attachments.grants = grants,
             Err(denial) => return vec![access::refusal(&denial)],
-        }
-        if let Some(call) = &first.legacy
-            && let Some(reply) = legacy::attempt(&server.stores, call.clone()).boxed().await
-        {
-            return vec![reply];
         }
         let outcome = match &first.work {
             Work::Watch { keys, watched } => self.watch(keys, watched).boxed().await,

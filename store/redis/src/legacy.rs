@@ -38,23 +38,6 @@ impl fmt::Display for Multi {
     }
 }
 
-/// Executes a job's legacy call. Returns `None` if it has changed nothing and the job needs a unit.
-pub(crate) async fn attempt(stores: &Stores, call: Call) -> Option<Reply> {
-    match call {
-        Call::Watch { keys, watched } => {
-            let expected = transact::look(&stores.client, keys).await.ok()?;
-            watched.0.lock().expected.extend(expected);
-            Some(Reply::Simple("OK"))
-        }
-        Call::Execute {
-            watched: Some(watched),
-            ..
-        } if !watched.0.lock().checks.is_empty() => None,
-        call => Some(crate::perform::perform(stores, call).await)
-            .filter(|it| !matches!(it, Reply::Refused(_))),
-    }
-}
-
 pub(crate) async fn perform(stores: &Stores, call: Call) -> Outcome {
     let client = &stores.client;
     match call {

@@ -411,7 +411,6 @@ impl RespServer {
     fn mode(&self) -> Mode {
         match self.settings.version() >= Some(Operation::EFFECTS_FROM) {
             false => Mode::Legacy,
-            true if self.shared.clock.placement().is_none() => Mode::TimeUnknown,
             true => Mode::Units,
         }
     }

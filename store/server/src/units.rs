@@ -35,6 +35,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::raw::RawService;
 use crate::raw::keys::inside_region;
+use crate::raw::keys::time_unknown;
 use crate::regions::splitting::Splitter;
 use crate::serve::call::{self, Destination, Service};
 use crate::serve::routing::{RegionError, Target};
@@ -182,6 +183,7 @@ impl UnitService {
             match step {
                 Step::Answer(response) => return Ok(response),
                 Step::Unreadable(error) => return Err(error.into()),
+                Step::NeedsTime => return Err(time_unknown()),
                 Step::Later => {}
                 Step::Conflict => setbacks += 1,
                 Step::TooLong => {

@@ -129,9 +129,15 @@ impl<'a> Context<'a> {
         Stop::Damaged(self.state.raw_key(key).clone()).into()
     }
 
+    /// Returns the unit's time, for a result that is wrong unless it is the present.
+    pub(crate) fn now(&self) -> PlacementTime {
+        self.state.has_read_clock.set(true);
+        self.state.now
+    }
+
     /// Returns the unit's time in milliseconds since 1970.
     pub(crate) fn now_ms(&self) -> i64 {
-        self.unix_ms(self.state.now)
+        self.unix_ms(self.now())
     }
 
     /// Converts a time to milliseconds since 1970.

@@ -4,6 +4,7 @@
 //! a command, and the unit keeps only the versions from before it. The logs therefore grow with the
 //! number of records, and not with the number of commands.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -58,6 +59,8 @@ pub(crate) enum Page {
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) now: PlacementTime,
+    /// Whether the current unit's result depends on `now` being the present, and not just a lower bound.
+    pub(crate) has_read_clock: Cell<bool>,
     pub(crate) page_bytes: usize,
     pub(crate) random: Random,
     /// An upper bound for the encoded size of all changes.
@@ -158,6 +161,7 @@ impl State {
     pub(crate) fn new(now: PlacementTime, seed: u64, page_bytes: usize) -> State {
         State {
             now,
+            has_read_clock: Cell::new(false),
             page_bytes,
             random: Random::new(seed),
             written_bytes: 0,

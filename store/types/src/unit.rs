@@ -101,6 +101,8 @@ pub enum Stop {
     NeedsScript(ScriptId),
     /// The unit needs the result of this search in [`Unit::listings`].
     NeedsListing(Search),
+    /// The unit needs the present time, which the workspace does not know.
+    NeedsTime,
     /// The unit exceeded a part of its [`Budget`].
     Exceeded(Limit),
     /// A record of this raw key is missing or cannot be decoded.

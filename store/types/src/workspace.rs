@@ -20,6 +20,7 @@ pub const PAGE_BYTES: usize = 1024;
 #[derive(Debug)]
 pub struct Workspace {
     state: State,
+    knows_time: bool,
 }
 
 /// Everything that a unit uses besides the workspace.
@@ -64,7 +65,14 @@ impl Workspace {
     pub fn new(now: PlacementTime, seed: u64, page_bytes: usize) -> Workspace {
         Workspace {
             state: State::new(now, seed, page_bytes),
+            knows_time: true,
         }
+    }
+
+    /// Declares that `now` is only a lower bound for the present. Keys then expire late, and a unit that
+    /// sets an expiry or reads the clock stops with [`Stop::NeedsTime`].
+    pub fn forget_time(&mut self) {
+        self.knows_time = false;
     }
 
     /// Runs a unit, which sees the writes of the earlier ones.
@@ -81,8 +89,11 @@ impl Workspace {
             may_block: !unit.is_transaction && unit.commands.len() == 1,
             ..Session::default()
         };
-        let outcome = evaluate(&mut cx, unit);
+        let mut outcome = evaluate(&mut cx, unit);
         let work = cx.meter.work;
+        if self.state.has_read_clock.take() && !self.knows_time {
+            outcome = Err(Stop::NeedsTime.into());
+        }
         let touched = self.state.take_touched();
         if outcome.is_err() {
             self.state.roll_back_unit(savepoint);

@@ -15,8 +15,6 @@ use crate::units::{CALL_BYTES_MAX, CALL_UNITS_MAX};
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Job {
     pub(crate) work: Work,
-    /// An equivalent call that does not need placement's time. It is tried first.
-    pub(crate) legacy: Option<Call>,
     /// The memory used by the words.
     pub(crate) bytes: usize,
 }
@@ -99,19 +97,18 @@ impl Job {
     pub(super) fn new(work: Work, words: &[Bytes]) -> Job {
         Job {
             work,
-            legacy: None,
+
             bytes: memory_of(words),
         }
     }
 
     /// Returns whether the job can share a call with its neighbours.
     pub(crate) fn can_share(&self) -> bool {
-        self.legacy.is_none()
-            && match &self.work {
-                Work::Command(_) | Work::Publish(_) => true,
-                Work::Transaction(it) => it.items.iter().all(|item| item.call().is_none()),
-                Work::Blocking(_) | Work::Watch { .. } => false,
-            }
+        match &self.work {
+            Work::Command(_) | Work::Publish(_) => true,
+            Work::Transaction(it) => it.items.iter().all(|item| item.call().is_none()),
+            Work::Blocking(_) | Work::Watch { .. } => false,
+        }
     }
 
     /// Returns `first`, and a job for each of the leading `later` calls that can share its call. A direct
@@ -134,7 +131,6 @@ impl Job {
                 _ if let Some(command) = direct::command_of(call) => Arc::new(Job {
                     bytes: memory_of(&command.words),
                     work: Work::Command(command),
-                    legacy: None,
                 }),
                 _ => break,
             };

@@ -3,9 +3,7 @@
 use bytes::Bytes;
 use tinykv_types::script::ScriptId;
 
-use super::{
-    Action, Arguments, Call, Command, Plan, Reply, Session, help, integer, is_among, legacy,
-};
+use super::{Action, Arguments, Call, Command, Plan, Reply, Session, help, integer, is_among};
 use crate::library::{ScriptCall, no_script};
 
 /// Plans any of the four commands that run a script. Leaders receive only the script's digest.
@@ -40,7 +38,6 @@ pub(super) fn script(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     let call = match (arguments.subcommand().as_str(), &arguments.words[1..]) {
         ("load", [text]) => {
             check_allowed(session)?;
-            legacy::on_script_load(text, session);
             ScriptCall::Load(text.clone())
         }
         ("exists", ids @ [_, ..]) => {

@@ -61,8 +61,6 @@ pub(crate) enum Mode {
     /// The cluster version is below 6, so there are only strings.
     #[default]
     Legacy,
-    /// The store has not learned placement's time, which units need. Legacy calls are tried first.
-    TimeUnknown,
     /// Commands are direct calls or units.
     Units,
 }
@@ -119,7 +117,7 @@ impl Session {
     pub(crate) fn keyspace(&self) -> Keyspace {
         match self.mode {
             Mode::Legacy => Keyspace::All,
-            Mode::TimeUnknown | Mode::Units => Keyspace::Database(self.database),
+            Mode::Units => Keyspace::Database(self.database),
         }
     }
 }

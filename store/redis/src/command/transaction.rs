@@ -15,7 +15,7 @@ use tinykv_types::commands;
 use super::session::Undo;
 use super::table::Spec;
 use super::{Action, Arguments, Command, Item, Job, Plan, Reply, Session, Transaction, Work};
-use super::{checked_key, is_among, legacy, memory_of, raw_key};
+use super::{checked_key, is_among, memory_of, raw_key};
 
 /// The commands that run immediately inside a transaction instead of being queued.
 pub(super) const IMMEDIATE: [&str; 6] = ["multi", "exec", "discard", "watch", "reset", "quit"];
@@ -203,10 +203,8 @@ pub(super) fn exec(_: &Arguments<'_>, session: &mut Session) -> Plan {
         watched,
         has_run,
     };
-    let legacy = legacy::for_transaction(&transaction, session);
     Ok(Job {
         work: Work::Transaction(transaction),
-        legacy,
         bytes,
     }
     .into())
@@ -258,12 +256,7 @@ pub(super) fn watch(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         }
         seen.bytes = bytes;
     }
-    let legacy = legacy::for_watch(&keys, &watched, session);
-    Ok(Job {
-        legacy,
-        ..Job::new(Work::Watch { keys, watched }, arguments.words)
-    }
-    .into())
+    Ok(Job::new(Work::Watch { keys, watched }, arguments.words).into())
 }
 
 pub(super) fn unwatch(_: &Arguments<'_>, session: &mut Session) -> Plan {

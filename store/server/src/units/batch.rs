@@ -56,6 +56,8 @@ pub(super) enum Step {
     TooLong,
     /// The call needs keys of another region.
     NeedsLocks,
+    /// The first unit needs placement's time, which this store does not know.
+    NeedsTime,
     /// A transaction has locked a key.
     Blocked(Blocker),
     /// The engine failed to read.
@@ -73,6 +75,9 @@ pub(super) trait Records: Source {
 
     /// Returns whether keys of other regions can be read.
     fn spans_regions(&self) -> bool;
+
+    /// Returns whether the batch runs at placement's time, and not just at the last one in the log.
+    fn knows_time(&self) -> bool;
 }
 
 /// The result of a batch.
@@ -149,10 +154,15 @@ impl<'a> Evaluation<'a> {
         seed: u64,
         pace: Pace,
     ) -> Evaluation<'a> {
+        let mut workspace = Workspace::new(now, seed, options.page_bytes);
+        if !records.knows_time() {
+            probe::hit("units_without_time");
+            workspace.forget_time();
+        }
         Evaluation {
             options,
             records,
-            workspace: Workspace::new(now, seed, options.page_bytes),
+            workspace,
             now,
             pace,
             work: 0,
@@ -211,7 +221,9 @@ impl<'a> Evaluation<'a> {
     /// Returns the step of a call that has expired or was executed before.
     fn recall(&mut self, call: &Call) -> Option<Step> {
         let deadline = call.id.deadline;
-        if deadline <= self.now || deadline > self.now.plus_ms(2 * CALL_LIFE_MS) {
+        // Receipts expire by the region's time, so they are safe however far that is behind.
+        let is_too_far = self.records.knows_time() && deadline > self.now.plus_ms(2 * CALL_LIFE_MS);
+        if deadline <= self.now || is_too_far {
             return Some(Step::Answer(Response::WrongDeadline(self.now).encode()));
         }
         let may_have_receipt = call.may_write() && !planted(Mutant::ReceiptUnchecked);
@@ -290,6 +302,7 @@ impl<'a> Evaluation<'a> {
             }
             Stop::NeedsScript(id) => return answer(Response::NeedsScript(id)),
             Stop::NeedsListing(search) => return answer(Response::NeedsListing(search)),
+            Stop::NeedsTime => return Err(Step::NeedsTime),
             Stop::Exceeded(_) if self.pace != Pace::Long => return Err(Step::TooLong),
             Stop::Exceeded(Limit::Work) => {
                 "the command or script exceeds its budget of about 1 s of work"

@@ -18,7 +18,6 @@ use tinykv_types::unit::Unit;
 
 use super::batch::{Batch, Evaluation, Outcome, Pace, Records, Step};
 use super::{UnitOptions, UnitService};
-use crate::raw::keys::time_unknown;
 use crate::serve::Failed;
 use crate::serve::call::Destination;
 use crate::serve::read::First;
@@ -108,9 +107,6 @@ impl UnitService {
         calls: Arc<[Arc<Call>]>,
         pace: Pace,
     ) -> Result<Turn, Failed> {
-        if self.time() == PlacementTime(0) {
-            return Err(time_unknown());
-        }
         let has_script = calls
             .iter()
             .any(|call| call.units.iter().any(Unit::has_script));
@@ -146,7 +142,8 @@ fn evaluate(
         pace
     };
     let reached = view.region_time()?;
-    let now = reached.max(view.now);
+    // Never 0, because unused pages are collected only in regions that have a time.
+    let now = reached.max(view.now).max(PlacementTime(1));
     let mut records = RegionRecords {
         view,
         now,
@@ -269,6 +266,10 @@ impl Records for RegionRecords<'_> {
                 .take()
                 .expect("every failed read leaves its reason"),
         )
+    }
+
+    fn knows_time(&self) -> bool {
+        self.view.now > PlacementTime(0)
     }
 
     fn spans_regions(&self) -> bool {

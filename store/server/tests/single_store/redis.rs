@@ -313,7 +313,7 @@ async fn open_transactions_and_watches_outlast_the_raise_to_version_6() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strings_are_served_without_placements_time() {
+async fn only_expiry_waits_for_placements_time() {
     in_time(async {
         let setting = Setting::new().await;
         setting.placement.0.time_ms.store(0, Ordering::Relaxed);
@@ -326,11 +326,15 @@ async fn strings_are_served_without_placements_time() {
             ("APPEND k 0", "+QUEUED"),
             ("EXEC", "*1 :2"),
             ("DEL k z", ":1"),
+            ("HSET k f v", ":1"),
+            ("HSTRLEN k f", ":1"),
+            ("TTL k", ":-1"),
         ];
         redis.pipeline(&commands).await;
-        redis.send("LPUSH k x\r\n").await;
+        redis.send("EXPIRE k 500\r\n").await;
         redis.setting.placement.pass_time(1_000_000).await;
         redis.expect(":1").await;
+        redis.pipeline(&[("HLEN k", ":1")]).await;
         redis.end().await;
     })
     .await;

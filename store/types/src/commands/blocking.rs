@@ -68,7 +68,7 @@ pub(super) fn timeout(cx: &Context<'_>, word: &[u8]) -> Outcome<u64> {
 pub(super) fn checked_timeout(cx: &Context<'_>, ms: i64) -> Outcome<u64> {
     ensure(ms >= 0, "timeout is negative")?;
     ensure(
-        ms.checked_add(cx.now_ms()).is_some(),
+        ms.checked_add(cx.unix_ms(cx.state.now)).is_some(),
         "timeout is out of range",
     )?;
     Ok(ms.unsigned_abs())

@@ -40,10 +40,11 @@ impl Timing {
 
     /// Converts an argument to a time. Returns `None` on overflow.
     pub(super) fn resolve(self, cx: &Context<'_>, number: i64) -> Option<PlacementTime> {
-        let ms = number.checked_mul(self.unit_ms())?;
+        // A Unix time needs the clock too, because it may have passed.
+        let (ms, now) = (number.checked_mul(self.unit_ms())?, cx.now());
         match self {
             Timing::Seconds | Timing::Millis => ms
-                .checked_add_unsigned(cx.state.now.0)
+                .checked_add_unsigned(now.0)
                 .map(|time| PlacementTime(time.max(0) as u64)),
             _ if ms <= 0 => Some(PlacementTime(0)),
             _ => Some(cx.session.times.to_placement(ms as u64)),
@@ -67,7 +68,7 @@ impl Timing {
     pub(super) fn report(self, cx: &Context<'_>, time: PlacementTime, rounding_ms: i64) -> i64 {
         let ms = match self {
             Timing::Seconds | Timing::Millis => {
-                i64::try_from(time.0.saturating_sub(cx.state.now.0)).unwrap_or(i64::MAX)
+                i64::try_from(time.0.saturating_sub(cx.now().0)).unwrap_or(i64::MAX)
             }
             _ => cx.unix_ms(time),
         };

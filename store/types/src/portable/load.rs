@@ -43,7 +43,7 @@ pub(super) fn compare(cx: &mut Context<'_>, word: &Bytes, chunk: &Chunk) -> Outc
     if cx.kind(key)? != Some(chunk.kind) || cx.expiry(key)? != chunk.expires_at {
         return Ok(Answer::Different);
     }
-    let (target, at) = (Target::open(cx, word, chunk.kind)?, cx.state.now);
+    let (target, at) = (Target::open(cx, word, chunk.kind)?, cx.now());
     for (position, element) in (chunk.offset..chunk.end()).zip(&chunk.elements) {
         if !element.is_expired(at) && target.find(cx, position, element)?.as_ref() != Some(element)
         {
@@ -62,7 +62,7 @@ pub(super) fn load(
     chunk: &Chunk,
     existing: Existing,
 ) -> Outcome<Answer> {
-    let (key, now) = (cx.key(word)?, cx.state.now);
+    let (key, now) = (cx.key(word)?, cx.now());
     match existing {
         _ if chunk.expires_at.is_some_and(|time| time <= now) => return Ok(Answer::Loaded),
         Existing::Kept if chunk.offset == 0 && cx.exists(key)? => return Ok(Answer::Different),

@@ -176,7 +176,7 @@ fn chunk(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome<Chunk> {
 fn times(cx: &Context<'_>, words: &[Bytes]) -> Outcome<Times> {
     Ok(match number(&words[2])? {
         0 => Times::default(),
-        wall_ms => Times::new(cx.state.now, wall_ms),
+        wall_ms => Times::new(cx.now(), wall_ms),
     })
 }
 

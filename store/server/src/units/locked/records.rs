@@ -27,6 +27,8 @@ use crate::units::batch::{Records, Step};
 pub(super) struct Held {
     /// The time at which the units run.
     pub(super) time: PlacementTime,
+    /// Whether that is placement's time, and not just the last one in the regions' logs.
+    pub(super) knows_time: bool,
     pub(super) keys: BTreeMap<Bytes, HeldKey>,
 }
 
@@ -133,6 +135,10 @@ impl Records for LockedRecords {
     fn take_obstacle(&mut self) -> Option<Step> {
         assert!(!self.misses.is_empty(), "only a miss fails a read");
         None
+    }
+
+    fn knows_time(&self) -> bool {
+        self.held.knows_time
     }
 
     fn spans_regions(&self) -> bool {

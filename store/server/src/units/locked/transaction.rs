@@ -41,6 +41,9 @@ const EXACT_FETCHES: u32 = 12;
 /// Maximum number of concurrent fetches.
 const FETCHES_AT_ONCE: usize = 8;
 
+/// Maximum difference between the clocks of two stores that know placement's time.
+const CLOCK_DIFFERENCE_MS_MAX: u64 = 1_000;
+
 /// Number of rounds of late keys that always advance the transaction's time.
 const TIMED_ROUNDS: u32 = 3;
 
@@ -113,6 +116,7 @@ impl Transaction {
 
     pub(super) async fn open(&mut self, primary: Bytes) -> Result<(), Abort> {
         let nonce = self.participants.platform.env().random_u64();
+        let own_time = self.raw.time();
         let Answer::Locked { owner, time, .. } = self
             .participants
             .call(Locking::Open { nonce, primary })
@@ -122,6 +126,9 @@ impl Transaction {
         };
         self.raw.coordinated.lock().insert(owner.clone());
         self.owner = Some(owner);
+        // The record's leader may be another store by now, which lacks the time.
+        Arc::make_mut(&mut self.held).knows_time =
+            own_time > PlacementTime(0) && time.plus_ms(CLOCK_DIFFERENCE_MS_MAX) >= own_time;
         self.advance(time);
         Ok(())
     }
