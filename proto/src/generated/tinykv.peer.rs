@@ -62,6 +62,9 @@ pub struct Heartbeat {
     /// With `request`, the entries that the sender's leaders have committed since the last one.
     #[prost(message, repeated, tag = "6")]
     pub commits: ::prost::alloc::vec::Vec<Commit>,
+    /// Placement's time as the sender has kept it, in milliseconds; 0 if it does not know it.
+    #[prost(uint64, tag = "7")]
+    pub time_ms: u64,
 }
 /// A committed entry of a Raft group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

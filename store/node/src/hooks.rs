@@ -1,5 +1,7 @@
 //! Callbacks by which a process learns of its node's events.
 
+use std::time::Duration;
+
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Observed, RegionChange};
 
@@ -22,6 +24,14 @@ pub trait Hooks: Send + Sync + 'static {
     fn uses_support(&self) -> bool {
         false
     }
+
+    /// Returns placement's time at the monotonic time `now`, in milliseconds, or 0 if it is unknown.
+    fn time_ms(&self, _now: Duration) -> u64 {
+        0
+    }
+
+    /// Called with the [`Hooks::time_ms`] in another process's heartbeat.
+    fn heard_time(&self, _time_ms: u64, _now: Duration) {}
 
     /// Called when a replica is found to be damaged and stops participating in its group.
     fn damaged(&self, _group: GroupId, _peer: PeerId) {}

@@ -264,7 +264,7 @@ impl<S: StateMachine> Common<S> {
         let metrics = NodeMetrics::default();
         let transport = Transport::new(
             (identity, parts.dir.record().starts()),
-            Arc::clone(&parts.resolver),
+            (Arc::clone(&parts.resolver), Arc::clone(&parts.hooks)),
             (Arc::<Shards<S>>::clone(&shards), parts.options.shards),
             Tasks::new(parts.runtime.clone(), parts.fatal.clone()),
             metrics.clone(),

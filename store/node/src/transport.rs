@@ -55,6 +55,7 @@ use tinykv_replica::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
+use crate::hooks::Hooks;
 use crate::metrics::NodeMetrics;
 use queue::PeerQueue;
 use snapshot::Pace;
@@ -170,6 +171,7 @@ struct Shared {
     starts: Starts,
     resolver: Arc<dyn Resolver>,
     sink: Arc<dyn Sink>,
+    hooks: Arc<dyn Hooks>,
     roster: Roster,
     tasks: Tasks,
     stop: CancellationToken,
@@ -208,7 +210,7 @@ impl Shared {
 impl Transport {
     pub(crate) fn new(
         (identity, starts): (Identity, Starts),
-        resolver: Arc<dyn Resolver>,
+        (resolver, hooks): (Arc<dyn Resolver>, Arc<dyn Hooks>),
         (sink, shards): (Arc<dyn Sink>, usize),
         tasks: Tasks,
         metrics: NodeMetrics,
@@ -222,6 +224,7 @@ impl Transport {
                 starts,
                 resolver,
                 sink,
+                hooks,
                 roster: Roster::default(),
                 tasks,
                 stop: CancellationToken::new(),

@@ -227,7 +227,7 @@ impl Store {
             leaders: Arc::clone(&leaders),
             tasks: tasks.clone(),
         };
-        let shared = (Arc::clone(&cluster), stop.clone(), fatal.clone());
+        let shared = (&*hooks, stop.clone(), fatal.clone());
         let context = store_context(platform(&reporters), &settings, shared);
         let context = RegionsContext::new(context, Arc::clone(&hooks.changed_regions));
         let serving = Stop::new();
@@ -294,6 +294,9 @@ impl Store {
 
     /// Bootstraps the cluster if necessary, registers the store, and starts the background tasks.
     async fn join(&self, card: &metapb::Store, stop: &Stop) -> Result<(), Failure> {
+        for (name, task) in self.services.local_tasks(&self.context) {
+            self.reporters.spawn_lasting(name, task);
+        }
         let node = self.node.handle();
         let founded = join::found(
             &self.placement,
@@ -342,15 +345,15 @@ impl Store {
 fn store_context(
     platform: NodePlatform,
     settings: &Settings,
-    (cluster, stop, fatal): (Arc<ClusterState>, Stop, Fatal),
+    (hooks, stop, fatal): (&StoreHooks, Stop, Fatal),
 ) -> StoreContext {
     StoreContext {
         store: StoreId(platform.node.identity().member_id),
         platform: Arc::new(platform),
         data_dir: settings.data_dir.clone(),
         intervals: Intervals::default(),
-        clock: Arc::default(),
-        cluster,
+        clock: Arc::clone(&hooks.clock),
+        cluster: Arc::clone(&hooks.cluster),
         long_reads: Arc::default(),
         feeds: Arc::default(),
         stop,

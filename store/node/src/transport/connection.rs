@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::outgoing::{self, Offer};
 use super::queue::{Load, PeerQueue};
 use super::{
-    CONTROL_LANE, Destination, GRPC_BYTES_MAX, Reach, Shared, Transport, WIRE_VERSION, codec, watch,
+    CONTROL_LANE, Destination, GRPC_BYTES_MAX, Reach, Shared, Transport, WIRE_VERSION, codec,
 };
 
 /// Duration of a connection after which the next failure is logged and retried quickly.
@@ -234,8 +234,7 @@ async fn stream(
                 heartbeats,
                 messages,
             } = queue.take().await;
-            let heartbeats = heartbeats.into_iter().map(watch::heartbeat_to_proto);
-            next = heartbeats.map(Kind::Heartbeat).collect();
+            next = heartbeats.into_iter().map(Kind::Heartbeat).collect();
             if !messages.is_empty() {
                 next.push(Kind::Frame(seal(codec::encode_messages(&messages))));
             }

@@ -7,13 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::BytesMut;
 use parking_lot::{Mutex, MutexGuard};
 use tinykv_env::Env;
-use tinykv_replica::{Heartbeat, PeerMessage, StoreId};
+use tinykv_proto::peer::Heartbeat;
+use tinykv_replica::{PeerMessage, StoreId};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::backlog::{Backlog, overtake};
 use super::outgoing::Outgoing;
-use super::{CONTROL_LANE, codec, frames, watch};
+use super::{CONTROL_LANE, codec, frames};
 
 /// Maximum number of bytes queued for one store. Further messages are dropped.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
@@ -79,7 +80,7 @@ impl Waiting {
 }
 
 /// The next batch to send.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct Load {
     /// Heartbeats of this process.
     pub(super) heartbeats: Vec<Heartbeat>,
@@ -171,7 +172,7 @@ impl PeerQueue {
             return false;
         }
         for heartbeat in waiting.take_heartbeats() {
-            frames::put_heartbeat(out, &watch::heartbeat_to_proto(heartbeat));
+            frames::put_heartbeat(out, &heartbeat);
         }
         let messages = waiting.take_messages();
         if messages.len() > 0 {

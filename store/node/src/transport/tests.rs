@@ -152,7 +152,7 @@ impl End {
         let sink = Arc::<Heard>::clone(&heard);
         let transport = Transport::new(
             (identity, Starts::default()),
-            Arc::new(at.clone()),
+            (Arc::new(at.clone()), Arc::new(())),
             (sink, 1),
             tasks.clone(),
             NodeMetrics::default(),

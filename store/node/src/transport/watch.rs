@@ -48,6 +48,9 @@ impl Transport {
     pub(super) fn hear(&self, guest: &Guest, heartbeat: peer::Heartbeat) -> Result<(), Refused> {
         is_current(guest)?;
         self.shared.metrics.heartbeats("received").inc();
+        self.shared
+            .hooks
+            .heard_time(heartbeat.time_ms, self.shared.env.now());
         let heartbeat = heartbeat_from_proto(heartbeat);
         self.watch(|liveness, now| liveness.on_heartbeat(guest.store, heartbeat, now));
         Ok(())
@@ -84,7 +87,16 @@ impl Transport {
         for (store, heartbeat) in news.heartbeats {
             self.shared.metrics.heartbeats("sent").inc();
             let queue = self.queue(store, CONTROL_LANE);
-            queue.push_heartbeat(heartbeat);
+            // One that waits for a connection would bring an outdated time.
+            let time_ms = if queue.is_connected() {
+                self.shared.hooks.time_ms(now)
+            } else {
+                0
+            };
+            queue.push_heartbeat(peer::Heartbeat {
+                time_ms,
+                ..heartbeat_to_proto(heartbeat)
+            });
             queue.flush();
         }
     }
@@ -141,6 +153,7 @@ pub fn heartbeat_to_proto(heartbeat: Heartbeat) -> peer::Heartbeat {
     };
     peer::Heartbeat {
         boot: heartbeat.boot,
+        time_ms: 0,
         seq: heartbeat.seq,
         is_call: heartbeat.is_call,
         request: heartbeat.request.map(request),

@@ -4,6 +4,8 @@
 //! unreachable, the time advances with the monotonic clock. It never goes backwards and never
 //! stops: if the extrapolated time is ahead of placement's, it runs a tenth slower until both
 //! agree. Wall clocks are not used (C3).
+//!
+//! A store that starts while placement is down takes the time from any store that has kept it.
 
 use std::time::Duration;
 
@@ -52,6 +54,13 @@ impl PlacementClock {
             at: now,
             ahead: Duration::from_millis(carried.0.saturating_sub(time.0)),
         });
+    }
+
+    /// Records the time that another store has kept, unless this one knows it already.
+    pub fn inherit(&self, time: PlacementTime, now: Duration) {
+        if self.at(now) == PlacementTime(0) {
+            self.observe(time, now);
+        }
     }
 
     /// Returns the placement time at `now`, or zero if it is not yet known.

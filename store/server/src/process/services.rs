@@ -65,6 +65,18 @@ impl Services {
         call::answer(self.as_ref(), call)
     }
 
+    /// Returns the named background tasks that need no placement, and so begin before the registration.
+    pub fn local_tasks(
+        &self,
+        context: &StoreContext,
+    ) -> [(&'static str, PlatformFuture<'static, ()>); 2] {
+        let sweeps = sweeper::run(context.clone(), Arc::clone(&self.raw.coordinated));
+        [
+            ("raw locks", Box::pin(sweeps)),
+            ("pages", Box::pin(garbage::run(context.clone()))),
+        ]
+    }
+
     /// Returns the named background tasks of a registered store. Each runs until the store stops.
     /// Regions are split when they reach `split_size` bytes or their load exceeds `by_load`.
     pub fn tasks(
@@ -72,10 +84,9 @@ impl Services {
         context: &RegionsContext,
         split_size: u64,
         by_load: Thresholds,
-    ) -> [(&'static str, PlatformFuture<'static, ()>); 10] {
+    ) -> [(&'static str, PlatformFuture<'static, ()>); 8] {
         let shared = || StoreContext::clone(context);
         let heartbeats = store::run(context.clone(), split_size, by_load);
-        let coordinated = Arc::clone(&self.raw.coordinated);
         let upkeep = feed::upkeep::run(shared(), self.feeds.clone());
         let deadlocks = deadlocks::run(shared(), self.mvcc.clone());
         [
@@ -83,8 +94,6 @@ impl Services {
             ("heartbeats", Box::pin(heartbeats)),
             ("regions", Box::pin(regions::run(context.clone()))),
             ("history", Box::pin(gc::run(shared()))),
-            ("raw locks", Box::pin(sweeper::run(shared(), coordinated))),
-            ("pages", Box::pin(garbage::run(shared()))),
             ("deadlocks", Box::pin(deadlocks)),
             ("sizes", Box::pin(sizes::run(context.clone(), split_size))),
             ("journals", Box::pin(upkeep)),

@@ -238,6 +238,9 @@ async fn join(
         address: address(reporting.store),
         ..metapb::Store::default()
     };
+    for (name, task) in services.local_tasks(reporting) {
+        reporting.platform.spawn(name, task);
+    }
     if reporting.register(&card).await? {
         if log_was_damaged {
             reporting.announce_new_peers().await?;

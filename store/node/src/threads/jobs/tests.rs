@@ -76,7 +76,7 @@ impl Bench {
         let pool = Pool::start(&threads, 1, Changes::default()).expect("a thread");
         let transport = Transport::new(
             (dir.identity().expect("established"), dir.record().starts()),
-            Arc::new(Alone),
+            (Arc::new(Alone), Arc::new(())),
             (Arc::new(Alone), 1),
             Tasks::new(Handle::current(), fatal.clone()),
             NodeMetrics::default(),
