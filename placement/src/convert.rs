@@ -4,6 +4,7 @@
 
 mod feeds;
 mod ids;
+mod network;
 mod operators;
 mod remains;
 
@@ -26,6 +27,7 @@ use crate::view::{
 pub use feeds::feed_settings_to_proto;
 pub(crate) use feeds::feed_stats_to_proto;
 pub use ids::{split_ids_to_proto, timestamp_to_proto};
+pub(crate) use network::network_to_proto;
 pub use operators::manual_from_proto;
 pub use remains::{remains_from_proto, removed_to_proto};
 
@@ -182,6 +184,7 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
             bytes_per_s: heartbeat.region_split_flow,
         },
         snapshot_bytes: heartbeat.snapshot_bytes,
+        network: heartbeat.network.as_ref().map(network::network_from_proto),
         unreached: unreached(&heartbeat.unreachable_stores),
         feeds: heartbeat.feeds.as_ref().map(feeds::feed_stats_from_proto),
     }
@@ -254,6 +257,8 @@ pub fn report_from_proto(request: &pdpb::RegionHeartbeatRequest) -> Result<Regio
         stats: RegionStats {
             size_bytes: request.approximate_size,
             keys: request.approximate_keys,
+            lag: (request.lag_bytes > 0)
+                .then_some((StoreId(request.lagging_store), request.lag_bytes)),
             counted: counted(request),
             indivisible: match request.split_refusal() {
                 pdpb::SplitRefusal::NotRefused => None,

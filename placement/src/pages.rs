@@ -22,8 +22,9 @@ use tinykv_tls::Credentials;
 
 use crate::leader_loop::LeaderLoop;
 use crate::machine::Machine;
-use crate::service::{Service, count_complete, count_stores};
-use crate::state::StoreRecord;
+use crate::schedule::ClusterModel;
+use crate::service::{Service, count_complete, count_stores, lag_bytes, refused_stores, zones};
+use crate::state::{Settings, StoreRecord};
 use crate::view::StoreState;
 
 /// Maximum number of full stores that `/health` lists.
@@ -154,6 +155,11 @@ impl Collector for Figures {
                 down,
             ),
             (
+                "tinykv_placement_stores_refused",
+                "Stores whose registration was refused in the last ten minutes.",
+                refused_stores(&coordinator, now).len(),
+            ),
+            (
                 "tinykv_placement_operators",
                 "Running operators.",
                 view.operators.len(),
@@ -183,6 +189,37 @@ impl Collector for Figures {
             u64::from(!backups.url.is_empty() && !backups.error.is_empty()),
         )?;
 
-        Ok(())
+        encode_network(&mut encoder, view, settings)
     }
+}
+
+fn encode_network(
+    encoder: &mut DescriptorEncoder<'_>,
+    view: &ClusterModel,
+    settings: &Settings,
+) -> Result<(), std::fmt::Error> {
+    let lags = lag_bytes(view)
+        .into_iter()
+        .map(|(store, bytes)| (store.to_string(), bytes as f64));
+    scrape::labelled_gauge(
+        encoder,
+        (
+            "tinykv_placement_lag_bytes",
+            "Committed log that a store's replicas lack.",
+        ),
+        "store",
+        lags,
+    )?;
+    let zones = zones(view, settings)
+        .into_iter()
+        .map(|it| (it.name, it.majorities as f64));
+    scrape::labelled_gauge(
+        encoder,
+        (
+            "tinykv_placement_zone_majorities",
+            "Regions that stop if a zone is lost.",
+        ),
+        "zone",
+        zones,
+    )
 }

@@ -30,6 +30,7 @@ mod splits;
 mod stores;
 mod tso;
 mod versions;
+mod zones;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -50,7 +51,9 @@ use crate::monitor::Monitor;
 use crate::state::Refusal;
 use client_kind::ClientKinds;
 
+pub(crate) use explain::refused_stores;
 pub(crate) use overview::{count_complete, count_stores};
+pub(crate) use zones::{lag_bytes, zones};
 
 /// A stream of responses.
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;

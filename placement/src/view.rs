@@ -27,7 +27,7 @@ pub use allowance::Allowance;
 pub use flow::{Amount, Counted, Flow};
 pub use reach::{Reach, Unreached};
 pub use regions::{Indivisible, RegionReport, RegionStats, RegionView, StaleTerm};
-pub use stores::{FeedStats, SplitThresholds, StoreState, StoreStats, StoreView};
+pub use stores::{FeedStats, NetworkStats, SplitThresholds, StoreState, StoreStats, StoreView};
 
 /// Time for which the rules skip a region after a manual operator ends, unless one of its voters is
 /// unhealthy.

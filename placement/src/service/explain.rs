@@ -1,10 +1,12 @@
 //! The `Explain` RPC: the current state of a region or a store, and the decisions that led to it.
 
 use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tinykv_proto::explain::{Candidate, Decision, Explanation, Input, RuleStatus};
 use tinykv_proto::pdpb::ErrorType;
+use tinykv_proto::placement::RefusedStore;
 use tinykv_proto::placement::explain_request::Subject;
 use tinykv_proto::placement::{ExplainRequest, ExplainResponse};
 use tinykv_raft::GroupId;
@@ -15,6 +17,12 @@ use super::{Service, failure, millis};
 use crate::coordinator::{CancelRefusal, Coordinator, Refused};
 use crate::schedule::{Cluster, Operator, Reason, Rule, Scores};
 use crate::state::{Command, Refusal};
+
+/// The kind of a refused registration of a store.
+pub(super) const REGISTER: &str = "register";
+
+/// Time for which the overview lists such a refusal.
+const REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(600);
 
 impl Service {
     pub(super) async fn explanation(
@@ -88,19 +96,38 @@ impl Service {
             Command::EvictLeaders { store } => ("evict-leader", store),
             Command::SetLabels { store, .. } => ("label", store),
             Command::ForgetStore { store } => ("remove-tombstone", store),
+            Command::PutStore(store) | Command::StartStore { store, .. }
+                if *refusal != Refusal::NotBootstrapped =>
+            {
+                (REGISTER, &store.id)
+            }
             _ => return,
         };
+        self.note_refused_store(kind, *store, refusal.to_string());
+    }
+
+    pub(super) fn note_refused_store(&self, kind: &'static str, store: StoreId, sentence: String) {
         if let Some(leadership) = self.leadership() {
-            leadership.change(|it| {
-                it.refuse(
-                    kind,
-                    (None, vec![*store]),
-                    refusal.to_string(),
-                    self.group().now(),
-                )
-            });
+            let now = self.group().now();
+            leadership.change(|it| it.refuse(kind, (None, vec![store]), sentence, now));
         }
     }
+}
+
+/// Returns the latest recent refusal of each store's registration.
+pub(crate) fn refused_stores(coordinator: &Coordinator, now: Duration) -> Vec<RefusedStore> {
+    let recent = coordinator
+        .refusals()
+        .filter(|it| it.kind == REGISTER && now < it.at + REFUSAL_SHOWN_FOR);
+    let latest: BTreeMap<_, _> = recent
+        .filter_map(|it| Some((it.stores.first()?.0, it)))
+        .collect();
+    let shown = latest.into_iter().map(|(store_id, it)| RefusedStore {
+        store_id,
+        reason: it.sentence.clone(),
+        age_ms: millis(now.saturating_sub(it.at)),
+    });
+    shown.collect()
 }
 
 /// Returns the decisions about `subject`, oldest first.

@@ -8,10 +8,12 @@ use tinykv_proto::placement;
 use tonic::{Request, Response, Status};
 
 use super::audit::audited;
+use super::explain::refused_stores;
 use super::operators::list_running;
-use super::{Service, millis, respond};
+use super::{Service, lag_bytes, millis, respond, zones};
 use crate::convert::{
-    down_to_proto, feed_stats_to_proto, pending_to_proto, region_to_proto, store_to_proto,
+    down_to_proto, feed_stats_to_proto, network_to_proto, pending_to_proto, region_to_proto,
+    store_to_proto,
 };
 use crate::monitor::Monitor;
 use crate::readiness::Readiness;
@@ -66,6 +68,8 @@ impl placement::placement_server::Placement for Service {
                 .values()
                 .filter(|it| cluster.lacks_majority(it))
                 .count() as u64,
+            zones: zones(view, state.settings()),
+            refused_stores: refused_stores(&coordinator, now),
             operators: list_running(view, now),
             cluster_version: state.cluster_version(),
             cluster_version_possible,
@@ -238,6 +242,7 @@ fn list_stores(
     now: Duration,
 ) -> Vec<placement::StoreStatus> {
     let (counts, settings) = (view.counts(), persisted.settings());
+    let lags = lag_bytes(view);
     view.stores
         .iter()
         .map(|(id, store)| {
@@ -267,6 +272,13 @@ fn list_stores(
                 disk_bytes: store.stats.disk_bytes,
                 maintenance_failure: store.stats.maintenance_failure.clone(),
                 feeds: feeds.map(feed_stats_to_proto),
+                network: store
+                    .stats
+                    .network
+                    .as_ref()
+                    .filter(|_| is_heard)
+                    .map(network_to_proto),
+                lag_bytes: lags[id],
                 is_needed: persisted.is_needed(*id),
                 slow_score: store.stats.slow_score,
                 additions_max: store.allowance.additions_max(settings),

@@ -7,6 +7,7 @@ use tinykv_proto::pdpb;
 use tinykv_replica::{Region, StoreId};
 use tonic::Status;
 
+use super::explain::REGISTER;
 use super::{Service, failure, refusal, unavailable};
 use crate::convert::{
     feed_settings_to_proto, node_state, region_from_proto, remains_from_proto, removed_to_proto,
@@ -89,7 +90,10 @@ impl Service {
             .map_err(Status::invalid_argument)?;
         let knowledge = Knowledge::told(message.cluster_version_max, 0);
         let header = match self.why_outdated(store.id, knowledge) {
-            Some(why) => failure(header, pdpb::ErrorType::Unknown, why),
+            Some(why) => {
+                self.note_refused_store(REGISTER, store.id, why.clone());
+                failure(header, pdpb::ErrorType::Unknown, why)
+            }
             None => {
                 let starts = Starts::from_proto(&message.starts);
                 let command = self.group().state().read().start_store(store, starts);

@@ -45,6 +45,8 @@ pub struct RegionStats {
     pub counted: Option<Counted>,
     /// The reason why the leader has just refused to split the region in the middle, if it has.
     pub indivisible: Option<Indivisible>,
+    /// The store of the peer that lacks the most committed log, with the approximate bytes.
+    pub lag: Option<(StoreId, u64)>,
 }
 
 /// The reason why a region cannot be split in the middle. `Display` gives one sentence.

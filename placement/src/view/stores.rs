@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use tinykv_raft::{GroupId, PeerId};
+use tinykv_replica::StoreId;
 
 use super::ClusterView;
 use super::allowance::Allowance;
@@ -101,6 +102,8 @@ pub struct StoreStats {
     pub feeds: Option<FeedStats>,
     /// The bytes of snapshots that the store has sent and received since it started.
     pub snapshot_bytes: u64,
+    /// The store's links and readiness, if it reports them.
+    pub network: Option<NetworkStats>,
 }
 
 impl StoreStats {
@@ -108,6 +111,19 @@ impl StoreStats {
     pub fn cannot_write(&self) -> bool {
         self.is_out_of_space || self.stalled_ms.is_some()
     }
+}
+
+/// A store's view of the network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NetworkStats {
+    /// The round-trip time to each store that answers its pings, in microseconds.
+    pub round_trips_us: BTreeMap<StoreId, u64>,
+    /// The addresses that it reaches only through another process.
+    pub relayed: Vec<String>,
+    /// The campaigns of its replicas for a missing leader since it started.
+    pub elections: u64,
+    /// The reason why it is not ready; empty if it is ready.
+    pub not_ready: String,
 }
 
 /// The change feeds of the regions that a store leads.

@@ -733,6 +733,9 @@ pub struct StoreHeartbeatRequest {
     /// The bytes of snapshots that the store has sent and received since it started.
     #[prost(uint64, tag = "1016")]
     pub snapshot_bytes: u64,
+    /// The store's links and readiness. Older releases send none.
+    #[prost(message, optional, tag = "1017")]
+    pub network: ::core::option::Option<NetworkStats>,
 }
 /// TinyKV: the change feeds of the regions that a store leads.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -889,6 +892,12 @@ pub struct RegionHeartbeatRequest {
     /// once.
     #[prost(enumeration = "SplitRefusal", tag = "1001")]
     pub split_refusal: i32,
+    /// The store of the pending peer that lacks the most committed log; 0 if no peer is pending.
+    #[prost(uint64, tag = "1002")]
+    pub lagging_store: u64,
+    /// The approximate bytes that this peer lacks.
+    #[prost(uint64, tag = "1003")]
+    pub lag_bytes: u64,
 }
 /// An order to a region's leader; at most one order field is set. An error in the header means that
 /// the heartbeat of `region_id` was rejected.
@@ -1054,6 +1063,32 @@ pub struct GetOperatorResponse {
     /// The kind of operator.
     #[prost(bytes = "bytes", tag = "5")]
     pub kind: ::prost::bytes::Bytes,
+}
+/// A store's view of the network.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NetworkStats {
+    /// The stores that have answered its pings in the last seconds.
+    #[prost(message, repeated, tag = "1")]
+    pub links: ::prost::alloc::vec::Vec<Link>,
+    /// The addresses that it reaches only through another process.
+    #[prost(string, repeated, tag = "2")]
+    pub relayed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The campaigns of its replicas since it started, without those for transfers and splits.
+    #[prost(uint64, tag = "3")]
+    pub elections: u64,
+    /// The reason why it is not ready; empty if it is ready.
+    #[prost(string, tag = "4")]
+    pub not_ready: ::prost::alloc::string::String,
+}
+/// A working link to another store.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Link {
+    /// The other store.
+    #[prost(uint64, tag = "1")]
+    pub store_id: u64,
+    /// The recent round-trip time, in microseconds.
+    #[prost(uint64, tag = "2")]
+    pub round_trip_us: u64,
 }
 /// The reason placement rejected a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

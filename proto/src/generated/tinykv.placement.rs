@@ -661,6 +661,12 @@ pub struct OverviewResponse {
     /// Number of regions with at most half of their voters on stores that send heartbeats.
     #[prost(uint64, tag = "14")]
     pub regions_without_majority: u64,
+    /// The locations of the stores, by the broadest label in which they differ.
+    #[prost(message, repeated, tag = "15")]
+    pub zones: ::prost::alloc::vec::Vec<Zone>,
+    /// The latest refused registration of each store in the last ten minutes.
+    #[prost(message, repeated, tag = "16")]
+    pub refused_stores: ::prost::alloc::vec::Vec<RefusedStore>,
 }
 /// The cluster's configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -745,6 +751,12 @@ pub struct StoreStatus {
     /// The change feeds of the regions that the store leads; absent if it has none or is silent.
     #[prost(message, optional, tag = "21")]
     pub feeds: ::core::option::Option<super::super::pdpb::FeedStats>,
+    /// Its links and readiness, unless it is silent.
+    #[prost(message, optional, tag = "22")]
+    pub network: ::core::option::Option<super::super::pdpb::NetworkStats>,
+    /// The approximate bytes of committed log that its replicas lack.
+    #[prost(uint64, tag = "23")]
+    pub lag_bytes: u64,
 }
 /// The status of a region.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -987,6 +999,32 @@ pub struct DashboardResponse {
     /// Further samples are ready.
     #[prost(bool, tag = "3")]
     pub has_more: bool,
+}
+/// The stores that share the value of a location label.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Zone {
+    /// The label, as in `zone=a`.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The stores with that label.
+    #[prost(uint64, repeated, tag = "2")]
+    pub stores: ::prost::alloc::vec::Vec<u64>,
+    /// The number of replicated regions that have a majority of their voters here.
+    #[prost(uint64, tag = "3")]
+    pub majorities: u64,
+}
+/// A registration that placement has refused.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RefusedStore {
+    /// The id that the process named.
+    #[prost(uint64, tag = "1")]
+    pub store_id: u64,
+    /// One sentence.
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+    /// The time since the refusal, in milliseconds.
+    #[prost(uint64, tag = "3")]
+    pub age_ms: u64,
 }
 /// The action of a drain request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]

@@ -33,6 +33,9 @@ const RELAY_AFTER: Duration = Duration::from_millis(500);
 /// The lead of each direct attempt, by which a repaired link is preferred.
 const HEAD_START: Duration = Duration::from_millis(50);
 
+/// Time for which an address is reported as relayed. A connection in use is replaced sooner.
+const REPORTED_FOR: Duration = Duration::from_secs(15);
+
 /// Maximum number of relays that one attempt asks.
 const RELAYS_MAX: usize = 3;
 
@@ -60,6 +63,8 @@ struct State {
     groups: BTreeMap<RelayGroup, Vec<String>>,
     /// For each listed address without a direct connection, the time from which relays are tried.
     due: BTreeMap<String, Instant>,
+    /// The time of the last relayed connection to some of those addresses.
+    relayed: BTreeMap<String, Instant>,
     /// The number of attempts, so that each begins with another relay.
     attempts: usize,
 }
@@ -82,7 +87,16 @@ impl Relays {
     }
 
     fn reset(&self, address: &str) {
-        self.0.lock().due.remove(address);
+        let mut state = self.0.lock();
+        state.due.remove(address);
+        state.relayed.remove(address);
+    }
+
+    fn on_relayed(&self, address: &str) {
+        self.0
+            .lock()
+            .relayed
+            .insert(address.to_owned(), Instant::now());
     }
 }
 
@@ -106,6 +120,16 @@ impl Credentials {
         }
     }
 
+    /// Returns the addresses that were recently reached only through a relay.
+    #[doc(hidden)]
+    pub fn relayed(&self) -> Vec<String> {
+        let Some(mut state) = self.relays.as_ref().map(|it| it.0.lock()) else {
+            return Vec::new();
+        };
+        state.relayed.retain(|_, at| at.elapsed() < REPORTED_FOR);
+        state.relayed.keys().cloned().collect()
+    }
+
     /// Connects directly or through a relay, and returns whether it was the latter. The error is that
     /// of the direct attempt.
     pub(crate) async fn open_or_relay(&self, address: &str) -> io::Result<(Stream, bool)> {
@@ -123,7 +147,9 @@ impl Credentials {
             let first = select_ok(attempts)
                 .await
                 .inspect_err(|_| known.reset(address));
-            first.map(|(stream, _)| (stream, true))
+            first
+                .inspect(|_| known.on_relayed(address))
+                .map(|(stream, _)| (stream, true))
         });
         tokio::select! {
             biased;

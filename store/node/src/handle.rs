@@ -62,6 +62,8 @@ pub struct NodeFigures {
     pub hibernating: usize,
     /// Bytes of snapshots sent and received.
     pub snapshot_bytes: u64,
+    /// Campaigns of local replicas whose leader was missing.
+    pub elections: u64,
 }
 
 /// A handle through which services use a running node. Cheap to clone. It stays valid after the
@@ -312,6 +314,11 @@ impl<S: StateMachine> NodeHandle<S> {
         self.inner.readiness.lock().clone()
     }
 
+    /// Returns the round-trip time to each store that answers pings.
+    pub fn round_trips(&self) -> Vec<(StoreId, Duration)> {
+        self.inner.transport.round_trips()
+    }
+
     /// Subscribes to the number of hibernating groups, which need neither ticks nor messages.
     pub fn hibernating(&self) -> watch::Receiver<usize> {
         self.inner.hibernating.subscribe()
@@ -370,6 +377,7 @@ impl<S: StateMachine> NodeHandle<S> {
             transport_dropped: self.inner.transport.dropped(),
             transport_sent: self.inner.transport.sent(),
             snapshot_bytes: self.inner.transport.snapshot_bytes(),
+            elections: self.inner.metrics.elections.get(),
             hibernating: *self.inner.hibernating.borrow(),
         }
     }

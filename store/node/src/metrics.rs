@@ -35,6 +35,8 @@ pub struct NodeMetrics {
     pub(crate) connections: Labelled,
     /// Connections that were relayed for other processes.
     pub(crate) relayed: Counter,
+    /// Campaigns of local replicas whose leader was missing.
+    pub(crate) elections: Counter,
 }
 
 /// A family of counters with one label.
@@ -53,6 +55,7 @@ impl Default for NodeMetrics {
             heartbeats: Family::default(),
             connections: Family::default(),
             relayed: Counter::default(),
+            elections: Counter::default(),
         }
     }
 }

@@ -4,6 +4,7 @@ mod engine;
 mod process;
 
 use std::fmt;
+use std::time::Duration;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
@@ -14,7 +15,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tinykv_process::logging;
-use tinykv_replica::StateMachine;
+use tinykv_replica::{StateMachine, StoreId};
 
 use crate::handle::{NodeFigures, NodeHandle};
 use crate::readiness::Readiness;
@@ -127,6 +128,31 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
         for (name, help, value) in gauges {
             gauge(&mut encoder, name, help, value)?;
         }
+        let seconds = |(peer, time): (StoreId, Duration)| (peer.to_string(), time.as_secs_f64());
+        let round_trips = self.node.round_trips().into_iter().map(seconds);
+        labelled_gauge(
+            &mut encoder,
+            (
+                "tinykv_peer_round_trip_seconds",
+                "Round-trip time to another process",
+            ),
+            "peer",
+            round_trips,
+        )?;
+        let outages = self
+            .node
+            .unreachable()
+            .into_iter()
+            .map(|it| seconds((it.store, it.lasting)));
+        labelled_gauge(
+            &mut encoder,
+            (
+                "tinykv_peer_unreachable_seconds",
+                "Time for which another process has been unreachable",
+            ),
+            "peer",
+            outages,
+        )?;
         encode_counters(&mut encoder, &figures)?;
         engine::encode(&mut encoder, self.node.lsm())
     }
@@ -137,6 +163,11 @@ fn encode_counters(
     figures: &NodeFigures,
 ) -> Result<(), fmt::Error> {
     let counters = [
+        (
+            "elections",
+            "Campaigns of replicas whose leader was missing; transfers and splits do not count",
+            figures.elections,
+        ),
         (
             "snapshot_bytes",
             "Bytes of Raft snapshots sent and received",
@@ -165,6 +196,23 @@ fn encode_counters(
     ];
     for (name, help, value) in counters {
         counter(encoder, name, help, value)?;
+    }
+    Ok(())
+}
+
+/// Encodes a gauge with a value for each value of one label.
+///
+/// # Errors
+/// Fails if the encoder does.
+pub fn labelled_gauge(
+    encoder: &mut DescriptorEncoder<'_>,
+    (name, help): (&str, &str),
+    label: &str,
+    values: impl Iterator<Item = (String, f64)>,
+) -> Result<(), fmt::Error> {
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    for (text, value) in values {
+        ConstGauge::new(value).encode(family.encode_family(&[(label, text)])?)?;
     }
     Ok(())
 }

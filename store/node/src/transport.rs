@@ -48,9 +48,10 @@ use parking_lot::Mutex;
 use tinykv_env::Env;
 use tinykv_process::identity::{Identity, Starts};
 use tinykv_process::spawn::Tasks;
-use tinykv_raft::{EntryId, GroupId};
+use tinykv_raft::{EntryId, GroupId, MessageBody, VoteKind};
 use tinykv_replica::{
-    LivenessConfig, PeerMessage, StoreId, StoreLiveness, SupportChange, SupportRenewal, home_shard,
+    LivenessConfig, PeerBody, PeerMessage, StoreId, StoreLiveness, SupportChange, SupportRenewal,
+    home_shard,
 };
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
@@ -260,7 +261,14 @@ impl Transport {
                 .get_or_insert_with(|| self.queue(store, lane))
                 .push(message)
         };
+        let mut last_campaign = None;
         for message in messages {
+            // The requests of one campaign are adjacent.
+            if is_unplanned_campaign(&message)
+                && last_campaign.replace(message.group) != Some(message.group)
+            {
+                self.shared.metrics.elections.inc();
+            }
             let lane = home_shard(message.group, self.shared.lanes) as u8;
             if let Some(overtaking) = push(lane, message) {
                 push(CONTROL_LANE, overtaking);
@@ -313,6 +321,15 @@ impl Transport {
         self.shared.reach.lock().unreachable(self.shared.env.now())
     }
 
+    /// Returns the round-trip time to each store that answers pings.
+    pub(crate) fn round_trips(&self) -> Vec<(StoreId, Duration)> {
+        let queues = self.shared.queues.lock();
+        let control = queues.values().filter(|it| it.lane() == CONTROL_LANE);
+        control
+            .filter_map(|it| Some((it.store(), it.outgoing().as_ref()?.round_trip()?)))
+            .collect()
+    }
+
     /// Limits the bandwidth of snapshots in each direction.
     pub(crate) fn limit_snapshots(&self, bytes_per_second: u64) {
         self.shared.snapshots_out.set_rate(bytes_per_second);
@@ -346,6 +363,14 @@ impl Transport {
         });
         Arc::clone(queue)
     }
+}
+
+/// Returns whether a message asks for a vote because a leader is missing, and not for a transfer or split.
+fn is_unplanned_campaign(message: &PeerMessage) -> bool {
+    let PeerBody::Raft(raft) = &message.body else {
+        return false;
+    };
+    matches!(&raft.body, MessageBody::VoteRequest(it) if it.kind == VoteKind::Vote && it.token.is_none() && !it.first)
 }
 
 fn lanes_of(store: StoreId) -> RangeInclusive<(StoreId, u8)> {

@@ -209,3 +209,15 @@ fn a_leader_that_is_to_go_hands_over_even_if_it_led_only_later() {
     world.silent_for(3, 6);
     assert_eq!(step(&mut world, NOW), "cancelled", "it is needed now");
 }
+
+#[test]
+fn a_learner_has_time_as_long_as_its_store_receives_snapshots() {
+    let mut world = adding();
+    let store = world.view.stores.get_mut(&StoreId(3)).expect("known");
+    store.transferred_at = NOW + Duration::from_secs(50);
+    assert_eq!(
+        step(&mut world, NOW + Duration::from_secs(110)),
+        "add learner 10001 on 3"
+    );
+    assert_eq!(step(&mut world, NOW + Duration::from_secs(111)), "timeout");
+}

@@ -4,7 +4,7 @@
 //! sender:   DIRECT_MARK, a hello frame, then frames of messages, heartbeats and pings
 //! frame:    length:u32 crc32c:u32 payload        (little-endian; both describe the payload)
 //! payload:  kind:u8, then the messages, or a lane:u8 and a Hello, or a Heartbeat, or nothing
-//! receiver: ACCEPTED, then any number of ALIVE; or at any time REFUSED and a sentence
+//! receiver: ACCEPTED, then any number of ALIVE and PONG; or at any time REFUSED and a sentence
 //! ```
 //!
 //! A payload of messages is that of a frame on the gRPC stream: its kind is the codec's format byte.
@@ -29,6 +29,8 @@ pub(super) const ACCEPTED: u8 = 0xf7;
 pub(super) const ALIVE: u8 = 0xf8;
 /// The receiver closes the connection, for the reason that follows.
 pub(super) const REFUSED: u8 = 0xf9;
+/// The receiver has read a ping on the control lane, which older releases do not open.
+pub(super) const PONG: u8 = 0xfa;
 
 /// The content of a frame whose checksum is correct.
 #[derive(Debug, PartialEq)]

@@ -7,9 +7,9 @@ use std::time::Duration;
 use mio::{Events, Interest, Poll, Token, Waker};
 use tinykv_replica::PeerMessage;
 
-use super::frames::{self, ALIVE, Payload};
+use super::frames::{self, ALIVE, PONG, Payload};
 use super::socket::Socket;
-use super::{Guest, Refused, Transport};
+use super::{CONTROL_LANE, Guest, Refused, Transport};
 
 /// The token of the waker. Connections have higher ones.
 const WAKER: Token = Token(0);
@@ -30,6 +30,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 pub(crate) struct Incoming {
     socket: Socket,
     guest: Guest,
+    lane: u8,
+    /// Whether a ping awaits its pong.
+    is_pinged: bool,
     buffer: Vec<u8>,
     /// The number of bytes in `buffer` that are read but not processed.
     filled: usize,
@@ -150,13 +153,15 @@ impl Listening {
 impl Incoming {
     pub(super) fn new(
         socket: Socket,
-        guest: Guest,
+        (lane, guest): (u8, Guest),
         slot: Box<dyn Send>,
         now: Duration,
     ) -> Incoming {
         Incoming {
             socket,
             guest,
+            lane,
+            is_pinged: false,
             buffer: vec![0; BUFFER_BYTES],
             filled: 0,
             is_readable: false,
@@ -186,9 +191,14 @@ impl Incoming {
             }
         }
         let now = transport.shared.env.now();
-        if bytes > 0 && now >= self.answered_at + ALIVE_INTERVAL {
+        let sign = if std::mem::take(&mut self.is_pinged) {
+            PONG
+        } else {
+            ALIVE
+        };
+        if sign == PONG || (bytes > 0 && now >= self.answered_at + ALIVE_INTERVAL) {
             self.answered_at = now;
-            self.socket.write(&[ALIVE]).map_err(|_| End::Closed)?;
+            self.socket.write(&[sign]).map_err(|_| End::Closed)?;
         }
         Ok(())
     }
@@ -206,7 +216,7 @@ impl Incoming {
             match frames::open(&self.buffer[start..start + len])? {
                 Payload::Messages(payload) => transport.receive(&self.guest, payload, messages)?,
                 Payload::Heartbeat(heartbeat) => transport.hear(&self.guest, heartbeat)?,
-                Payload::Ping => {}
+                Payload::Ping => self.is_pinged = self.lane == CONTROL_LANE,
                 Payload::Hello { .. } => {
                     return Err(Refused::OutOfOrder {
                         expected: "a frame",

@@ -14,9 +14,9 @@ use tinykv_process::connections::DIRECT_MARK;
 use tinykv_proto::peer::Hello;
 use tinykv_tls::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
-use super::frames::{self, ACCEPTED, ALIVE, REFUSED};
+use super::frames::{self, ACCEPTED, ALIVE, PONG, REFUSED};
 use super::queue::PeerQueue;
 
 /// Interval between pings.
@@ -47,6 +47,10 @@ pub(super) struct Outgoing {
     waker: Waker,
     /// The error of a write, until the task reports it.
     failure: Option<io::Error>,
+    /// The time of the oldest ping without a pong.
+    pinged_at: Option<Instant>,
+    /// The shorter of the last two round trips, which hides a single busy moment, and the last one.
+    round_trips: Option<(Duration, Duration)>,
 }
 
 /// Sends the hello on a new connection, and waits for the answer.
@@ -83,6 +87,8 @@ pub(super) async fn keep(queue: &PeerQueue, stream: Stream, ping_timeout: Durati
         written: 0,
         waker,
         failure: None,
+        pinged_at: None,
+        round_trips: None,
     });
     let mut pings = tokio::time::interval(PING_INTERVAL);
     // A pause of this process is no silence of the other.
@@ -104,6 +110,7 @@ pub(super) async fn keep(queue: &PeerQueue, stream: Stream, ping_timeout: Durati
             }
             silent_intervals += 1;
             frames::put_ping(&mut outgoing.buffer);
+            outgoing.pinged_at.get_or_insert_with(Instant::now);
         }
         outgoing.write_from(queue);
         outgoing
@@ -115,6 +122,12 @@ pub(super) async fn keep(queue: &PeerQueue, stream: Stream, ping_timeout: Durati
 }
 
 impl Outgoing {
+    /// Returns the round-trip time, unless a pong is overdue.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        let is_current = self.pinged_at.is_none_or(|at| at.elapsed() < PING_INTERVAL);
+        Some(self.round_trips.filter(|_| is_current)?.0)
+    }
+
     /// Writes the queue's content as far as the socket takes it. Never blocks.
     pub(super) fn write_from(&mut self, queue: &PeerQueue) {
         if self.failure.is_some() {
@@ -157,7 +170,22 @@ impl Outgoing {
         let mut read = ReadBuf::new(&mut bytes);
         ready!(Pin::new(&mut self.stream).poll_read(context, &mut read))
             .map_err(|it| it.to_string())?;
-        let signs = read.filled().iter().take_while(|it| **it == ALIVE).count();
+        let signs = read
+            .filled()
+            .iter()
+            .take_while(|it| [ALIVE, PONG].contains(it))
+            .count();
+        if let Some(at) = self
+            .pinged_at
+            .take_if(|_| read.filled()[..signs].contains(&PONG))
+        {
+            let last = at.elapsed();
+            self.round_trips = Some((
+                self.round_trips
+                    .map_or(last, |(_, before)| before.min(last)),
+                last,
+            ));
+        }
         Poll::Ready(match &read.filled()[signs..] {
             [] if signs > 0 => Ok(()),
             [REFUSED, reason @ ..] => Err(String::from_utf8_lossy(reason).into_owned()),

@@ -110,7 +110,7 @@ impl PeerService {
                 stream.flush().await?;
                 shared.sink.listen(
                     lane,
-                    Incoming::new(Socket::new(stream)?, guest, slot, shared.env.now()),
+                    Incoming::new(Socket::new(stream)?, (lane, guest), slot, shared.env.now()),
                 );
                 Ok(())
             }

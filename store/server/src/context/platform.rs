@@ -139,6 +139,10 @@ pub trait LocalNode {
     fn figures(&self) -> NodeFigures {
         NodeFigures::default()
     }
+    /// Returns the store's links and readiness.
+    fn network(&self) -> Option<pdpb::NetworkStats> {
+        None
+    }
     /// Limits the bandwidth of snapshots.
     fn limit_snapshots(&self, _bytes_per_second: u64) {}
 }

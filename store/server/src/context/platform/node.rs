@@ -16,6 +16,7 @@ use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::{NodeFigures, NodeHandle, Target};
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
+use tinykv_node::readiness::Readiness;
 use tinykv_node::regions::directory::Directory;
 use tinykv_node::transport::Unreachable;
 use tinykv_process::spawn::Tasks;
@@ -154,6 +155,26 @@ impl LocalNode for NodePlatform {
 
     fn figures(&self) -> NodeFigures {
         self.node.figures()
+    }
+
+    fn network(&self) -> Option<pdpb::NetworkStats> {
+        let links = self
+            .node
+            .round_trips()
+            .into_iter()
+            .map(|(store, time)| pdpb::Link {
+                store_id: store.0,
+                round_trip_us: time.as_micros() as u64,
+            });
+        Some(pdpb::NetworkStats {
+            links: links.collect(),
+            relayed: self.placement.credentials().relayed(),
+            elections: self.node.figures().elections,
+            not_ready: match self.node.readiness() {
+                Readiness::Ready => String::new(),
+                unready => unready.to_string(),
+            },
+        })
     }
 
     fn limit_snapshots(&self, bytes_per_second: u64) {

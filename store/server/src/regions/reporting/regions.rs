@@ -342,6 +342,10 @@ fn heartbeat(
             down_seconds: silent.as_secs(),
         })
     });
+    let lag = status
+        .lag
+        .and_then(|(peer, bytes)| Some((region.peer(peer)?.store.0, bytes)));
+    let (lagging_store, lag_bytes) = lag.unwrap_or_default();
     Some(pdpb::RegionHeartbeatRequest {
         region: region_to_proto(region, KeyView::Stored),
         leader: Some(peer_to_proto(leader)),
@@ -351,6 +355,8 @@ fn heartbeat(
             .iter()
             .filter_map(member)
             .collect::<Vec<metapb::Peer>>(),
+        lagging_store,
+        lag_bytes,
         term: status.raft.hard_state.term.0,
         ..pdpb::RegionHeartbeatRequest::default()
     })

@@ -67,6 +67,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             cleared: context.cluster.cleared_here().0,
             read_from_ms: context.long_reads.earliest_ms(now),
             feeds: context.feeds.stats(),
+            network: platform.network(),
             snapshot_bytes: platform.figures().snapshot_bytes,
         };
         let answer = platform.store_heartbeat(heartbeat).await;

@@ -1,0 +1,60 @@
+//! Groups the stores by location, and sums up the lag of their replicas.
+
+use std::collections::BTreeMap;
+
+use tinykv_proto::placement::Zone;
+use tinykv_replica::StoreId;
+
+use crate::schedule::ClusterModel;
+use crate::state::{Settings, StoreLife};
+
+/// Returns the locations by the broadest label in which stores differ; none if they differ in none.
+pub(crate) fn zones(view: &ClusterModel, settings: &Settings) -> Vec<Zone> {
+    let mut levels = settings
+        .location_labels
+        .iter()
+        .map(|level| by_label(view, level.name()));
+    let zones = levels.find(|zones| zones.len() > 1).unwrap_or_default();
+    let zones = zones.into_iter().map(|(name, stores)| {
+        let majorities = view.regions.values().filter(|region| {
+            let here = region
+                .voters()
+                .filter(|it| stores.contains(&it.store.0))
+                .count();
+            here > 1 && 2 * here > region.voters().count()
+        });
+        Zone {
+            name,
+            majorities: majorities.count() as u64,
+            stores,
+        }
+    });
+    zones.collect()
+}
+
+/// Returns the approximate bytes of committed log that the replicas of each store lack.
+pub(crate) fn lag_bytes(view: &ClusterModel) -> BTreeMap<StoreId, u64> {
+    let mut sums: BTreeMap<_, u64> = view.stores.keys().map(|id| (*id, 0)).collect();
+    for (store, bytes) in view.regions.values().filter_map(|it| it.stats.lag) {
+        sums.entry(store)
+            .and_modify(|sum| *sum = sum.saturating_add(bytes));
+    }
+    sums
+}
+
+fn by_label(view: &ClusterModel, key: &str) -> BTreeMap<String, Vec<u64>> {
+    let mut zones = BTreeMap::<_, Vec<_>>::new();
+    for record in view.stores.values().map(|it| &it.record) {
+        if let Some(value) = record
+            .labels
+            .get(key)
+            .filter(|_| record.life != StoreLife::Tombstone)
+        {
+            zones
+                .entry(format!("{key}={value}"))
+                .or_default()
+                .push(record.id.0);
+        }
+    }
+    zones
+}
