@@ -101,6 +101,24 @@ function showOperators({ operators }) {
   }));
 }
 
+function showNetwork({ network }) {
+  if (!network) return;
+  const broken = network.stores.reduce((sum, store) => sum + store.broken_links.length, 0);
+  if (broken) say("connected", `No: ${count(broken, "broken link")}`, "answer warn");
+  else if (network.stores.some((store) => store.elections === null)) say("connected", "Not all of them report", "answer warn");
+  else say("connected", "Yes", "answer");
+  const warnings = [...network.zone_warnings, ...network.link_warnings, ...network.refusals];
+  update(byId("links"), [...warnings.map((text) => tag("li", "warn", text)), ...network.stores.map((store) => {
+    const links = [
+      ...store.broken_links.map((id) => `cannot reach ${id}`),
+      ...Object.entries(store.round_trips_us).map(([id, us]) => `${latency(us)} to ${id}`),
+      store.elections === null ? "no report" : count(store.elections, "election"),
+    ];
+    const lag = tag("span", `state ${store.lag_bytes ? "warn" : "good"}`, `lag ${bytes(store.lag_bytes)}`);
+    return tag("li", "", bar([tag("b", "", `Store ${store.id} `), store.zone ?? ""], lag), tag("p", "quiet", links.join(" · ")));
+  })]);
+}
+
 function showFeeds({ feeds }) {
   byId("feeds").hidden = !feeds;
   if (!feeds) return;
@@ -209,7 +227,7 @@ function connect() {
     say("live", "live", "state good");
     say("cluster", `cluster ${state.cluster_id}`, "quiet");
     document.querySelector("main").className = "";
-    for (const show of [showHealth, showSafety, showDisks, showOperators, showFeeds]) show(state);
+    for (const show of [showHealth, showSafety, showDisks, showOperators, showNetwork, showFeeds]) show(state);
     if (state.samples.length) showCharts();
   });
 }

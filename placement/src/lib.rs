@@ -45,6 +45,7 @@ pub mod ids;
 pub mod machine;
 mod members;
 pub mod membership;
+pub mod network;
 pub mod problems;
 pub mod process;
 pub mod readiness;

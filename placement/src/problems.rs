@@ -1,11 +1,32 @@
 //! Detects cluster problems, for both `tinykv-ctl status` and the dashboard.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use tinykv_proto::placement::{OverviewResponse, StoreStatus};
+
+use crate::network::id_of;
 
 /// Minimum duration of a reported disk stall. A shorter one may be a single slow write, because a
 /// store takes five seconds to consider its disk healthy again.
 const STALL_REPORTED_MS: u64 = 8_000;
+
+/// A link shows that a silent store runs if it is reported this long after the store's last heartbeat.
+const LINK_AGE_MS_MAX: u64 = 4_000;
+
+/// The result of asking a process itself whether it is ready.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Probe {
+    /// The process is ready.
+    Ready,
+    /// The process runs, and gives this reason for not being ready.
+    NotReady(String),
+    /// The process has not answered, with this error.
+    Silent(String),
+}
+
+/// The probes of stores by id. They are more recent than heartbeats, and take another route.
+pub type Probes = BTreeMap<u64, Probe>;
 
 /// A condition that makes a cluster unhealthy.
 #[derive(Clone, Debug, Serialize)]
@@ -39,7 +60,7 @@ impl Problem {
 }
 
 /// Returns all problems found in an overview.
-pub fn of(overview: &OverviewResponse) -> Vec<Problem> {
+pub fn of(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
     let (mut problems, total) = (Vec::new(), overview.regions_total);
     if overview.leader_member_id == 0 {
         problems.push(Problem::new(
@@ -62,12 +83,33 @@ pub fn of(overview: &OverviewResponse) -> Vec<Problem> {
         ));
     }
     let first_of_stores = problems.len();
-    problems.extend(overview.stores.iter().flat_map(of_store));
+    for status in &overview.stores {
+        let probe = probes.get(&id_of(status));
+        let mut own = of_store(status, is_running(status, overview, probe));
+        if own.is_empty() {
+            own.extend(unready(status, probe));
+        }
+        problems.extend(own);
+    }
     if let count @ 1.. = overview.regions_without_majority {
-        let text = format!(
-            "{count} of {total} regions have no majority: start their stores, or recover if those are lost"
-        );
-        problems.push(Problem::new("majority", text, "recover --help"));
+        let may_serve =
+            probes.is_empty() || problems.iter().any(|it| it.id.starts_with("unheard "));
+        // Recovery discards replicas, so placement's view alone is never enough to suggest it.
+        let (text, command) = match may_serve {
+            true => (
+                format!(
+                    "placement hears at most half of the replicas of {count} of {total} regions"
+                ),
+                "doctor",
+            ),
+            false => (
+                format!(
+                    "{count} of {total} regions have no majority: start their stores, or recover if those are lost"
+                ),
+                "recover --help",
+            ),
+        };
+        problems.push(Problem::new("majority", text, command));
     }
     let incomplete = total.saturating_sub(overview.regions_complete);
     if let count @ 1.. = incomplete.saturating_sub(overview.regions_without_majority) {
@@ -97,7 +139,42 @@ fn is_silent(status: &StoreStatus) -> bool {
     !["up", "offline", "tombstone"].contains(&status.state.as_str())
 }
 
-fn of_store(status: &StoreStatus) -> Vec<Problem> {
+/// Returns whether a probe or another store has reached the store well after its last heartbeat.
+fn is_running(status: &StoreStatus, overview: &OverviewResponse, probe: Option<&Probe>) -> bool {
+    let silent_ms = status.silent_ms.unwrap_or(0);
+    let later = overview.stores.iter().filter(|it| {
+        it.silent_ms
+            .is_some_and(|ms| ms + LINK_AGE_MS_MAX <= silent_ms)
+    });
+    let mut links = later.flat_map(|it| &it.network).flat_map(|it| &it.links);
+    matches!(probe, Some(Probe::Ready | Probe::NotReady(_)))
+        || links.any(|it| it.store_id == id_of(status))
+}
+
+fn unready(status: &StoreStatus, probe: Option<&Probe>) -> Option<Problem> {
+    let state = match probe {
+        Some(Probe::Ready) => return None,
+        Some(Probe::Silent(error)) => format!("does not answer ({error})"),
+        Some(Probe::NotReady(reason)) => format!("is not ready: {reason}"),
+        None => format!(
+            "is not ready: {}",
+            status
+                .network
+                .as_ref()
+                .filter(|it| !it.not_ready.is_empty())?
+                .not_ready
+        ),
+    };
+    let store = status.store.as_ref()?;
+    let text = format!("store {} ({}) {state}", store.id, store.address);
+    Some(Problem::new(
+        format!("unready {}", store.id),
+        text,
+        &format!("explain store {}", store.id),
+    ))
+}
+
+fn of_store(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
     let store = status.store.clone().unwrap_or_default();
     let (id, address, mut problems) = (store.id, store.address, Vec::new());
     if is_silent(status) {
@@ -106,6 +183,12 @@ fn of_store(status: &StoreStatus) -> Vec<Problem> {
             .map_or("no heartbeat yet".to_owned(), |ms| {
                 format!("silent for {} s", ms / 1000)
             });
+        if is_running {
+            let text = format!(
+                "store {id} ({address}) runs, but does not reach placement: {silence}; check its --placement and the network"
+            );
+            return vec![Problem::new(format!("unheard {id}"), text, "doctor")];
+        }
         let text = format!("store {id} ({address}) is {}: {silence}", status.state);
         let arguments = match status.is_needed {
             true => format!("explain store {id}  # start it again, or add a store to replace it"),

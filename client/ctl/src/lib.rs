@@ -18,6 +18,7 @@ mod global;
 mod output;
 mod playground;
 mod private;
+mod probes;
 mod processes;
 mod profile;
 mod progress;

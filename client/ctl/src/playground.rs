@@ -23,8 +23,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use crate::failure::Failure;
 use crate::output;
+use crate::probes::overview_with_probes;
 use crate::signals::Signals;
-use crate::status::{Overview, overview_with_probes};
+use crate::status::Overview;
 use certificates::Certificates;
 use directory::Directory;
 use layout::{Planned, Role};

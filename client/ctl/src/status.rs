@@ -2,15 +2,15 @@
 
 mod backups;
 pub(crate) mod feeds;
-
-use std::time::Duration;
+pub(crate) mod network;
 
 use bytes::Bytes;
 use serde::Serialize;
 use tinykv_client::Address;
-use tinykv_client::placement::{CallError, Link};
+use tinykv_client::placement::Link;
 use tinykv_placement::feeds::Feeds;
-use tinykv_placement::problems::{self, Problem};
+use tinykv_placement::network::Network;
+use tinykv_placement::problems::{self, Probe, Probes, Problem};
 use tinykv_proto::placement::{
     OperatorStatus, OverviewRequest, OverviewResponse, RegionStatus, StoreStatus,
 };
@@ -20,9 +20,6 @@ use crate::failure::Failure;
 use crate::text;
 
 pub(crate) use backups::Backups;
-
-/// Timeout for a member's liveness probe.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The output of `status`.
 #[derive(Clone, Debug, Serialize)]
@@ -53,6 +50,7 @@ pub(crate) struct Overview {
     pub(crate) regions_without_majority: u64,
     pub(crate) operators: Vec<Operator>,
     pub(crate) backups: Backups,
+    pub(crate) network: Network,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) feeds: Option<Feeds>,
     #[serde(skip)]
@@ -197,61 +195,45 @@ impl Operator {
 
 /// Fetches the cluster overview, without the list of regions.
 pub(crate) async fn overview(link: &Link) -> Result<Overview, Failure> {
-    ask(link, false).await
+    Ok(Overview::of(&ask(link, false).await?))
 }
 
 /// Like [`overview`], but includes the regions in key order.
 pub(crate) async fn overview_with_regions(link: &Link) -> Result<Overview, Failure> {
-    ask(link, true).await
+    Ok(Overview::of(&ask(link, true).await?))
 }
 
-/// Like [`overview`], but also probes whether each placement member is up.
-pub(crate) async fn overview_with_probes(link: &Link) -> Result<Overview, Failure> {
-    let mut overview = ask(link, false).await?;
-    let probes = overview
-        .members
-        .iter()
-        .map(|member| probe(&member.address, link));
-    let probed = futures::future::join_all(probes).await;
-    overview.take_probes(probed);
-    Ok(overview)
-}
-
-/// Checks whether a member is up. Returns the reason if it is unreachable.
-async fn probe(address: &str, link: &Link) -> Result<(), String> {
-    // The first connection may need a slow name look-up, which has its own limit.
-    let opened = link.credentials().open(address).await;
-    opened.map_err(|error| format!("{address}: {error}"))?;
-    match Link::new_with(&[address], PROBE_TIMEOUT, link.credentials().clone())
-        .leader()
-        .await
-    {
-        Err(CallError::Unreachable { reason, .. }) => Err(reason),
-        // A member that knows of no leader is still up.
-        _ => Ok(()),
-    }
-}
-
-async fn ask(link: &Link, with_regions: bool) -> Result<Overview, Failure> {
+pub(crate) async fn ask(link: &Link, with_regions: bool) -> Result<OverviewResponse, Failure> {
     let request = OverviewRequest {
         with_regions,
         ..OverviewRequest::default()
     };
-    let answer = link.call_until_answered(request).await?;
-    Ok(Overview::of(&answer))
+    Ok(link.call_until_answered(request).await?)
 }
 
 impl Overview {
-    fn of(answer: &OverviewResponse) -> Overview {
+    pub(crate) fn of(answer: &OverviewResponse) -> Overview {
+        Overview::probed(answer, &Probes::new())
+    }
+
+    pub(crate) fn probed(answer: &OverviewResponse, probes: &Probes) -> Overview {
         let settings = answer.settings.unwrap_or_default();
         let stores: Vec<Store> = answer.stores.iter().map(store).collect();
         let region_list: Vec<Region> = answer.regions.iter().map(region).collect();
-        let problems = problems::of(answer);
+        let problems = problems::of(answer, probes);
+        let network = Network::of(answer);
         Overview {
             healthy: problems.is_empty(),
             problems: problems.iter().map(|it| it.text.clone()).collect(),
             commands: problems.into_iter().map(|it| it.command).collect(),
-            notes: notes(answer),
+            notes: [
+                &notes(answer)[..],
+                &network.zone_warnings,
+                &network.link_warnings,
+                &network.refusals,
+            ]
+            .concat(),
+            network,
             cluster_version: answer.cluster_version,
             cluster_version_possible: answer.cluster_version_possible,
             clock_ahead_ms: answer.clock_ahead_ms,
@@ -274,15 +256,27 @@ impl Overview {
         }
     }
 
-    /// Records each member's probe result, and adds a problem for each member that is down.
-    fn take_probes(&mut self, probed: Vec<Result<(), String>>) {
+    /// Records each member's probe result, and adds a problem for each member that is not ready.
+    pub(crate) fn take_probes(&mut self, probed: Vec<Probe>) {
         for (member, probed) in self.members.iter_mut().zip(probed) {
-            member.state = Some(if probed.is_ok() { "up" } else { "down" });
-            if let Err(cause) = probed {
-                let Problem { text, command, .. } = Problem::silent_member(&member.name, &cause);
-                self.problems.push(text);
-                self.commands.push(command);
-            }
+            member.state = Some(if matches!(probed, Probe::Silent(_)) {
+                "down"
+            } else {
+                "up"
+            });
+            let Problem { text, command, .. } = match probed {
+                Probe::Ready => continue,
+                Probe::Silent(cause) => {
+                    Problem::silent_member(&member.name, &format!("{}: {cause}", member.address))
+                }
+                Probe::NotReady(reason) => Problem::new(
+                    "member",
+                    format!("placement member {} is not ready: {reason}", member.name),
+                    "member list",
+                ),
+            };
+            self.problems.push(text);
+            self.commands.push(command);
         }
         self.healthy = self.problems.is_empty();
     }

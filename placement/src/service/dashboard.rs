@@ -20,7 +20,8 @@ use super::{Leader, Service, millis};
 use crate::coordinator::Coordinator;
 use crate::feeds::Feeds;
 use crate::monitor::INTERVAL;
-use crate::problems::{self, Problem};
+use crate::network::Network;
+use crate::problems::{self, Probes, Problem};
 use crate::schedule::{Operator, Speed};
 
 /// Timeout for a response from a store or another member.
@@ -72,7 +73,7 @@ impl Service {
             self.group().time_ms(),
             operators(&leadership.coordinator(), self.group().now()),
         );
-        let feeds = Feeds::of(&overview);
+        let (feeds, network) = (Feeds::of(&overview), Network::of(&overview));
         let mut monitor = self.shared.monitor.lock();
         let (since, backups) = (
             monitor.date(&problems, now_ms).clone(),
@@ -98,6 +99,7 @@ impl Service {
             "stores": overview.stores.iter().filter(|it| it.state != "tombstone").map(store).collect::<Vec<_>>(),
             "operators": operators,
             "feeds": feeds,
+            "network": network,
             "samples": samples,
         });
         Ok(DashboardResponse {
@@ -156,7 +158,7 @@ impl Service {
             .await?
             .into_inner();
         let (mut problems, settings) = (
-            problems::of(&overview),
+            problems::of(&overview, &Probes::new()),
             overview.settings.unwrap_or_default(),
         );
         for member in self.standings().await {

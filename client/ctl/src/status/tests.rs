@@ -1,3 +1,4 @@
+use tinykv_placement::problems::Probe;
 use tinykv_proto::placement::{OverviewResponse, RegionStatus, Settings, StoreStatus};
 use tinykv_proto::{metapb, pdpb};
 
@@ -143,14 +144,14 @@ fn peers_are_shown_by_their_stores() {
 fn a_member_that_does_not_answer_is_a_problem() {
     let stores = (1..=3).map(|id| store(id, "up", Some(10))).collect();
     let mut overview = Overview::of(&answer(stores, 6, 6));
-    overview.take_probes(vec![Ok(())]);
+    overview.take_probes(vec![Probe::Ready]);
     assert!(overview.healthy);
     assert_eq!(overview.members[0].state, Some("up"));
-    overview.take_probes(vec![Err("refused".to_owned())]);
+    overview.take_probes(vec![Probe::Silent("refused".to_owned())]);
     assert!(!overview.healthy);
     assert_eq!(
         overview.problems,
-        ["placement member p does not answer (refused)"]
+        ["placement member p does not answer (127.0.0.1:2379: refused)"]
     );
 }
 
@@ -184,4 +185,37 @@ fn feeds_are_summed_over_the_stores_that_have_some() {
             "1 2 3 4 5 and 15 more"
         ]
     );
+}
+
+#[test]
+fn recovery_is_suggested_only_if_no_route_reaches_the_silent_stores() {
+    let silent = |id| store(id, "disconnected", Some(9_000));
+    let mut answer = answer(vec![store(1, "up", Some(10)), silent(2), silent(3)], 6, 0);
+    answer.regions_without_majority = 6;
+    let suggests = |answer: &OverviewResponse, probes: &[Probe]| {
+        let probes = (2..).zip(probes.iter().cloned()).collect();
+        Overview::probed(answer, &probes)
+            .commands
+            .concat()
+            .contains("recover")
+    };
+    let dead = || Probe::Silent("refused".to_owned());
+    assert!(suggests(&answer, &[dead(), dead()]));
+    assert!(!suggests(&answer, &[]));
+    assert!(!suggests(&answer, &[dead(), Probe::Ready]));
+    let links = &mut answer.stores[0].network.get_or_insert_default().links;
+    links.push(pdpb::Link {
+        store_id: 3,
+        round_trip_us: 100,
+    });
+    assert!(!suggests(&answer, &[dead(), dead()]));
+}
+
+#[test]
+fn a_restart_is_a_problem_before_placement_has_noticed_it() {
+    let answer = answer(vec![store(1, "up", Some(10))], 6, 6);
+    let is_healthy = |probe| Overview::probed(&answer, &[(1, probe)].into()).healthy;
+    assert!(is_healthy(Probe::Ready));
+    assert!(!is_healthy(Probe::Silent("refused".to_owned())));
+    assert!(!is_healthy(Probe::NotReady("starting".to_owned())));
 }

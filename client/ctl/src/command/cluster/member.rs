@@ -7,7 +7,8 @@ use super::membership::{Add, Leader, Remove, Seat, Standing, change};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
-use crate::status::{Member, overview_with_probes};
+use crate::probes::overview_with_probes;
+use crate::status::Member;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {

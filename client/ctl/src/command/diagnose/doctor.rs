@@ -1,5 +1,7 @@
 //! `doctor`: checks the cluster for conditions that may cause problems later.
 
+mod network;
+
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
@@ -69,6 +71,7 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
             .flatten(),
     );
     findings.extend(of_cluster(&overview));
+    findings.extend(network::findings(&overview));
     let open = protection::warnings(&overview, &global.credentials).await;
     findings.extend(each(
         "ports",
@@ -200,8 +203,11 @@ fn of_cluster(overview: &Overview) -> Vec<Finding> {
     findings.push(judge(
         "majorities",
         lacking == 0,
-        format!("{} without one", count(lacking, "region")),
-        "start the stores that `status` names",
+        format!(
+            "{} without one that placement hears",
+            count(lacking, "region")
+        ),
+        "see the stores that `status` names",
     ));
     findings
 }

@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
-use crate::status::{Overview, overview_with_probes};
+use crate::probes::overview_with_probes;
+use crate::status::Overview;
 use crate::{processes, protection};
 
 /// Maximum number of operators to list, so that the output fits on one screen.
@@ -105,6 +106,10 @@ fn print(overview: &Overview) {
     crate::command::cluster::member::print(Output::Table, &overview.members);
     output::line("");
     crate::command::cluster::store::print(Output::Table, &overview.stores);
+    if overview.network.stores.len() > 1 {
+        output::line("");
+        crate::status::network::print(&overview.network);
+    }
     if let Some(feeds) = &overview.feeds {
         output::line("");
         crate::status::feeds::print(feeds);

@@ -1,0 +1,88 @@
+//! The checks of zones, links and replication.
+
+use std::collections::BTreeSet;
+
+use super::{Finding, each, judge};
+use crate::output::{count, size};
+use crate::status::Overview;
+
+/// The longest round trip for which the timeouts of elections are made, with some margin.
+const ROUND_TRIP_US_MAX: u64 = 350_000;
+
+/// The lag of one store's replicas that is worth a warning.
+const LAG_BYTES_MAX: u64 = 8 << 20;
+
+pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
+    let network = &overview.network;
+    let zones: BTreeSet<&str> = network
+        .stores
+        .iter()
+        .filter_map(|it| it.zone.as_deref())
+        .collect();
+    let spread = match zones.is_empty() {
+        true => "the stores' labels name no separate locations".to_owned(),
+        false => format!(
+            "no replicated region has its majority in {}",
+            Vec::from_iter(zones).join(" or ")
+        ),
+    };
+    let unreachable = overview.stores.iter().filter(|it| it.state != "tombstone");
+    let broken = unreachable.flat_map(|to| {
+        let from = to.unreachable_from.iter();
+        from.map(|from| {
+            format!(
+                "store {from} cannot reach store {}: {}",
+                to.id, to.unreachable_reason
+            )
+        })
+    });
+    let lagging = network
+        .stores
+        .iter()
+        .filter(|it| it.lag_bytes > LAG_BYTES_MAX);
+    let lagging = lagging.map(|it| {
+        format!(
+            "store {} lacks {} of its regions' logs: stop no other store now",
+            it.id,
+            size(it.lag_bytes)
+        )
+    });
+    let elections = count(
+        network.stores.iter().filter_map(|it| it.elections).sum(),
+        "election",
+    );
+    let mut findings = each("zones", network.zone_warnings.clone(), &spread);
+    findings.extend(each(
+        "links",
+        broken.chain(network.link_warnings.clone()).collect(),
+        "none is broken",
+    ));
+    let links = network.stores.iter().flat_map(|from| {
+        from.round_trips_us
+            .iter()
+            .map(|(to, us)| (*us, from.id, *to))
+    });
+    findings.extend(links.max().map(|(us, from, to)| {
+        let found = format!(
+            "up to {:.1} ms, from store {from} to store {to}",
+            us as f64 / 1e3
+        );
+        judge(
+            "round trips",
+            us <= ROUND_TRIP_US_MAX,
+            found,
+            "elections may fail; use closer hosts",
+        )
+    }));
+    findings.extend(each(
+        "replicas",
+        lagging.collect(),
+        &format!("none lags far; {elections} since the stores started"),
+    ));
+    findings.extend(each(
+        "registrations",
+        network.refusals.clone(),
+        "no store was refused in the last ten minutes",
+    ));
+    findings
+}
