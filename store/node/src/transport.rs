@@ -61,7 +61,7 @@ use crate::metrics::NodeMetrics;
 use queue::PeerQueue;
 use snapshot::Pace;
 
-pub use backlog::{BACKLOG_AFTER, overtake};
+pub use backlog::{is_backlog, overtake};
 pub use codec::{
     SnapshotHeader, decode_messages, decode_snapshot_header, encode_messages,
     encode_snapshot_header,

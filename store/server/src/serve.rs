@@ -32,6 +32,7 @@ use prometheus_client::registry::Registry;
 use tinykv_keys::KeyView;
 use tinykv_machine::limits::Refused;
 use tinykv_machine::raw::read::Unanswered;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_process::memory::{Memory, Shares};
 use tinykv_process::process::Stop;
 use tinykv_process::security::Session;
@@ -228,7 +229,7 @@ impl Calls {
     pub(crate) fn check_recipient(&self, context: Option<&Context>) -> Result<(), RegionError> {
         let cluster = context.map_or(0, |it| it.cluster_id);
         let (asked, here) = (convert::target(context).store, self.shared.store);
-        if ![0, self.shared.cluster.id].contains(&cluster) {
+        if ![0, self.shared.cluster.id].contains(&cluster) && !planted(Mutant::ClusterUnchecked) {
             return Err(RegionError::OtherCluster { asked });
         }
         match [StoreId(0), here].contains(&asked) {

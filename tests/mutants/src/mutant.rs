@@ -318,6 +318,12 @@ pub enum Mutant {
     ResolvedWithoutLocks,
     /// A watcher needs a grant only on the first key of its range.
     FirstKeyGranted,
+    /// A store serves a request that names another cluster.
+    ClusterUnchecked,
+    /// A store ignores the address that another announces, so it depends on placement to find a newcomer.
+    AnnouncementIgnored,
+    /// Heartbeats wait behind the entries on a slow link.
+    HeartbeatBehindData,
 }
 
 impl Mutant {
@@ -464,6 +470,9 @@ impl Mutant {
         Mutant::ResolvedWithoutCommits,
         Mutant::ResolvedWithoutLocks,
         Mutant::FirstKeyGranted,
+        Mutant::ClusterUnchecked,
+        Mutant::AnnouncementIgnored,
+        Mutant::HeartbeatBehindData,
     ];
 
     /// Returns the mutant with this name, ignoring case.

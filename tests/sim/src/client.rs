@@ -30,6 +30,7 @@ use tinykv_replica::StoreId;
 use tinykv_checker::{Operation, Outcome};
 
 use self::task::{GoesOn, Span, Task};
+use super::envelope::CLUSTER;
 use super::workload::Wanted;
 
 pub(super) use self::fates::Fates;
@@ -336,8 +337,7 @@ impl Client {
                     };
                 }
                 Step::FindStore { store, .. } => {
-                    // Store addresses never change in the simulator, and region lookups already
-                    // cover an unresponsive placement group.
+                    // The addresses that clients have cached are kept in `addresses`.
                     let address = Ok(format!("store-{store}"));
                     open.call.on_store(&mut self.routes, store, address, now);
                 }
@@ -353,7 +353,7 @@ impl Client {
                     );
                     let asked = open.task.asked(&target.route);
                     let method = asked.method();
-                    let packet = asked.packet(mark, wire::context(&target, 0));
+                    let packet = asked.packet(mark, wire::context(&target, CLUSTER));
                     let next = Next::Send {
                         to: StoreId(target.peer.store.0),
                         packet,

@@ -19,11 +19,12 @@ use tinykv_process::identity::{Identity, Role, STARTS_MAX, Start, Starts};
 use tinykv_proto::peer::{Frame, Hello};
 use tinykv_replica::{PeerMessage, StoreId};
 
+use super::addresses::Listener;
 use super::placement::GROUP;
 
 /// The ids of the simulated cluster and of a foreign one.
 pub(super) const CLUSTER: u64 = 7;
-const FOREIGN_CLUSTER: u64 = 8;
+pub(super) const FOREIGN_CLUSTER: u64 = 8;
 
 /// An encoded peer message in transit.
 #[derive(Clone, Debug)]
@@ -43,13 +44,13 @@ pub(super) struct Hellos {
 }
 
 impl Hellos {
-    fn of(&mut self, message: &PeerMessage, life: u64) -> Arc<Hello> {
+    fn of(&mut self, message: &PeerMessage, (life, address): (u64, &str)) -> Arc<Hello> {
         let ends = (message.from.store, message.to.store);
         let known = self.said.get(&ends);
         if let Some(known) = known.filter(|known| known.from_start_number == life) {
             return Arc::clone(known);
         }
-        let hello = Arc::new(hello(message, life));
+        let hello = Arc::new(hello(message, life, address));
         self.said.insert(ends, Arc::clone(&hello));
         hello
     }
@@ -70,14 +71,31 @@ pub(super) enum Opened {
 }
 
 impl Envelope {
-    /// Encodes a message sent by a process in the given lifetime.
-    pub(super) fn seal(message: &PeerMessage, life: u64, hellos: &mut Hellos) -> Envelope {
+    /// Encodes a message sent by a process in the given lifetime, and at the given address.
+    pub(super) fn seal(
+        message: &PeerMessage,
+        sender: (u64, &str),
+        hellos: &mut Hellos,
+    ) -> Envelope {
         let payload = encode_messages(std::slice::from_ref(message));
         Envelope {
             to: message.to.store,
             role: role(message),
-            hello: hellos.of(message, life),
+            hello: hellos.of(message, sender),
             frame: seal(payload),
+        }
+    }
+
+    /// Returns the size of the message in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.frame.payload.len() as u64
+    }
+
+    /// Directs the envelope to the process that has the receiver's address.
+    pub(super) fn direct_to(&mut self, listener: Listener) {
+        self.to = listener.process();
+        if let Listener::Twin(_) = listener {
+            Arc::make_mut(&mut self.hello).cluster_id = FOREIGN_CLUSTER;
         }
     }
 
@@ -143,13 +161,14 @@ fn probe(refused: &Refused) -> &'static str {
     match refused {
         Refused::OtherCluster { .. } => "foreign_refused",
         Refused::Outdated { .. } | Refused::Superseded { .. } => "outdated_start_refused",
+        Refused::OtherStore { .. } => "hello_for_another_store_refused",
         Refused::Checksum { .. } => "broken_seal_refused",
         Refused::Malformed(_) => "truncated_refused",
         _ => "refused_for_another_reason",
     }
 }
 
-fn hello(message: &PeerMessage, life: u64) -> Hello {
+fn hello(message: &PeerMessage, life: u64, address: &str) -> Hello {
     let from = identity(message.from.store, role(message), life);
     Hello {
         version: WIRE_VERSION,
@@ -161,7 +180,7 @@ fn hello(message: &PeerMessage, life: u64) -> Hello {
         to_incarnation: incarnation(message.to.store),
         from_address: match role(message) {
             Role::Placement => format!("member-{}", message.from.store),
-            Role::Store => String::new(),
+            Role::Store => address.to_owned(),
         },
         from_starts: starts(message.from.store, life).to_proto(),
     }

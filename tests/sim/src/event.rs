@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_env::Prng;
-use tinykv_node::transport::{heartbeat_from_proto, heartbeat_to_proto};
+use tinykv_node::transport::{heartbeat_from_proto, heartbeat_to_proto, is_backlog, overtake};
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Event, Heartbeat, PeerMessage, SnapshotSend, StoreId};
 
+use super::addresses::{Addresses, Listener};
 use super::client::{Fates, Packet};
 use super::envelope::{Envelope, Hellos, travelled};
 use super::faults::Fault;
@@ -49,8 +50,12 @@ pub(super) enum SimEvent {
         from: StoreId,
         heartbeat: Heartbeat,
     },
-    /// A client's request arrives at a store.
-    Call { to: StoreId, packet: Packet },
+    /// A client's request for the store `to` arrives at a listener.
+    Call {
+        to: StoreId,
+        listener: Listener,
+        packet: Packet,
+    },
     /// A store's response arrives at a client.
     Answer { packet: Packet },
     /// A client's connection to a store broke, before or after the request was sent.
@@ -75,6 +80,8 @@ pub(super) enum SimEvent {
     Found,
     /// The stalled-disk drill takes its next step.
     Drill,
+    /// The network drill takes its next step.
+    NetworkDrill,
     /// A client's timer expires.
     Remind { client: usize, attempt: u64 },
     /// A client starts its next task.
@@ -95,6 +102,13 @@ pub(super) enum SimEvent {
     Unreachable { at: StoreId, store: StoreId },
     /// The simulator checks whether the healed cluster has converged.
     Look,
+}
+
+/// The connection that a message between peers takes. Only data queues up on a thin link.
+#[derive(Clone, Copy)]
+enum Lane {
+    Data,
+    Control,
 }
 
 /// A request or report to placement.
@@ -157,7 +171,7 @@ const OPERATOR_ADDRESS: u64 = 999;
 /// The first network address for processes that have no id yet.
 const NEWCOMERS_FROM: u64 = 2_000_000;
 
-/// Returns a client's network address, which is above those of all stores.
+/// Returns a client's machine number, which is above those of all stores.
 pub(super) fn client_address(client: usize) -> u64 {
     1_000_000 + client as u64
 }
@@ -166,6 +180,7 @@ pub(super) fn client_address(client: usize) -> u64 {
 pub(super) struct Context {
     pub(super) schedule: Schedule<SimEvent>,
     pub(super) network: Network,
+    pub(super) addresses: Addresses,
     pub(super) random: Prng,
     pub(super) report: Report,
     pub(super) invariants: Invariants,
@@ -193,6 +208,7 @@ impl Context {
             schedule: Schedule::new(),
             network,
             random,
+            addresses: Addresses::default(),
             report: Report {
                 seeds: 1,
                 ..Report::default()
@@ -258,27 +274,83 @@ impl Context {
     pub(super) fn send_message(&mut self, message: &PeerMessage) -> Result<(), String> {
         let now = self.schedule.now();
         self.invariants.on_send(now, message)?;
-        let (from, to) = (message.from.store, message.to.store);
-        let delays = self.network.send(from.0, to.0, &mut self.random);
-        if delays.is_empty() {
+        let link = (message.from.store.0, message.to.store.0);
+        if !is_backlog(self.network.enqueue(link, 0, now)) {
+            self.transmit(message, Lane::Data);
             return Ok(());
         }
+        self.report.probe("message_overtook_a_backlog");
+        let (overtaking, in_order) = overtake(message.clone());
+        self.transmit(&overtaking, Lane::Control);
+        if let Some(message) = in_order {
+            self.transmit(&message, Lane::Data);
+        }
+        Ok(())
+    }
+
+    fn transmit(&mut self, message: &PeerMessage, lane: Lane) {
+        let from = message.from.store;
+        let Some(listener) = self.addresses.route(from, message.to.store) else {
+            return self.report.probe("message_to_a_vacant_address");
+        };
+        let link = (from.0, listener.process().0);
+        let delays = self.network.send(link.0, link.1, &mut self.random);
+        if delays.is_empty() {
+            return;
+        }
         let life = self.lives.get(&from).copied().unwrap_or(0);
-        let sealed = Envelope::seal(message, life, &mut self.hellos);
+        let mut sealed = Envelope::seal(message, (life, self.addresses.of(from)), &mut self.hellos);
+        sealed.direct_to(listener);
+        let queued = match lane {
+            Lane::Data => self
+                .network
+                .enqueue(link, sealed.bytes(), self.schedule.now()),
+            Lane::Control => Duration::ZERO,
+        };
         for delay in delays {
             let mut envelope = sealed.clone();
             if self.network.garbles(&mut self.random) {
                 envelope.garble(&mut self.random);
                 self.report.fault("garble");
             }
-            self.schedule.after(delay, SimEvent::Deliver { envelope });
+            self.schedule
+                .after(queued + delay, SimEvent::Deliver { envelope });
         }
-        Ok(())
+    }
+
+    /// Returns the delays of the copies of a message that is sent only after an accepted hello.
+    fn send_connected(&mut self, from: StoreId, to: StoreId) -> Vec<Duration> {
+        match self.addresses.route(from, to) == Some(Listener::Own(to)) {
+            true => self.network.send(from.0, to.0, &mut self.random),
+            false => Vec::new(),
+        }
+    }
+
+    /// Sends a client's request to the address that it knows for a store. The network may drop it.
+    pub(super) fn call(&mut self, client: usize, to: StoreId, packet: Packet) {
+        let Some(listener) = self.addresses.route_call(client, to) else {
+            return;
+        };
+        let delays = self.network.send(
+            client_address(client),
+            listener.process().0,
+            &mut self.random,
+        );
+        if let Some(delay) = delays.first() {
+            self.schedule.after(
+                *delay,
+                SimEvent::Call {
+                    to,
+                    listener,
+                    packet,
+                },
+            );
+        }
     }
 
     /// Sends a liveness heartbeat from one store to another.
     pub(super) fn send_heartbeat(&mut self, from: StoreId, to: StoreId, heartbeat: Heartbeat) {
-        for delay in self.network.send(from.0, to.0, &mut self.random) {
+        for delay in self.send_connected(from, to) {
             let heartbeat = heartbeat_from_proto(travelled(&heartbeat_to_proto(heartbeat.clone())));
             let hear = SimEvent::Hear {
                 to,
@@ -297,9 +369,16 @@ impl Context {
         data: Vec<(Bytes, Bytes)>,
     ) {
         let (group, to) = (send.message.group, send.message.to);
-        let delays = self.network.send(from.0, to.store.0, &mut self.random);
+        let delays = self.send_connected(from, to.store);
         match delays.first() {
             Some(delay) => {
+                let bytes = data
+                    .iter()
+                    .map(|(key, value)| (key.len() + value.len()) as u64)
+                    .sum();
+                let queued = self
+                    .network
+                    .enqueue((from.0, to.store.0), bytes, self.schedule.now());
                 let send = Box::new(send);
                 let event = SimEvent::Snapshot {
                     from,
@@ -307,7 +386,7 @@ impl Context {
                     send,
                     data,
                 };
-                self.schedule.after(*delay * 5, event);
+                self.schedule.after(queued + *delay * 5, event);
             }
             None => self.snapshot_sent(from, life, group, to.id, false),
         }

@@ -110,7 +110,10 @@ impl AdminCall {
 
 /// Properties of the network and the machines that can be disabled in addition to the scheduled
 /// faults.
-const STANDING: [&str; 12] = [
+const STANDING: [&str; 15] = [
+    "vanish",
+    "new_address",
+    "thin_link",
     "shards",
     "support",
     "loss",

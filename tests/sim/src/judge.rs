@@ -12,6 +12,12 @@ const LARGE_BATCH_MIN: u64 = 2_000;
 
 /// The code paths and faults that every batch must hit to be meaningful.
 const MUST_HIT: &[&str] = &[
+    "host_vanished",
+    "store_moved",
+    "store_announced_its_address",
+    "call_reached_another_cluster",
+    "message_overtook_a_backlog",
+    "network_drill_passed",
     "client_committed_in_one_phase",
     "client_locked_for_two_phases",
     "client_locked_for_an_asynchronous_commit",

@@ -42,6 +42,10 @@
 //! acknowledged, so these errors may cause only a delay. Any other sync failure ends the process
 //! and marks its replicas as damaged.
 //!
+//! Messages to stores are delivered by address. A store may return at another address, and its old
+//! one may go to another store or cluster (`addresses`). Hosts may vanish without resetting their
+//! connections, and links may be so thin that messages queue up.
+//!
 //! The same seed produces the same trace on every machine. All time and randomness derive from the
 //! seed, and no ordering depends on addresses or hashes.
 //!
@@ -123,6 +127,7 @@
 //! - `feeds` runs the client's `Watcher` in about one seed in five.
 //! - `invariants` checks safety, and `judge` checks that a batch of seeds has enough coverage.
 
+mod addresses;
 mod client;
 mod envelope;
 mod event;

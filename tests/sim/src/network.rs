@@ -3,14 +3,14 @@
 //! This module only decides what happens to each message; the simulator delivers it. Links are
 //! directed, so a partition can be one-way.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tinykv_env::Prng;
 
 use super::setup::Setup;
 
-/// A machine's network address.
+/// The number of a machine, which stays the same when its process gets another address.
 pub type Address = u64;
 
 /// Network conditions: fault rates and delays.
@@ -27,6 +27,8 @@ pub struct Weather {
     pub replay_one_in: u64,
     /// One in this many messages between peers is corrupted; 0 disables corruption.
     pub garble_one_in: u64,
+    /// The bandwidth of each link for the data of peers; 0 for no limit.
+    pub bytes_per_s: u64,
     /// Shortest delay.
     pub delay_min: Duration,
     /// Longest ordinary delay.
@@ -41,6 +43,7 @@ impl Weather {
         late_one_in: 0,
         replay_one_in: 0,
         garble_one_in: 0,
+        bytes_per_s: 0,
         delay_min: Duration::from_micros(100),
         delay_max: Duration::from_micros(500),
     };
@@ -62,6 +65,11 @@ impl Weather {
             late_one_in,
             replay_one_in,
             garble_one_in,
+            bytes_per_s: if random.chance(6) {
+                random.between(4_000, 100_000)
+            } else {
+                0
+            },
             delay_min,
             delay_max,
         }
@@ -76,6 +84,7 @@ impl Weather {
             late_one_in: limit("late", self.late_one_in),
             replay_one_in: limit("replay", self.replay_one_in),
             garble_one_in: limit("garble", self.garble_one_in),
+            bytes_per_s: limit("thin_link", self.bytes_per_s),
             ..self
         }
     }
@@ -140,6 +149,8 @@ pub struct Network {
     weather: Weather,
     /// Directed links that drop all messages.
     cut: BTreeSet<(Address, Address)>,
+    /// The time at which each thin link will have sent the data in its queue.
+    busy_until: BTreeMap<(Address, Address), Duration>,
     /// Number of messages lost.
     pub lost: u64,
     /// Number of messages scheduled to arrive again after a long delay.
@@ -152,6 +163,7 @@ impl Network {
         Network {
             weather,
             cut: BTreeSet::new(),
+            busy_until: BTreeMap::new(),
             lost: 0,
             replayed: 0,
         }
@@ -176,6 +188,16 @@ impl Network {
         delays
     }
 
+    /// Queues data on a link, and returns the time until it has been sent.
+    pub fn enqueue(&mut self, link: (Address, Address), bytes: u64, now: Duration) -> Duration {
+        let Some(micros) = (bytes * 1_000_000).checked_div(self.weather.bytes_per_s) else {
+            return Duration::ZERO;
+        };
+        let busy_until = self.busy_until.entry(link).or_default();
+        *busy_until = now.max(*busy_until) + Duration::from_micros(micros);
+        *busy_until - now
+    }
+
     /// Returns whether the link from `from` to `to` is cut.
     pub fn is_cut(&self, from: Address, to: Address) -> bool {
         self.cut.contains(&(from, to))
@@ -189,6 +211,7 @@ impl Network {
     /// Restores all links, and switches to `weather` if it is given.
     pub fn heal(&mut self, weather: Option<Weather>) {
         self.cut.clear();
+        self.busy_until.clear();
         self.weather = weather.unwrap_or(self.weather);
     }
 

@@ -120,7 +120,10 @@ impl Store {
         if let Some(life) = &mut self.life
             && !self.link.is_empty()
         {
-            life.join(self.host.config.log_was_damaged);
+            life.join(
+                context.addresses.of(self.host.id),
+                self.host.config.log_was_damaged,
+            );
         }
         self.settle(context)
     }
@@ -283,12 +286,12 @@ impl Process for Store {
     }
 }
 
-/// Returns the id of the store at `index`. Its address derives from this id.
+/// Returns the id of the store at `index`. Its first address derives from this id.
 pub(super) fn store_id(index: usize) -> StoreId {
     StoreId(FIRST_STORE + index as u64)
 }
 
-/// Returns a store's address.
+/// Returns a store's first address.
 pub(super) fn address(store: StoreId) -> String {
     format!("127.0.0.1:{store}")
 }

@@ -7,13 +7,15 @@ mod drill;
 mod faults;
 mod focus;
 mod founding;
+mod hosts;
 mod members;
+mod network_drill;
 mod placement;
 mod size;
 mod topology;
 mod transactions;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tinykv_env::{CrashMode, Prng};
@@ -24,8 +26,9 @@ use tinykv_replica::{Event, Heartbeat, SnapshotSend, StoreId};
 use tinykv_checker::{self as checker, Operation, Violation};
 
 use super::Outcome;
+use super::addresses::Listener;
 use super::client::{Client, Packet};
-use super::event::{Context, NOTICE_DELAY, SimEvent};
+use super::event::{Context, SimEvent};
 use super::faults::Plan;
 use super::feeds::Source;
 use super::host::{Host, HostError, Hurt, Work};
@@ -44,6 +47,7 @@ use self::drill::Drill;
 use self::focus::Focus;
 use self::founding::{Founding, Ids};
 use self::members::Newcomer;
+use self::network_drill::NetworkDrill;
 use self::size::Size;
 
 /// Minimum number of successful operations for a run to be meaningful.
@@ -75,6 +79,10 @@ pub(super) struct World {
     plan: Plan,
     /// The slow-disk drill, which replaces the fault plan and the workload in some seeds.
     drill: Option<Drill>,
+    /// The network drill, which replaces the fault plan in some seeds.
+    network_drill: Option<NetworkDrill>,
+    /// The stopped processes whose hosts neither reset nor refuse connections.
+    vanished: BTreeSet<StoreId>,
     /// All keys of the run.
     keys: Vec<String>,
     ids: Ids,
@@ -99,9 +107,18 @@ impl World {
         let mut random = Prng::new(seed);
         let mut size = Size::draw(setup.profile, &mut random);
         let drill = Drill::draw(seed, setup, &mut random);
-        let setup = &drill.as_ref().map_or(setup.clone(), |_| Drill::calm(setup));
+        let network_drill = NetworkDrill::of(seed, setup);
+        let is_drill = drill.is_some() || network_drill.is_some();
+        let setup = &if is_drill {
+            Drill::calm(setup)
+        } else {
+            setup.clone()
+        };
         let mut weather = Weather::draw(&mut random).limited(setup);
-        if drill.is_some() {
+        if is_drill {
+            size.members = network_drill
+                .as_ref()
+                .map_or(size.members, NetworkDrill::members);
             (size.stores, weather) = (3, Weather::FAIR);
         }
         let focus = Focus::of(seed, setup.profile);
@@ -135,7 +152,7 @@ impl World {
             .clients
             .map_or(usize::MAX, |most| most.max(1) as usize);
         clients.truncate(most);
-        let has_bank = !members.is_empty() && drill.is_none() && random.chance(2);
+        let has_bank = !members.is_empty() && !is_drill && random.chance(2);
         let mut new_bank = || Bank::new(clients.len(), keys.clone(), random.fork());
         let bank = match focus {
             Some(Focus::CommitAfterMerge) => Some(new_bank().only_chasing()),
@@ -167,6 +184,8 @@ impl World {
             workload,
             plan,
             drill,
+            network_drill,
+            vanished: BTreeSet::new(),
             keys,
             history: Vec::new(),
             last_writes: 0,
@@ -303,7 +322,11 @@ impl World {
                 send,
                 data,
             } => self.on_snapshot(from, life, *send, &data)?,
-            SimEvent::Call { to, packet } => self.on_call(to, packet)?,
+            SimEvent::Call {
+                to,
+                listener,
+                packet,
+            } => self.on_call(to, listener, packet)?,
             SimEvent::Answer { packet } => self.on_answer(&packet),
             SimEvent::Broken {
                 client,
@@ -337,6 +360,7 @@ impl World {
             SimEvent::Draw { client } => self.draw(client),
             SimEvent::Found => self.go_on_founding(),
             SimEvent::Drill => self.step_drill()?,
+            SimEvent::NetworkDrill => self.step_network_drill()?,
             SimEvent::Look => self.look()?,
         }
         Ok(())
@@ -392,32 +416,31 @@ impl World {
         }
     }
 
-    fn on_call(&mut self, to: StoreId, packet: Packet) -> Result<(), String> {
+    fn on_call(&mut self, to: StoreId, listener: Listener, packet: Packet) -> Result<(), String> {
         let now = self.context.now();
-        let store = &mut self.stores[index_of(to)];
+        let at = listener.process();
+        let store = &mut self.stores[index_of(at)];
         let paused_until = store.host.computer.paused_until;
         if paused_until > now {
-            let call = SimEvent::Call { to, packet };
+            let call = SimEvent::Call {
+                to,
+                listener,
+                packet,
+            };
             self.context.schedule.after(paused_until - now, call);
             return Ok(());
         }
         if store.host.running.is_none() {
-            self.refuse_connection(to, packet.mark);
+            self.refuse_connection(at, packet.mark);
             return Ok(());
         }
-        let outcome = store.on_call(&mut self.context, packet);
-        self.settle(to, outcome)
+        let outcome = store.on_call(&mut self.context, (to, listener), packet);
+        self.settle(at, outcome)
     }
 
     fn post(&mut self, to: StoreId, event: Event) {
         let (host, context) = self.host_and_context(to);
         host.post(context, event);
-    }
-
-    fn start(&mut self, at: StoreId) -> Result<(), String> {
-        let (process, context) = self.process_and_context(at);
-        let outcome = process.start(context);
-        self.settle(at, outcome)
     }
 
     /// Handles the result of a process's work. A process that crashed is stopped, and restarts
@@ -451,31 +474,6 @@ impl World {
                 Ok(())
             }
         }
-    }
-
-    fn crash(&mut self, at: StoreId, mode: CrashMode) {
-        self.context
-            .trace(format_args!("store {at} crashes, {mode:?}"));
-        self.stop(at, mode);
-        let life = self.host(at).life();
-        let downtime = self.plan.downtime();
-        let restart = SimEvent::Restart { at, life };
-        self.context.schedule.after(downtime, restart);
-    }
-
-    /// Stops a process, and notifies the other processes and its clients.
-    fn stop(&mut self, at: StoreId, mode: CrashMode) {
-        let (process, _) = self.process_and_context(at);
-        process.end();
-        process.host().crash(mode);
-        for other in self.addresses() {
-            let notice = SimEvent::Unreachable {
-                at: other,
-                store: at,
-            };
-            self.context.schedule.after(NOTICE_DELAY, notice);
-        }
-        self.break_connections(at);
     }
 
     /// Returns all processes that are running or will restart.

@@ -7,11 +7,12 @@
 
 use std::time::Duration;
 
+use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{Append, EntryId, LogIndex, Message, MessageBody};
 use tinykv_replica::{PeerBody, PeerMessage};
 
 /// Time for which a lane must have been unable to send everything before messages overtake it.
-pub const BACKLOG_AFTER: Duration = Duration::from_millis(50);
+const BACKLOG_AFTER: Duration = Duration::from_millis(50);
 
 /// Time for which messages keep overtaking afterwards, while the kernel sends the rest.
 const DRAIN_TIME: Duration = Duration::from_millis(300);
@@ -34,7 +35,7 @@ impl Backlog {
         if self
             .blocked_since
             .take()
-            .is_some_and(|since| now() >= since + BACKLOG_AFTER)
+            .is_some_and(|since| is_backlog(now().saturating_sub(since)))
         {
             self.until = Some(now() + DRAIN_TIME);
         }
@@ -46,8 +47,13 @@ impl Backlog {
         self.until.is_some()
             || self
                 .blocked_since
-                .is_some_and(|since| now() >= since + BACKLOG_AFTER)
+                .is_some_and(|since| is_backlog(now().saturating_sub(since)))
     }
+}
+
+/// Returns whether a lane has a backlog, given the time for which its data waits.
+pub fn is_backlog(wait: Duration) -> bool {
+    wait >= BACKLOG_AFTER && !planted(Mutant::HeartbeatBehindData)
 }
 
 /// Divides a message for a lane with a backlog. Returns the message for the control lane, and the one

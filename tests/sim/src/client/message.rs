@@ -7,6 +7,7 @@ use tinykv_client::retry::{Access, Failure};
 use tinykv_client::wire::{self, Ask};
 use tinykv_proto::{backup, feed, kvrpcpb, store};
 use tinykv_store::process::services::Services;
+use tinykv_store::serve::call;
 use tonic::Status;
 
 /// An encoded request to a store, or its encoded response.
@@ -69,6 +70,18 @@ macro_rules! methods {
                         let request = decoded.expect("what was encoded can be decoded");
                         let response = services.answer(request).await?;
                         Ok(Bytes::from(response.encode_to_vec()))
+                    }),*
+                }
+            }
+
+            /// Returns an encoded request with another cluster's id.
+            pub(crate) fn for_cluster(self, cluster_id: u64, bytes: Bytes) -> Bytes {
+                match self {
+                    $(Method::$name => {
+                        let mut request = <$request>::decode(bytes).expect("a valid request");
+                        let context = call::Message::context(&request).cloned().unwrap_or_default();
+                        request.set_context(kvrpcpb::Context { cluster_id, ..context });
+                        request.encode_to_vec().into()
                     }),*
                 }
             }

@@ -85,7 +85,13 @@ impl<S: StateMachine> AnyHost for Host<S> {
             return;
         };
         let log_keeps_up = !running.log_is_stuck;
-        let registered = self.destination(envelope.from());
+        let mut registered = self.destination(envelope.from());
+        if let (Some(registered), Some(known)) = (
+            &mut registered,
+            context.addresses.known(self.id, envelope.from()),
+        ) {
+            registered.address.clone_from(known);
+        }
         let opened = envelope.open(&running.roster, self.life, registered.as_ref());
         let (messages, restarted, introduced) = match opened {
             Opened::Refused(why) => return context.report.probe(why),
@@ -95,9 +101,18 @@ impl<S: StateMachine> AnyHost for Host<S> {
                 introduced,
             } => (messages, restarted, introduced),
         };
-        if let (Some(destination), Some(resolver)) = (introduced, &self.resolver) {
-            context.report.probe("member_introduced_itself");
-            resolver.introduced(envelope.from(), destination);
+        match (introduced, &self.resolver) {
+            (Some(destination), Some(resolver)) if registered.is_none() => {
+                context.report.probe("member_introduced_itself");
+                resolver.introduced(envelope.from(), destination);
+            }
+            (Some(destination), None) => {
+                context.report.probe("store_announced_its_address");
+                context
+                    .addresses
+                    .on_announced(self.id, envelope.from(), destination.address);
+            }
+            _ => {}
         }
         for message in messages {
             if restarted {

@@ -1,21 +1,25 @@
 //! Serves client requests with the production store code.
 
-use tinykv_client::retry::Access;
+use bytes::Bytes;
+use tinykv_client::retry::{Access, Failure, Misrouted};
 use tinykv_command::Reply;
 use tinykv_command::locking::{self, Status};
-use tinykv_replica::{Answer, Outcome, Refusal, WaiterId};
+use tinykv_replica::{Answer, Outcome, Refusal, StoreId, WaiterId};
 
 use super::super::client::{Method, Packet};
 use super::super::event::Context;
 use super::super::host::HostError;
 use super::super::runtime::Syscall;
 use super::Store;
+use crate::addresses::Listener;
+use crate::envelope::FOREIGN_CLUSTER;
 
 impl Store {
-    /// Handles a client's request.
+    /// Handles a client's request for the store `to`. Any other listener must refuse it (M12).
     pub(crate) fn on_call(
         &mut self,
         context: &mut Context,
+        (to, listener): (StoreId, Listener),
         packet: Packet,
     ) -> Result<(), HostError> {
         if let Some(life) = &mut self.life {
@@ -24,10 +28,21 @@ impl Store {
                 method,
                 bytes,
             } = packet;
+            let is_misdirected = listener != Listener::Own(to);
+            let bytes = match listener {
+                Listener::Twin(_) => {
+                    context.report.probe("call_reached_another_cluster");
+                    method.for_cluster(FOREIGN_CLUSTER, bytes)
+                }
+                Listener::Own(_) => bytes,
+            };
             let (services, platform) = (life.services.clone(), life.platform.clone());
             let writes = platform.writes.clone();
             let serve = Box::pin(async move {
                 let syscall = match method.serve(&services, bytes).await {
+                    Ok(bytes) if is_misdirected && !is_refused(method, &bytes) => Syscall::Fail(
+                        format!("M12: {listener:?} served {method:?} for store {to}"),
+                    ),
                     Ok(bytes) => Syscall::Answer(Packet {
                         mark,
                         method,
@@ -85,4 +100,14 @@ impl Store {
             life.runtime.on_outcome(waiter, outcome);
         }
     }
+}
+
+fn is_refused(method: Method, response: &Bytes) -> bool {
+    matches!(
+        method.verdict(response),
+        Err(Failure::Misrouted {
+            how: Misrouted::StoreMismatch,
+            ..
+        })
+    )
 }

@@ -36,9 +36,9 @@ use super::super::host::{Host, Running};
 use super::super::runtime::{Runtime, Syscalls, set_clocks};
 use super::super::units::UnitSettings;
 use super::super::watched::Watched;
+use super::FIRST_STORE;
 use super::link::Link;
 use super::platform::{Condition, SimPlatform};
-use super::{FIRST_STORE, address};
 
 /// The store's intervals, all shorter than in a real process.
 const INTERVALS: Intervals = Intervals {
@@ -129,10 +129,14 @@ impl Life {
     }
 
     /// Starts registering with placement and reporting to it. The cluster must be bootstrapped.
-    pub(super) fn join(&mut self, log_was_damaged: bool) {
+    pub(super) fn join(&mut self, address: &str, log_was_damaged: bool) {
         let reporting = self.reporting.clone();
-        self.runtime
-            .spawn(live(reporting, self.services.clone(), log_was_damaged));
+        self.runtime.spawn(live(
+            reporting,
+            self.services.clone(),
+            address.to_owned(),
+            log_was_damaged,
+        ));
     }
 
     /// Runs the tasks until all are blocked. Returns the fatal failure, if one occurred.
@@ -222,8 +226,13 @@ impl Life {
 }
 
 /// Registers the store and starts its background tasks, once it has an identity.
-async fn live(reporting: RegionsContext, services: Services, log_was_damaged: bool) {
-    if let Err(failure) = join(&reporting, &services, log_was_damaged).await {
+async fn live(
+    reporting: RegionsContext,
+    services: Services,
+    address: String,
+    log_was_damaged: bool,
+) {
+    if let Err(failure) = join(&reporting, &services, address, log_was_damaged).await {
         reporting.fatal.report(failure);
     }
 }
@@ -231,11 +240,12 @@ async fn live(reporting: RegionsContext, services: Services, log_was_damaged: bo
 async fn join(
     reporting: &RegionsContext,
     services: &Services,
+    address: String,
     log_was_damaged: bool,
 ) -> Result<(), Failure> {
     let card = metapb::Store {
         id: reporting.store.0,
-        address: address(reporting.store),
+        address,
         ..metapb::Store::default()
     };
     for (name, task) in services.local_tasks(reporting) {

@@ -18,6 +18,7 @@ use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
 
 use super::super::client::{Asked, Mark, Packet};
+use crate::envelope::CLUSTER;
 
 /// Total time limit of a call.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -319,7 +320,7 @@ impl Net {
     {
         let mark = self.mark();
         let asked: Asked = request.into();
-        let mut context = wire::context(target, 0);
+        let mut context = wire::context(target, CLUSTER);
         if let Some(limit_ms) = limit_ms {
             context.max_execution_duration_ms = limit_ms;
         }
@@ -350,7 +351,9 @@ impl Net {
         target: &Target,
         request: R,
     ) -> Result<R::Response, Failure> {
-        let packet = request.into().packet(self.mark(), wire::context(target, 0));
+        let packet = request
+            .into()
+            .packet(self.mark(), wire::context(target, CLUSTER));
         self.exchange::<R>(target, packet).await
     }
 

@@ -47,12 +47,7 @@ impl World {
             Next::Nothing => {}
             Next::Send { to, packet, remind } => {
                 let attempt = packet.mark.attempt;
-                let address = client_address(client);
-                let delays = context.network.send(address, to.0, &mut context.random);
-                if let Some(delay) = delays.first() {
-                    let call = SimEvent::Call { to, packet };
-                    context.schedule.after(*delay, call);
-                }
+                context.call(client, to, packet);
                 let reminder = SimEvent::Remind { client, attempt };
                 context.schedule.after(remind, reminder);
             }
@@ -114,6 +109,9 @@ impl World {
     /// Refuses a connection to a stopped store. The client may get no response at all, as from a
     /// machine that is down.
     pub(super) fn refuse_connection(&mut self, at: StoreId, mark: Mark) {
+        if self.vanished.contains(&at) {
+            return;
+        }
         let Mark {
             client, attempt, ..
         } = mark;

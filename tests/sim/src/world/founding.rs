@@ -193,6 +193,10 @@ impl World {
         self.at_bank(|bank| bank.open(place));
         match self.drill {
             Some(_) => self.context.schedule.after(Duration::ZERO, SimEvent::Drill),
+            None if self.network_drill.is_some() => self
+                .context
+                .schedule
+                .after(Duration::ZERO, SimEvent::NetworkDrill),
             None => self.next_fault(),
         }
     }

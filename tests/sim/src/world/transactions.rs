@@ -5,7 +5,7 @@ use tinykv_machine::space;
 use tinykv_proto::pdpb;
 use tinykv_replica::{AdminAction, Region};
 
-use super::super::event::{SimEvent, client_address};
+use super::super::event::SimEvent;
 use super::super::placement::{Question, located};
 use super::super::transactions::{Bank, Syscall};
 use super::World;
@@ -79,13 +79,7 @@ impl World {
             }
             Syscall::Send(to, packet, done) => {
                 bank.await_answer(packet.mark.call, done);
-                let context = &mut self.context;
-                let address = client_address(client);
-                let delays = context.network.send(address, to.0, &mut context.random);
-                if let Some(delay) = delays.first() {
-                    let call = SimEvent::Call { to, packet };
-                    context.schedule.after(*delay, call);
-                }
+                self.context.call(client, to, packet);
             }
             Syscall::Locate(key_view, key, done) => {
                 let holds = |region: &Region| match key_view {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::StoreId;
 
 /// Maximum number of stores that are known only from their own announcements.
@@ -34,7 +35,7 @@ impl KnownAddresses {
     pub fn on_announced(&mut self, store: StoreId, address: String) -> bool {
         let fits = self.addresses.len() < self.listed + UNLISTED_MAX
             || self.addresses.contains_key(&store);
-        if fits {
+        if fits && !planted(Mutant::AnnouncementIgnored) {
             self.addresses.insert(store, address);
         }
         fits

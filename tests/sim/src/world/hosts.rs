@@ -1,0 +1,93 @@
+//! Starts and stops processes. A host may vanish silently, and a store may return at another address.
+
+use std::time::Duration;
+
+use tinykv_env::CrashMode;
+use tinykv_replica::StoreId;
+
+use super::super::event::{NOTICE_DELAY, SimEvent};
+use super::World;
+
+impl World {
+    pub(super) fn start(&mut self, at: StoreId) -> Result<(), String> {
+        if self.vanished.remove(&at) {
+            // The new process resets the connections of the old one.
+            self.reset_connections(at, Duration::ZERO);
+        }
+        if self.member_index(at).is_none() {
+            self.choose_address(at);
+        }
+        let (process, context) = self.process_and_context(at);
+        let outcome = process.start(context);
+        self.count_members();
+        self.settle(at, outcome)
+    }
+
+    pub(super) fn crash(&mut self, at: StoreId, mode: CrashMode) {
+        self.context
+            .trace(format_args!("store {at} crashes, {mode:?}"));
+        match self.context.random.chance(4) && self.setup.allows("vanish") {
+            true => self.vanish(at, mode),
+            false => self.stop(at, mode),
+        }
+        let life = self.host(at).life();
+        let downtime = self.plan.downtime();
+        self.context
+            .schedule
+            .after(downtime, SimEvent::Restart { at, life });
+    }
+
+    /// Stops a process, and notifies the other processes and its clients.
+    pub(super) fn stop(&mut self, at: StoreId, mode: CrashMode) {
+        self.end(at, mode);
+        self.reset_connections(at, NOTICE_DELAY);
+    }
+
+    /// Stops a process without any notice.
+    pub(super) fn vanish(&mut self, at: StoreId, mode: CrashMode) {
+        self.context.report.probe("host_vanished");
+        self.vanished.insert(at);
+        self.end(at, mode);
+    }
+
+    fn end(&mut self, at: StoreId, mode: CrashMode) {
+        let (process, _) = self.process_and_context(at);
+        process.end();
+        process.host().crash(mode);
+        self.count_members();
+    }
+
+    fn reset_connections(&mut self, store: StoreId, delay: Duration) {
+        for at in self.addresses().into_iter().filter(|at| *at != store) {
+            self.context
+                .schedule
+                .after(delay, SimEvent::Unreachable { at, store });
+        }
+        self.break_connections(store);
+    }
+
+    fn choose_address(&mut self, at: StoreId) {
+        let mut others = self.stores.iter().map(|it| &it.host);
+        let stopped = others.find(|it| it.id != at && it.running.is_none());
+        let context = &mut self.context;
+        if context.addresses.of(at).is_empty() {
+            return context.addresses.join(at);
+        }
+        if context.random.chance(3) && self.founding.is_done() && self.setup.allows("new_address") {
+            context
+                .addresses
+                .relocate(at, stopped.map(|it| it.id), &mut context.random);
+            context.report.probe("store_moved");
+        }
+        context.addresses.on_start(at, &mut context.random);
+    }
+
+    fn count_members(&mut self) {
+        let down = self
+            .living_members()
+            .filter(|it| it.host.running.is_none())
+            .count();
+        self.context.addresses.is_placement_down =
+            down > 0 && 2 * down >= self.living_members().count();
+    }
+}
