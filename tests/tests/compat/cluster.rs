@@ -35,7 +35,23 @@ async fn opens(version: &Path) -> Result<(), String> {
     has_metrics(&cluster, &metrics).await?;
     let status = cluster.ctl(&["status"]).stdout;
     let status: serde_json::Value = serde_json::from_slice(&status).expect("JSON");
-    if status["cluster_version"].as_u64() < Some(6) {
+    let has_journals = status["cluster_version"].as_u64() >= Some(6);
+    let watch = |limit| {
+        [
+            "watch",
+            "",
+            "--prefix",
+            "--position-file",
+            "position",
+            "--limit",
+            limit,
+        ]
+    };
+    if has_journals {
+        cluster.done(&watch("0"));
+        cluster.done(&["put", "item/new", "value"]);
+        cluster.done(&["delete", "item/new"]);
+    } else {
         let sample = version.with_file_name("backups/2");
         let told = cluster.ctl(&["restore", &sample.to_string_lossy()]).stderr;
         assert!(String::from_utf8_lossy(&told).contains("need cluster version 6"));
@@ -48,6 +64,10 @@ async fn opens(version: &Path) -> Result<(), String> {
     // Restart, to verify that the data written by the first start is readable.
     cluster.kill_all().map_err(|error| error.to_string())?;
     let cluster = scenario::start(cluster).await?;
+    if has_journals {
+        let changes = cluster.done(&watch("2"));
+        assert_eq!(changes.matches("item/new").count(), 2, "{changes}");
+    }
     compare(&cluster, &expected)
 }
 

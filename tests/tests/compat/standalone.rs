@@ -7,7 +7,10 @@ use super::{archive, versions};
 
 #[test]
 fn an_embedded_store_of_every_version_opens_whole() {
-    for version in versions() {
+    let mut versions = versions();
+    versions.retain(|it| it.join("standalone.tar.zst").exists());
+    assert!(versions.len() >= 2, "{versions:?}");
+    for version in versions {
         let dir = tempfile::tempdir().expect("a directory");
         archive::unpack(&version.join("standalone.tar.zst"), dir.path()).expect("an archive");
         let expected = archive::read(&version.join("standalone.tsv.zst")).expect("its content");

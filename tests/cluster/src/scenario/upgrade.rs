@@ -90,9 +90,12 @@ async fn run(
             report.slowest_ms = report.slowest_ms.max(took);
         }
     }
-    if wait(cluster).await?.cluster_version < CLUSTER_VERSION_MAX {
+    let version = wait(cluster).await?.cluster_version;
+    if version < feeds::SINCE_VERSION {
         let refused = Box::pin(feeds::check_before(cluster, &writing)).await;
         refused.map_err(|error| format!("feeds before the version is raised: {error}"))?;
+    }
+    if version < CLUSTER_VERSION_MAX {
         raise(cluster).await?;
         let served = Box::pin(feeds::check_after(&writing)).await;
         served.map_err(|error| format!("feeds just after the version is raised: {error}"))?;

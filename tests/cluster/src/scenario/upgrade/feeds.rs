@@ -10,6 +10,9 @@ use tokio::time::{interval, timeout};
 use super::ctl;
 use crate::Cluster;
 
+/// The first cluster version with change feeds.
+pub(super) const SINCE_VERSION: u32 = 6;
+
 const KEY: &str = "watched";
 /// The timeout of a check, and the interval between its attempts.
 const LIMIT: Duration = Duration::from_secs(60);
