@@ -1,28 +1,25 @@
 //! Chaos tests: injects faults into a cluster of real processes under load, one nemesis at a time,
 //! and checks the clients' history for linearizability.
 //!
-//! Three placement members and five stores each run in their own network namespace. A bridge
-//! connects them to each other and to the clients. A nemesis injects faults repeatedly. After the
+//! Three placement members and five stores each run on a named host of a private
+//! [`Network`]. A nemesis injects faults repeatedly. After the
 //! last fault is repaired, all regions must accept writes within a time limit, every key is read
 //! once more, the cluster must become fully replicated, and the history must be linearizable. A run
 //! also fails if too few operations succeeded or the faults had no observable effect, because it
 //! would prove nothing. Change feeds of the raw and the transactional keys are checked throughout.
 //!
 //! A run removes its namespaces, mounts, processes and files, even after a panic or a signal. If it
-//! is killed, the next run removes them. Nemeses that the host cannot support are reported as
+//! is killed, the next run removes its files. Nemeses that the host cannot support are reported as
 //! skipped.
 
 mod auditor;
 mod copier;
 mod disk;
-mod filter;
 mod fleet;
 mod judge;
 mod load;
 mod nemesis;
-mod network;
 mod tellers;
-mod tool;
 mod topology;
 mod transfers;
 
@@ -42,16 +39,15 @@ pub use nemesis::Nemesis;
 
 use crate::draw::Drawing;
 use crate::health::{wait_until_healthy, wait_until_whole};
+use crate::network::{self, Network};
 use crate::operator::split;
 use tinykv_checker::{self as checker, Action};
 
 use auditor::Auditor;
 use copier::Copier;
-use filter::Filter;
-use fleet::{Fleet, PLACEMENTS, STORES};
+use fleet::{Fleet, STORES};
 use load::{DISK_FULL, History, Load, PARTS, borders, client_of, probe_key};
 use nemesis::{Fired, Scene};
-use network::Network;
 use tellers::Tellers;
 use topology::Topology;
 use transfers::Transfers;
@@ -118,16 +114,11 @@ pub fn run(
     options: &Options,
     on_report: impl FnMut(&Report) -> Result<(), String>,
 ) -> Result<End, String> {
-    network::remove_leftovers();
     disk::remove_leftovers();
-    if let Some(reason) = tool::no_chaos_because() {
+    if let Some(reason) = network::lacks() {
         return Ok(End::Skipped(reason));
     }
-    let Some(filter) = Filter::of_this_machine() else {
-        let reason = "neither `nft` nor `iptables` is installed (Debian: nftables)";
-        return Ok(End::Skipped(reason.to_owned()));
-    };
-    let mut network = Network::new(PLACEMENTS + STORES, filter)?;
+    let mut network = Network::enter().map_err(|error| error.to_string())?;
     // The clients run on their own thread, so that the nemesis's blocking commands do not delay
     // them. The thread is created here to inherit the network namespace.
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -19,6 +19,7 @@ pub mod health;
 pub mod http;
 pub mod layout;
 pub mod load;
+pub mod network;
 pub mod operator;
 pub mod packages;
 mod ports;
@@ -29,9 +30,11 @@ pub mod scenario;
 mod site;
 mod skip;
 pub mod tally;
+mod tool;
 mod usage;
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
@@ -75,7 +78,7 @@ struct Process {
 /// The addresses and environment of a process that has yet to start.
 #[derive(Clone, Debug, Default)]
 pub struct Planned {
-    /// The address to listen on, as `IP:PORT`.
+    /// The address, as `IP:PORT` or `NAME:PORT`. With a name, the process listens on all interfaces.
     pub address: String,
     /// A store's Redis protocol address; `None` disables the protocol.
     pub resp: Option<String>,
@@ -133,17 +136,20 @@ impl Cluster {
             let fixed = [
                 &role_name,
                 "--addr",
-                &planned.address,
+                &listening(&planned.address),
                 "--data-dir",
                 &data_dir.to_string_lossy(),
             ];
             let mut arguments: Vec<String> =
                 fixed.into_iter().chain(more).map(str::to_owned).collect();
+            if listening(&planned.address) != planned.address {
+                arguments.extend(["--advertise-addr".to_owned(), planned.address.clone()]);
+            }
             if role == "placement" {
                 arguments.extend(["--name".to_owned(), name.clone()]);
             }
             if let Some(resp) = planned.resp {
-                arguments.extend(["--resp-addr".to_owned(), resp]);
+                arguments.extend(["--resp-addr".to_owned(), listening(&resp)]);
             }
             Process {
                 name,
@@ -211,6 +217,13 @@ impl Cluster {
             store.arguments.extend(more);
         }
         self
+    }
+
+    /// Adds arguments to one process, effective at its next start.
+    pub fn add_arguments(&mut self, node: Node, arguments: &[&str]) {
+        self.process(node)
+            .arguments
+            .extend(arguments.iter().map(|it| (*it).to_owned()));
     }
 
     /// Returns all processes, placement members first.
@@ -405,5 +418,13 @@ impl Drop for Cluster {
         // `drop` cannot report an error. The kernel kills any remaining process when its parent
         // thread exits.
         let _ = self.kill_all();
+    }
+}
+
+/// Returns the address to listen on in order to be reached at `address`.
+fn listening(address: &str) -> String {
+    match address.rsplit_once(':') {
+        Some((_, port)) if address.parse::<SocketAddr>().is_err() => format!("0.0.0.0:{port}"),
+        _ => address.to_owned(),
     }
 }

@@ -114,7 +114,7 @@ fn offsets(seconds: u64) -> String {
     format!("monotonic {seconds} 0\nboottime {seconds} 0\n")
 }
 
-fn succeeded(code: libc::c_int) -> io::Result<()> {
+pub(crate) fn succeeded(code: libc::c_int) -> io::Result<()> {
     match code {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),

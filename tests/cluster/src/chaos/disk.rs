@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tinykv_env::OsEnv;
 
-use super::network::{is_alive, owner};
-use super::tool::{find, run};
+use crate::tool::{find, run};
 
 /// The shutdown ioctl of ext4 and xfs, `_IOR('X', 125, u32)`. It blocks all further writes to the
 /// disk, like a power cut.
@@ -254,7 +253,7 @@ impl Drop for Disk {
     }
 }
 
-/// Unmounts and removes the file systems left behind by killed runs.
+/// Removes the files left behind by killed runs.
 pub(super) fn remove_leftovers() {
     for entry in std::fs::read_dir(std::env::temp_dir())
         .into_iter()
@@ -266,14 +265,26 @@ pub(super) fn remove_leftovers() {
             continue;
         }
         println!("removing {name} of a run that was killed");
-        let dir = entry.path().to_string_lossy().into_owned();
-        let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-        for mount in mounts.lines().filter_map(|line| line.split(' ').nth(1)) {
-            if mount.starts_with(&dir) {
-                // If this fails, the next run retries.
-                let _ = run("umount", &["-l", mount]);
-            }
-        }
+        // The mounts ended with the run's namespace. If this fails, the next run retries.
         let _ = std::fs::remove_dir_all(entry.path());
     }
+}
+
+/// The name prefix of the directories of all runs.
+const PREFIX: &str = "tinykv-chaos-";
+
+/// Returns the name prefix of this run's directories.
+pub(super) fn prefix() -> String {
+    format!("{PREFIX}{}-", std::process::id())
+}
+
+/// Returns the process id of the run that created `name`, or `None` if no run did.
+fn owner(name: &str) -> Option<u32> {
+    let (owner, _) = name.strip_prefix(PREFIX)?.split_once('-')?;
+    owner.parse().ok()
+}
+
+/// Returns whether a process with this id exists.
+pub(super) fn is_alive(id: u32) -> bool {
+    Path::new("/proc").join(id.to_string()).exists()
 }

@@ -8,10 +8,10 @@ use tinykv_env::Prng;
 use tinykv_proto::placement::OverviewResponse;
 
 use crate::health::{leading_member, overview, store_of};
-use crate::{Cluster, Node, Output, Planned, Site};
+use crate::network::{Host, Network};
+use crate::{Cluster, Node, Output};
 
-use super::disk::{Disk, Kind, LogDisk};
-use super::network::{Network, is_alive, prefix};
+use super::disk::{Disk, Kind, LogDisk, is_alive, prefix};
 
 /// Number of placement members.
 pub(super) const PLACEMENTS: usize = 3;
@@ -47,7 +47,7 @@ impl Fleet {
     /// Configures and starts all processes.
     pub(super) fn start(
         binary: &Path,
-        network: &Network,
+        network: &mut Network,
         wants: &Wants,
         random: &mut Prng,
     ) -> Result<Fleet, String> {
@@ -60,10 +60,8 @@ impl Fleet {
         let mut logs = Vec::new();
         let mut planned = Vec::new();
         for node in 0..PLACEMENTS + STORES {
-            let mut site = Site {
-                namespace: Some(network.namespace_file(node)),
-                ..Site::default()
-            };
+            let mut process = network.plan(Host::Own(Fleet::node(node))).map_err(failed)?;
+            let site = &mut process.site;
             if !wants.disks.is_empty() {
                 let kind = wants.disks[node % wants.disks.len()];
                 let disk = Disk::new(dir.path(), &format!("disk-{node}"), kind)?;
@@ -80,12 +78,7 @@ impl Fleet {
                 site.output = Output::File(disk.log());
                 logs.push(disk);
             }
-            let port = if node < PLACEMENTS { 2379 } else { 20160 };
-            planned.push(Planned {
-                address: format!("{}:{port}", Network::ip(node)),
-                resp: (node >= PLACEMENTS).then(|| format!("{}:6380", Network::ip(node))),
-                site,
-            });
+            planned.push(process);
         }
         let stores = planned.split_off(PLACEMENTS);
         let mut cluster = Cluster::at(binary, dir.path(), planned, stores).map_err(failed)?;

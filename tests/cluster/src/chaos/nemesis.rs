@@ -22,8 +22,8 @@ use tokio::time::sleep;
 use super::disk::Kind;
 use super::fleet::{Fleet, Wants};
 use super::load::{DISK_FULL, History};
-use super::network::Network;
-use super::tool::{faketime, find};
+use crate::network::Network;
+use crate::tool::{faketime, find};
 use partition::Shape;
 
 /// A kind of fault.

@@ -5,10 +5,13 @@ use std::collections::BTreeSet;
 use tinykv_env::Prng;
 
 use crate::chaos::fleet::{Fleet, PLACEMENTS, STORES};
-use crate::chaos::network::CLIENTS;
 use crate::health::leading_member;
+use crate::network::Host;
 
 use super::Scene;
+
+/// The node index of the clients.
+const CLIENTS: usize = usize::MAX;
 
 /// The shape of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,10 +43,15 @@ pub(super) async fn strike(scene: &mut Scene<'_>, shape: Shape) -> Result<(), St
         },
         _ => vec![Fleet::place(scene.fleet.target(scene.random).await)],
     };
-    let links = cut(shape, &targets, scene.random);
-    scene.network.cut(&links)?;
+    let host = |index| match index {
+        CLIENTS => Host::Clients,
+        _ => Host::Own(Fleet::node(index)),
+    };
+    for (from, to) in cut(shape, &targets, scene.random) {
+        scene.network.cut(host(from), host(to));
+    }
     scene.hold(1_000, 6_000).await;
-    let dropped = scene.network.heal()?;
+    let dropped = scene.network.heal();
     if dropped > 0 {
         scene.count("partitions", 1);
         scene.count("packets_dropped", dropped);

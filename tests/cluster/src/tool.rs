@@ -8,12 +8,12 @@ use std::process::{Command, Stdio};
 ///
 /// # Errors
 /// The program cannot be started or exits unsuccessfully. The message includes its standard error.
-pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
+pub(crate) fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     run_with_input(program, arguments, "")
 }
 
 /// Like `run`, but writes `input` to the program's standard input.
-pub(super) fn run_with_input(
+pub(crate) fn run_with_input(
     program: &str,
     arguments: &[&str],
     input: &str,
@@ -44,7 +44,7 @@ pub(super) fn run_with_input(
 }
 
 /// Searches `PATH`, `/usr/sbin` and `/sbin` for a program.
-pub(super) fn find(program: &str) -> Option<PathBuf> {
+pub(crate) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
         .chain([PathBuf::from("/usr/sbin"), PathBuf::from("/sbin")])
@@ -53,7 +53,7 @@ pub(super) fn find(program: &str) -> Option<PathBuf> {
 }
 
 /// Returns the path of libfaketime, which fakes a process's wall clock.
-pub(super) fn faketime() -> Option<PathBuf> {
+pub(crate) fn faketime() -> Option<PathBuf> {
     let roots = ["/usr/lib", "/usr/local/lib", "/usr/lib64"].map(Path::new);
     let below = roots
         .iter()
@@ -65,26 +65,4 @@ pub(super) fn faketime() -> Option<PathBuf> {
         .chain(below)
         .map(|dir| dir.join("faketime/libfaketimeMT.so.1"))
         .find(|library| library.is_file())
-}
-
-/// Returns the reason why the host cannot run chaos tests, or `None` if it can.
-pub(super) fn no_chaos_because() -> Option<String> {
-    // SAFETY: `geteuid` takes no arguments and has no side effects.
-    if unsafe { libc::geteuid() } != 0 {
-        return Some("network namespaces need root".to_owned());
-    }
-    if find("ip").is_none() {
-        return Some("`ip` is not installed (Debian: iproute2)".to_owned());
-    }
-    let probe = format!("{}probe", super::network::prefix());
-    if let Err(problem) = run("ip", &["netns", "add", &probe]) {
-        return Some(format!("no network namespace can be made: {problem}"));
-    }
-    let veth = run("ip", &["-n", &probe, "link", "add", "v0", "type", "veth"]);
-    let bridge = run("ip", &["-n", &probe, "link", "add", "b0", "type", "bridge"]);
-    // If this fails, the next run removes the namespace.
-    let _ = run("ip", &["netns", "del", &probe]);
-    veth.and(bridge)
-        .err()
-        .map(|problem| format!("no virtual network can be made: {problem}"))
 }

@@ -1,0 +1,181 @@
+//! Carries IPv4 packets between the hosts' tun devices.
+//!
+//! The kernel's netem would do much of this, but the kernels of many virtual machines lack it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::Ipv4Addr;
+use std::os::fd::AsRawFd;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Host;
+
+/// A limited link drops the packets that would wait for longer than this.
+const QUEUE_MAX: Duration = Duration::from_millis(50);
+
+/// The longest wait of the router, after which it notices new hosts and its own end.
+const IDLE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The most packets that are read from one device before the next has its turn.
+const BURST: usize = 64;
+
+/// A running router. Its thread ends after this value is dropped.
+#[derive(Debug)]
+pub(super) struct Router(Arc<Mutex<State>>);
+
+/// The properties of the links.
+#[derive(Debug, Default)]
+pub(super) struct Links {
+    /// The round-trip time between zones.
+    pub(super) round_trip: Duration,
+    /// The delay of the name server's responses.
+    pub(super) look_up: Duration,
+    /// The rate at which each limited host receives.
+    pub(super) mbit_per_s: BTreeMap<Host, u64>,
+    /// The directed links that drop everything.
+    pub(super) cuts: BTreeSet<(Host, Host)>,
+    /// Number of packets that the cuts dropped.
+    pub(super) dropped: u64,
+    /// The time at which each limited host will have received its queue.
+    busy_until: BTreeMap<Host, Instant>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    devices: Vec<(Host, File)>,
+    owners: BTreeMap<Ipv4Addr, Host>,
+    links: Links,
+    /// The packets in flight, by their time of arrival.
+    in_flight: BTreeMap<Instant, Vec<Vec<u8>>>,
+}
+
+impl Router {
+    pub(super) fn start() -> Router {
+        let state = Arc::default();
+        let weak = Arc::downgrade(&state);
+        #[expect(clippy::disallowed_methods, reason = "it serves callers that block")]
+        std::thread::spawn(move || {
+            let mut polled = Vec::new();
+            while let Some(router) = weak.upgrade().map(Router) {
+                let wait = router.state().forward(&mut polled);
+                let wait = libc::timespec {
+                    tv_sec: 0,
+                    tv_nsec: wait.subsec_nanos().into(),
+                };
+                // SAFETY: the pointers are valid during the call. After a failure the loop polls again.
+                unsafe {
+                    libc::ppoll(
+                        polled.as_mut_ptr(),
+                        polled.len() as libc::nfds_t,
+                        &raw const wait,
+                        std::ptr::null(),
+                    )
+                };
+            }
+        });
+        Router(state)
+    }
+
+    pub(super) fn attach(&self, host: Host, device: File) {
+        self.state().devices.push((host, device));
+    }
+
+    /// Makes `ip` the only address of a host.
+    pub(super) fn assign(&self, host: Host, ip: Ipv4Addr) {
+        self.unassign(host);
+        self.state().owners.insert(ip, host);
+    }
+
+    pub(super) fn unassign(&self, host: Host) {
+        self.state().owners.retain(|_, owner| *owner != host);
+    }
+
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Links) -> T) -> T {
+        change(&mut self.state().links)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("the router does not panic")
+    }
+}
+
+impl State {
+    /// Reads the devices that are ready and delivers the packets that are due. Returns the time to wait.
+    /// No call blocks, so the lock is held throughout.
+    fn forward(&mut self, polled: &mut Vec<libc::pollfd>) -> Duration {
+        let (now, mut packet) = (Instant::now(), [0; 2048]);
+        for (index, _) in polled.iter().enumerate().filter(|(_, it)| it.revents != 0) {
+            for _ in 0..BURST {
+                let Ok(length) = self.devices[index].1.read(&mut packet) else {
+                    break;
+                };
+                self.send(self.devices[index].0, &packet[..length], now);
+            }
+        }
+        while let Some(due) = self.in_flight.first_entry().filter(|it| *it.key() <= now) {
+            for packet in due.remove() {
+                let (_, to) = self.ends_of(&packet);
+                if let Some((_, device)) = self.devices.iter_mut().find(|it| Some(it.0) == to) {
+                    // A failed write is a lost packet.
+                    let _ = device.write(&packet);
+                }
+            }
+        }
+        let new = self.devices[polled.len()..].iter();
+        polled.extend(new.map(|(_, device)| libc::pollfd {
+            fd: device.as_raw_fd(),
+            events: libc::POLLIN,
+            revents: 0,
+        }));
+        let next = self.in_flight.keys().next();
+        next.map_or(IDLE_INTERVAL, |at| IDLE_INTERVAL.min(*at - Instant::now()))
+    }
+
+    fn send(&mut self, sender: Host, packet: &[u8], now: Instant) {
+        if let (Some(from), Some(to)) = self.ends_of(packet)
+            && from == sender
+            && let Some(at) = self.links.arrival(from, to, packet.len() as u64, now)
+        {
+            self.in_flight.entry(at).or_default().push(packet.to_vec());
+        }
+    }
+
+    /// Returns the hosts that own a packet's source and destination.
+    fn ends_of(&self, packet: &[u8]) -> (Option<Host>, Option<Host>) {
+        let owner = |offset: usize| {
+            let octets: [u8; 4] = *packet.get(offset..)?.first_chunk()?;
+            let is_ipv4 = packet[0] >> 4 == 4;
+            self.owners.get(&octets.into()).copied().filter(|_| is_ipv4)
+        };
+        (owner(12), owner(16))
+    }
+}
+
+impl Links {
+    /// Returns the time at which a packet arrives, or `None` if it is dropped.
+    fn arrival(&mut self, from: Host, to: Host, bytes: u64, now: Instant) -> Option<Instant> {
+        if self.cuts.contains(&(from, to)) {
+            self.dropped += 1;
+            return None;
+        }
+        let delay = match (from, to) {
+            (_, Host::NameServer) => return Some(now),
+            (Host::NameServer, _) => return Some(now + self.look_up),
+            _ if from.zone() == to.zone() => Duration::ZERO,
+            _ => self.round_trip / 2,
+        };
+        let Some(rate) = self.mbit_per_s.get(&to) else {
+            return Some(now + delay);
+        };
+        let busy_until = self.busy_until.entry(to).or_insert(now);
+        let received = now.max(*busy_until) + Duration::from_nanos(bytes * 8_000 / rate);
+        (received <= now + QUEUE_MAX).then(|| {
+            *busy_until = received;
+            received + delay
+        })
+    }
+}
