@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use serde::Serialize;
 use tinykv_client::RawClient;
 use tokio::task::JoinSet;
@@ -51,10 +52,11 @@ impl ExactLoad {
         workers: usize,
     ) -> Result<ExactLoad, String> {
         let floors: Arc<Vec<AtomicU64>> = Arc::new((0..KEYS).map(|_| AtomicU64::new(0)).collect());
-        for number in 0..KEYS {
+        try_join_all((0..KEYS).map(async |number| {
             put(writing, number, 0).await?;
-            get(reading, number).await?;
-        }
+            get(reading, number).await
+        }))
+        .await?;
         let stop = Arc::new(AtomicBool::new(false));
         let calls = Arc::new(AtomicU64::new(0));
         let mut tasks = JoinSet::new();

@@ -84,8 +84,7 @@ pub async fn wait_until_whole(
     }
 }
 
-/// Waits until a process reports itself healthy. A store does so once placement has responded to
-/// its next heartbeat.
+/// Waits until a process reports itself ready.
 ///
 /// # Errors
 /// The timeout expired. The message holds the last response from `/health`.

@@ -13,6 +13,7 @@ mod moves;
 mod packages;
 mod placement;
 mod power;
+mod restarts;
 mod rolling;
 mod slow_readers;
 mod transactions;
@@ -23,7 +24,7 @@ pub use container::{ContainerReport, container};
 pub use descriptors::{Descriptors, DescriptorsReport, descriptors};
 pub use difference::{DifferenceReport, difference};
 pub use drain::{DrainReport, drain};
-pub use failover::{Distribution, failover};
+pub use failover::{Distribution, failover, silent_failover};
 pub use growth::{GrowthReport, growth};
 pub use idle::{IdleReport, idle};
 pub use jobs::{JobQueue, JobsReport, jobs};
@@ -31,6 +32,7 @@ pub use moves::{MovesReport, moves};
 pub use packages::{PackagesReport, packages};
 pub use placement::{PlacementReport, placement};
 pub use power::{PowerReport, power};
+pub use restarts::{RestartsReport, restart_with_new_ip, restarts};
 pub use rolling::{RollingReport, rolling};
 pub use slow_readers::{SlowReadersReport, slow_readers};
 pub use transactions::{TransactionsReport, transactions};
@@ -39,11 +41,14 @@ pub use upgrade::{UpgradeReport, upgrade};
 use std::path::Path;
 use std::time::Duration;
 
-use super::Cluster;
 use super::health::wait_until_whole;
+use super::{Cluster, Node};
 
 /// Timeout for a cluster to become fully replicated.
 const WHOLE_LIMIT: Duration = Duration::from_secs(60);
+
+/// Timeout for a process to stop.
+const STOP_LIMIT: Duration = Duration::from_secs(60);
 
 /// Starts one placement member and three stores, and waits until the cluster is fully replicated.
 async fn whole_cluster(binary: &Path) -> Result<Cluster, String> {
@@ -81,4 +86,20 @@ pub async fn wait(
             .collect();
         format!("{problem}\n{}\n{}", ended.join("\n"), cluster.logs())
     })
+}
+
+/// Stops a process with SIGTERM and waits for it to exit successfully.
+///
+/// # Errors
+/// The process fails or does not exit.
+pub async fn stop(cluster: &mut Cluster, node: Node) -> Result<(), String> {
+    let stop = cluster.signal(node, libc::SIGTERM);
+    stop.map_err(|error| error.to_string())?;
+    let ended = tokio::time::timeout(STOP_LIMIT, cluster.end_of(node)).await;
+    let ended = ended.map_err(|_| format!("it did not stop within {STOP_LIMIT:?}"))?;
+    let status = ended.map_err(|error| error.to_string())?;
+    match status.success() {
+        true => Ok(()),
+        false => Err(format!("it ended with {status}")),
+    }
 }

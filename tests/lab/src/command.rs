@@ -14,6 +14,7 @@ mod containers;
 mod descriptors;
 mod diskfull;
 mod floor;
+mod hosts;
 mod instructions;
 mod kill9;
 mod locks;
@@ -43,6 +44,7 @@ pub(crate) enum Command {
     Chaos(chaos::Args),
     Check(check::Args),
     Kill9(kill9::Args),
+    Hosts(hosts::Args),
     Locks(locks::Args),
     Containers(containers::Args),
     Descriptors(descriptors::Args),
@@ -74,6 +76,7 @@ impl Command {
             Command::Chaos(args) => chaos::main(args),
             Command::Check(args) => check::main(args),
             Command::Kill9(args) => kill9::main(args),
+            Command::Hosts(args) => hosts::main(args),
             Command::Locks(args) => locks::main(args),
             Command::Containers(args) => containers::main(args),
             Command::Descriptors(args) => descriptors::main(args),

@@ -13,11 +13,13 @@ use tinykv_proto::placement::{OverviewResponse, RegionStatus};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::health::store_at;
+use crate::Cluster;
+use crate::health::{store_at, wait_until_healthy};
 use crate::load::{Load, client};
+use crate::network::{Host, Network};
 use crate::tally::percentile;
 
-use super::{wait, whole_cluster};
+use super::{start, wait, whole_cluster};
 
 /// Number of acknowledged writes before the kill, so that the store is busy when it is killed.
 const WARM_UP: u64 = 200;
@@ -81,7 +83,31 @@ impl fmt::Display for Distribution {
 /// # Errors
 /// The cluster does not recover, or a region has no writable key or accepts no write.
 pub async fn failover(binary: &Path, rounds: u64, writers: usize) -> Result<Distribution, String> {
-    let mut cluster = whole_cluster(binary).await?;
+    measure(whole_cluster(binary).await?, None, rounds, writers).await
+}
+
+/// Like [`failover`], but the store's host falls silent, so no connection is reset.
+///
+/// # Errors
+/// As for [`failover`].
+pub async fn silent_failover(
+    binary: &Path,
+    network: &mut Network,
+    rounds: u64,
+    writers: usize,
+) -> Result<Distribution, String> {
+    let planned = network
+        .cluster(binary, Host::Own, 1, 3)
+        .map_err(|error| error.to_string())?;
+    measure(start(planned).await?, Some(network), rounds, writers).await
+}
+
+async fn measure(
+    mut cluster: Cluster,
+    mut network: Option<&mut Network>,
+    rounds: u64,
+    writers: usize,
+) -> Result<Distribution, String> {
     let client = client(&cluster.placements(), LIMIT).await?;
     let mut result = Distribution::default();
     for round in 0..rounds {
@@ -101,6 +127,9 @@ pub async fn failover(binary: &Path, rounds: u64, writers: usize) -> Result<Dist
         let (store_id, address) = busiest(&now).ok_or("no store leads anything")?;
         let node = store_at(&cluster, &address).ok_or("the busiest store is not ours")?;
         let kill = Instant::now();
+        if let Some(network) = &mut network {
+            network.unplug(Host::Own(node));
+        }
         cluster.kill(node).map_err(|error| error.to_string())?;
         let mut writes = JoinSet::new();
         for region in &now.regions {
@@ -131,7 +160,16 @@ pub async fn failover(binary: &Path, rounds: u64, writers: usize) -> Result<Dist
             .map_err(|e| format!("{e}\n{}", cluster.logs()))?;
         result.acknowledged += ledger.acknowledged;
         result.undetermined += ledger.undetermined;
+        if let Some(network) = &mut network {
+            network
+                .renumber(Host::Own(node))
+                .map_err(|error| error.to_string())?;
+        }
         cluster.start(node).map_err(|error| error.to_string())?;
+        if network.is_some() {
+            // Placement may not have noticed the absence.
+            wait_until_healthy(&address, LIMIT).await?;
+        }
         result.rounds += 1;
     }
     wait(&mut cluster).await?;

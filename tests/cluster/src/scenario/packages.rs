@@ -138,7 +138,7 @@ async fn disturb(
 }
 
 /// Starts the command-line tool with these arguments.
-fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Child, String> {
+pub(super) fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Child, String> {
     Command::new(cluster.binary())
         .args(["-u", &cluster.placements().join(",")])
         .args(arguments)
@@ -151,7 +151,7 @@ fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Child, String> {
 }
 
 /// Waits for `child` to exit, and returns an error unless it succeeds.
-async fn end(child: Child, what: &str) -> Result<(), String> {
+pub(super) async fn end(child: Child, what: &str) -> Result<(), String> {
     let output = tokio::time::timeout(RUN_LIMIT, child.wait_with_output()).await;
     let output = output.map_err(|_| format!("{what} did not end"))?;
     let output = output.map_err(|error| error.to_string())?;
@@ -167,7 +167,7 @@ async fn end(child: Child, what: &str) -> Result<(), String> {
 }
 
 /// Compares the export with the expected output, and reports the first line that differs.
-fn compare(found: &[u8], expected: &[u8]) -> Result<(), String> {
+pub(super) fn compare(found: &[u8], expected: &[u8]) -> Result<(), String> {
     if found == expected {
         return Ok(());
     }

@@ -12,16 +12,13 @@ use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tokio::process::Command;
 use tokio::time::{Instant, interval};
 
-use super::{start, wait};
+use super::{STOP_LIMIT, start, stop, wait};
 use crate::exact::{Exact, ExactLoad};
 use crate::load::client;
 use crate::{Cluster, Node};
 
 /// Timeout of one call. A stopping store transfers its leaderships first.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
-
-/// Timeout for a process to stop.
-const STOP_LIMIT: Duration = Duration::from_secs(60);
 
 /// The timeout and the retry interval for raising the cluster version, respectively.
 const RAISE_LIMIT: Duration = Duration::from_secs(10);
@@ -190,17 +187,4 @@ async fn replace(cluster: &mut Cluster, node: Node, program: &Path) -> Result<()
     cluster.set_program(node, program);
     cluster.start(node).map_err(|error| error.to_string())?;
     wait(cluster).await.map(|_| ())
-}
-
-/// Stops a process with SIGTERM and waits for it to exit successfully.
-async fn stop(cluster: &mut Cluster, node: Node) -> Result<(), String> {
-    let stop = cluster.signal(node, libc::SIGTERM);
-    stop.map_err(|error| error.to_string())?;
-    let ended = tokio::time::timeout(STOP_LIMIT, cluster.end_of(node)).await;
-    let ended = ended.map_err(|_| format!("it did not stop within {STOP_LIMIT:?}"))?;
-    let status = ended.map_err(|error| error.to_string())?;
-    match status.success() {
-        true => Ok(()),
-        false => Err(format!("it ended with {status}")),
-    }
 }
