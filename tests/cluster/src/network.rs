@@ -137,14 +137,15 @@ impl Network {
 
     /// Returns the addresses and the site of a host's process, and creates the host if it is new.
     pub(crate) fn plan(&mut self, host: Host) -> io::Result<Planned> {
-        let is_store = matches!(
-            host,
-            Host::Own(Node::Store(_)) | Host::Neighbour(Node::Store(_))
-        );
-        let port = if is_store { 20160 } else { 2379 };
+        let (port, resp) = match host {
+            Host::Own(Node::Store(_)) => (20160, Some(6380)),
+            // Redis's protocol names no cluster, so only the port keeps its clients away from the neighbour.
+            Host::Neighbour(Node::Store(_)) => (20160, Some(6381)),
+            _ => (2379, None),
+        };
         Ok(Planned {
             address: format!("{}:{port}", host.name()),
-            resp: is_store.then(|| format!("{}:6380", host.name())),
+            resp: resp.map(|port| format!("{}:{port}", host.name())),
             site: Site {
                 namespace: Some(self.add(host)?.path()),
                 ..Site::default()

@@ -28,6 +28,8 @@ pub(super) struct Wants {
     pub(super) faketime: Option<String>,
     /// Whether each process writes its log to a small dedicated disk.
     pub(super) log_disks: bool,
+    /// Whether a second cluster runs on the same network.
+    pub(super) neighbour: bool,
 }
 
 /// The processes and their environment. `cluster` comes first, so the processes exit before their
@@ -35,6 +37,8 @@ pub(super) struct Wants {
 #[derive(Debug)]
 pub(super) struct Fleet {
     pub(super) cluster: Cluster,
+    /// A second cluster of one member and one store, which no client uses.
+    pub(super) neighbour: Option<Cluster>,
     /// Data disks by node index; empty if the processes share the host's disk.
     pub(super) disks: Vec<Disk>,
     /// Log disks by node index; empty if the logs are on the host's disk.
@@ -83,8 +87,16 @@ impl Fleet {
         let stores = planned.split_off(PLACEMENTS);
         let mut cluster = Cluster::at(binary, dir.path(), planned, stores).map_err(failed)?;
         cluster.start_all().map_err(failed)?;
+        let mut neighbour = None;
+        if wants.neighbour {
+            let planned = network
+                .cluster(binary, Host::Neighbour, 1, 1)
+                .map_err(failed)?;
+            neighbour.insert(planned).start_all().map_err(failed)?;
+        }
         Ok(Fleet {
             cluster,
+            neighbour,
             disks,
             logs,
             dir,

@@ -3,6 +3,7 @@
 mod clock;
 mod descriptors;
 mod full;
+mod hosts;
 mod injection;
 mod log;
 mod partition;
@@ -45,6 +46,12 @@ pub enum Nemesis {
     OneWay,
     /// Isolate the placement leader and a region's leader from their peers, but not from clients.
     Leaders,
+    /// Restart each process in turn with SIGTERM and a new IP address, in zones 30 ms apart.
+    Restart,
+    /// Make a host vanish without a reset, and give its IP address to a second cluster.
+    Vanish,
+    /// Delay packets by up to 300 ms and look-ups by up to 5 s, thin a link, and restart its process.
+    SlowNetwork,
     /// Cut the power of one process, all stores or all processes, on ext4.
     PowerExt4,
     /// Cut the power of one process, all stores or all processes, on xfs.
@@ -136,6 +143,7 @@ impl Nemesis {
             disks,
             faketime,
             log_disks: self == Nemesis::Log,
+            neighbour: self == Nemesis::Vanish,
         }
     }
 
@@ -143,6 +151,9 @@ impl Nemesis {
     pub(super) fn must_fire(self) -> &'static [&'static str] {
         match self {
             Nemesis::Kill => &["killed"],
+            Nemesis::Restart => &["restarted"],
+            Nemesis::Vanish => &["addresses_reused"],
+            Nemesis::SlowNetwork => &["slowed"],
             Nemesis::Pause => &["paused"],
             Nemesis::Isolate
             | Nemesis::Halves
@@ -169,6 +180,13 @@ impl Nemesis {
     pub(super) async fn strike(self, scene: &mut Scene<'_>) -> Result<(), String> {
         match self {
             Nemesis::Kill => process::kill(scene).await,
+            Nemesis::Restart => hosts::restart(scene).await,
+            Nemesis::Vanish => hosts::vanish(scene)
+                .await
+                .map_err(|error| error.to_string()),
+            Nemesis::SlowNetwork => hosts::slow_down(scene)
+                .await
+                .map_err(|error| error.to_string()),
             Nemesis::Pause => process::pause(scene).await,
             Nemesis::Isolate => partition::strike(scene, Shape::Isolate).await,
             Nemesis::Halves => partition::strike(scene, Shape::Halves).await,
