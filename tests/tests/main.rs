@@ -9,6 +9,7 @@ mod copies;
 mod explain;
 mod feeds;
 mod foreign;
+mod hosts;
 mod kill9;
 mod limits;
 mod newcomer;

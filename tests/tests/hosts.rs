@@ -1,0 +1,122 @@
+//! Faults of real networks, on named hosts in network namespaces. Needs root.
+
+mod addresses;
+mod diagnosis;
+mod health;
+mod links;
+
+use std::time::Duration;
+
+use tinykv_cluster::health::wait_until_healthy;
+use tinykv_cluster::network::{self, Host, Network};
+use tinykv_cluster::resp::{Answer, Connection};
+use tinykv_cluster::{Cluster, Node, http, operator, scenario};
+use tinykv_env::Prng;
+
+use crate::{binary, within_limit};
+
+/// Timeout for the cluster to reach an expected state.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Runs a test on `members` members and three stores. The first store leads the region of `key`, and
+/// placement moves no leader by itself.
+fn on_hosts(members: usize, test: impl FnOnce(&mut Cluster, &mut Network) + Send) {
+    network::within("hosts", |network| {
+        let planned = network
+            .cluster(binary(), Host::Own, members, 3)
+            .expect("a plan");
+        let mut cluster = within_limit(scenario::start(planned));
+        pin_leaders(&cluster);
+        lead(&cluster, "key", 0);
+        test(&mut cluster, network);
+    });
+}
+
+fn pin_leaders(cluster: &Cluster) {
+    cluster.done(&["config", "set", "leader_difference_max", "1000"]);
+    cluster.done(&["config", "set", "hot_limit", "0"]);
+}
+
+fn id_of(cluster: &Cluster, store: usize) -> u64 {
+    let list = cluster.json("store list");
+    let found = list
+        .as_array()
+        .expect("a list")
+        .iter()
+        .find(|it| it["address"] == cluster.address(Node::Store(store)));
+    found
+        .and_then(|it| it["id"].as_u64())
+        .expect("the store has joined")
+}
+
+fn lead(cluster: &Cluster, key: &str, store: usize) {
+    within_limit(operator::transfer_leader(
+        &cluster.placements(),
+        key,
+        id_of(cluster, store),
+        PATIENCE,
+    ));
+}
+
+fn lead_placement(cluster: &Cluster, name: &str) {
+    cluster.until(&["member", "leader", "transfer", name], |_| true);
+}
+
+fn connect(cluster: &Cluster, store: usize) -> Connection {
+    Connection::open(&cluster.resp()[store]).expect("a connection")
+}
+
+fn redis(cluster: &Cluster, store: usize, line: &str) -> Answer {
+    connect(cluster, store)
+        .call(&Vec::from_iter(line.split(' ')))
+        .expect(line)
+}
+
+/// Returns the status code of a store's page.
+fn page(cluster: &Cluster, store: usize, path: &str) -> u16 {
+    within_limit(http::answer(cluster.address(Node::Store(store)), path)).0
+}
+
+/// Returns the sum of a store's series that start with `name`.
+fn metric(cluster: &Cluster, store: usize, name: &str) -> u64 {
+    let text = within_limit(http::get(cluster.address(Node::Store(store)), "/metrics"));
+    let values = text
+        .lines()
+        .filter(|it| it.starts_with(name))
+        .filter_map(|it| it.rsplit(' ').next()?.parse::<u64>().ok());
+    values.reduce(|sum, value| sum + value).expect(name)
+}
+
+fn until_ready(cluster: &Cluster, node: Node) {
+    let ready = wait_until_healthy(cluster.address(node), PATIENCE);
+    within_limit(async { ready.await.map_err(|problem| problem + &cluster.logs()) });
+}
+
+/// Polls a condition until it holds.
+#[track_caller]
+fn until(cluster: &Cluster, mut holds: impl FnMut() -> bool) {
+    let begin = tokio::time::Instant::now();
+    while !holds() {
+        assert!(begin.elapsed() < PATIENCE, "{}", cluster.logs());
+    }
+}
+
+/// Writes a value that cannot be compressed, through the first store.
+fn set_random(cluster: &Cluster, key: &str, bytes: usize) {
+    let mut random = Prng::new(1);
+    let value: Vec<u8> = (0..bytes).map(|_| random.below(256) as u8).collect();
+    let mut connection = connect(cluster, 0);
+    connection
+        .send(&tinykv_cluster::resp::command(&[
+            b"SET",
+            key.as_bytes(),
+            &value,
+        ]))
+        .expect("sent");
+    assert_eq!(
+        connection.read().expect("an answer"),
+        Answer::ok(),
+        "{}",
+        cluster.logs()
+    );
+}

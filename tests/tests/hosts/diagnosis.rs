@@ -1,0 +1,61 @@
+//! The causes that `status` and `doctor` name.
+
+use super::*;
+
+/// Repeats a command until its output contains `sentence`, and returns that output.
+#[track_caller]
+pub(super) fn until_printed(cluster: &Cluster, command: &str, sentence: &str) -> String {
+    let mut output = String::new();
+    until(cluster, || {
+        output = String::from_utf8_lossy(&cluster.ctl(&[command]).stdout).into_owned();
+        output.contains(sentence)
+    });
+    output
+}
+
+#[test]
+fn stores_that_placement_cannot_hear_are_not_called_lost() {
+    on_hosts(3, |cluster, network| {
+        let mut separate = |member| {
+            for store in 0..3 {
+                network.separate(Node::Store(store), Node::Placement(member));
+            }
+        };
+        lead_placement(cluster, "placement-3");
+        separate(2);
+        // A split needs heartbeats and ids, which now pass through a follower.
+        within_limit(operator::split(&cluster.placements(), &["m"], PATIENCE));
+        separate(0);
+        separate(1);
+        let status = until_printed(cluster, "status", "placement hears at most half");
+        assert!(
+            status.contains("runs, but does not reach placement") && !status.contains("recover"),
+            "{status}"
+        );
+        assert_eq!(redis(cluster, 1, "SET key 1"), Answer::ok());
+        assert_eq!([0, 1, 2].map(|it| page(cluster, it, "/health")), [200; 3]);
+    });
+}
+
+#[test]
+fn doctor_names_a_zone_with_a_majority_and_a_refused_store() {
+    on_hosts(1, |cluster, _| {
+        until_printed(
+            cluster,
+            "doctor",
+            "no replicated region has its majority in zone=z1",
+        );
+        cluster.done(&[
+            "store",
+            "label",
+            &id_of(cluster, 1).to_string(),
+            "zone=z1,host=second",
+        ]);
+        until_printed(cluster, "doctor", "zone=z1 has the majority");
+
+        cluster.kill(Node::Store(2)).expect("killed");
+        std::fs::remove_dir_all(cluster.data_dir(Node::Store(2))).expect("removed");
+        cluster.start_all().expect("started");
+        until_printed(cluster, "doctor", " s ago: ");
+    });
+}

@@ -1,0 +1,96 @@
+//! Links that are silent, broken or thin.
+
+use super::*;
+
+#[test]
+fn a_write_does_not_wait_for_a_silent_leader() {
+    network::within("hosts", |network| {
+        // No ping times out before the deadline, so only the news of the election can end the wait.
+        let planned = network.cluster(binary(), Host::Own, 1, 3).expect("a plan");
+        let cluster = within_limit(scenario::start(
+            planned.with_store_arguments(&["--ping-timeout-ms", "10000"]),
+        ));
+        pin_leaders(&cluster);
+        lead(&cluster, "key", 0);
+        assert_eq!(redis(&cluster, 1, "SET key 1"), Answer::ok());
+        assert_eq!(redis(&cluster, 2, "GET key"), Answer::bulk("1"));
+        network.unplug(Host::Own(Node::Store(0)));
+        let begin = tokio::time::Instant::now();
+        until(&cluster, || redis(&cluster, 1, "SET key 2") == Answer::ok());
+        // Half the deadline of a command.
+        assert!(
+            begin.elapsed() < Duration::from_secs(5),
+            "{}",
+            cluster.logs()
+        );
+        assert_eq!(redis(&cluster, 2, "GET key"), Answer::bulk("2"));
+    });
+}
+
+#[test]
+fn a_store_serves_around_a_broken_link_and_doctor_names_it() {
+    on_hosts(1, |cluster, network| {
+        assert_eq!(redis(cluster, 1, "HSET key field 1"), Answer::Integer(1));
+        let mut subscriber = connect(cluster, 0);
+        subscriber.call(&["SUBSCRIBE", "news"]).expect("subscribed");
+        network.separate(Node::Store(0), Node::Store(1));
+        until(cluster, || {
+            redis(cluster, 1, "HGET key field") == Answer::bulk("1")
+        });
+        assert_eq!(redis(cluster, 1, "HINCRBY key field 1"), Answer::Integer(2));
+        assert!(metric(cluster, 2, "tinykv_peer_connections_relayed_total") > 0);
+        until(cluster, || {
+            redis(cluster, 1, "PUBLISH news hello") == Answer::Integer(1)
+        });
+        let message = ["message", "news", "hello"].map(Answer::bulk);
+        assert_eq!(
+            subscriber.read().expect("a message"),
+            Answer::Array(message.into())
+        );
+        let sentence = format!(
+            "store {} cannot reach store {}",
+            id_of(cluster, 0),
+            id_of(cluster, 1)
+        );
+        diagnosis::until_printed(cluster, "doctor", &sentence);
+        assert_eq!([0, 1, 2].map(|it| page(cluster, it, "/readyz")), [200; 3]);
+    });
+}
+
+#[test]
+fn a_large_value_on_thin_links_causes_no_election() {
+    on_hosts(1, |cluster, network| {
+        let elections = || [0, 1, 2].map(|it| metric(cluster, it, "tinykv_elections_total"));
+        set_random(cluster, "key", 1);
+        let before = elections();
+        for store in [1, 2] {
+            network.limit(Host::Own(Node::Store(store)), 20);
+        }
+        set_random(cluster, "key", 6_000_000);
+        assert_eq!(elections(), before, "{}", cluster.logs());
+    });
+}
+
+#[test]
+fn snapshots_cross_a_thin_link_once() {
+    const BYTES: usize = 1_500_000;
+    network::within("hosts", |network| {
+        let mut cluster = network.cluster(binary(), Host::Own, 1, 2).expect("a plan");
+        cluster.start_stores(1);
+        pin_leaders(&cluster);
+        cluster.done(&["region", "split", "b", "--wait"]);
+        for key in ["a", "b"] {
+            set_random(&cluster, key, BYTES);
+        }
+        // A ping waits behind the data for longer than its timeout.
+        network.set_round_trip(Duration::from_millis(30));
+        network.limit(Host::Own(Node::Store(1)), 2);
+        let cluster = within_limit(scenario::start(cluster));
+        let sent = metric(&cluster, 0, "tinykv_snapshot_bytes_total") as usize;
+        assert!(
+            (2 * BYTES..2 * BYTES + 10_000).contains(&sent),
+            "{sent}\n{}",
+            cluster.logs()
+        );
+    });
+}
