@@ -77,7 +77,7 @@ pub(crate) struct Round {
 #[derive(Debug)]
 pub(crate) struct Transfer {
     pub(crate) target: PeerId,
-    /// Ticks since the transfer began.
+    /// Ticks since the transfer began, or since the first `TimeoutNow`.
     pub(crate) elapsed: u32,
     /// The last round, set once `TimeoutNow` is sent to the target. No new round starts after that,
     /// because a peer that echoes a later round ignores the token.
@@ -248,6 +248,10 @@ impl Leadership {
     /// round.
     pub(crate) fn release(&mut self, term: Term) -> Option<TransferToken> {
         let transfer = self.transfer.as_mut()?;
+        if transfer.released.is_none() {
+            // Catching up and campaigning each take a round trip, so each gets the full timeout.
+            transfer.elapsed = 0;
+        }
         let seq = *transfer.released.get_or_insert(self.seq);
         transfer.is_due = false;
         Some(TransferToken { term, seq })
