@@ -98,7 +98,7 @@ pub enum Refusal {
     /// The request's deadline passed before it was proposed (K4) or, for a read, before it could be
     /// served.
     DeadlineExceeded,
-    /// Another entry was committed at the command's log index.
+    /// Another entry was committed at the command's log index, or one of a later term before it.
     Superseded {
         /// The entry that was committed instead.
         by: EntryId,

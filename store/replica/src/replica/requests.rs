@@ -67,7 +67,8 @@ impl Requests {
         let mut superseded = Vec::new();
         while let Some(first) = self.proposed.first_entry() {
             let (index, term) = *first.key();
-            if index > entry.index {
+            // No entry of an earlier term can follow a committed one.
+            if index > entry.index && term >= entry.term {
                 break;
             }
             let proposed = first.remove();
@@ -168,5 +169,33 @@ impl Requests {
     pub(super) fn take_all(&mut self) -> (Vec<Proposed>, Vec<Reading>) {
         let proposed = std::mem::take(&mut self.proposed).into_values().collect();
         (proposed, self.take_reads())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_of_a_later_term_supersedes_all_earlier_proposals() {
+        let id = |index, term| EntryId {
+            index: LogIndex(index),
+            term: Term(term),
+        };
+        let mut requests = Requests::default();
+        for index in 5..9 {
+            requests.add_proposed(
+                id(index, 2),
+                Proposed {
+                    waiter: WaiterId(index),
+                    deadline: Duration::MAX,
+                },
+            );
+        }
+        let decided = [id(5, 2), id(6, 3)].map(|entry| {
+            let (own, superseded) = requests.take_applied(entry);
+            (own.is_some(), superseded.len())
+        });
+        assert_eq!(decided, [(true, 0), (false, 3)]);
     }
 }

@@ -35,12 +35,14 @@ pub fn refused(refusal: Refusal, target: &Target) -> RegionError {
         Refusal::DeadlineExceeded => RegionError::Refused {
             reason: "the request's deadline passed before it was executed",
         },
-        Refusal::Superseded { .. } => RegionError::StaleCommand,
         Refusal::Malformed { problem } => RegionError::Refused { reason: problem },
-        Refusal::ShuttingDown | Refusal::Damaged => RegionError::NotLeader {
-            region,
-            leader: None,
-        },
+        // Clients take TiKV's "stale command" as undetermined, but a superseded command is never applied.
+        Refusal::Superseded { .. } | Refusal::ShuttingDown | Refusal::Damaged => {
+            RegionError::NotLeader {
+                region,
+                leader: None,
+            }
+        }
         Refusal::Membership(_)
         | Refusal::Split(_)
         | Refusal::Merge(_)
@@ -164,7 +166,10 @@ mod tests {
         let by = EntryId::default();
         assert_eq!(
             refused(Refusal::Superseded { by }, &target),
-            RegionError::StaleCommand
+            RegionError::NotLeader {
+                region: GroupId(7),
+                leader: None
+            }
         );
         let not_leader = Refusal::NotLeader {
             leader: None,
