@@ -1,10 +1,13 @@
-//! Only processes of the cluster may open a direct connection for Raft messages (P1).
+//! Only processes of the cluster may open a direct connection for Raft messages, or use a relay (P1).
+
+use std::time::Duration;
+use tinykv_tls::RELAY_MARK;
 
 use tinykv_client::Credentials;
 use tinykv_cluster::Node;
 use tinykv_process::connections::DIRECT_MARK;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{interval, timeout};
 
 use super::{PATIENCE, Secured};
 
@@ -36,5 +39,46 @@ async fn only_a_process_reaches_the_transport() {
         ] {
             assert_eq!(answer(&caller, address).await, "", "{caller:?}");
         }
+    }
+}
+
+/// Asks `relay` for a connection to `target`, and returns whether it is granted.
+async fn relays(credentials: &Credentials, relay: &str, target: &str) -> bool {
+    let mut stream = credentials.open(relay).await.expect("it listens");
+    let request = [&[RELAY_MARK, 0, target.len() as u8], target.as_bytes()].concat();
+    stream.write_all(&request).await.expect("it is open");
+    stream.flush().await.expect("it is open");
+    let answer = timeout(PATIENCE, stream.read_u8()).await;
+    answer
+        .expect("an answer or the end")
+        .is_ok_and(|mark| mark == RELAY_MARK)
+}
+
+#[tokio::test]
+async fn a_relay_connects_only_a_process_and_only_to_a_peer() {
+    let mut secured = Secured::planned(1, 2).await;
+    for node in secured.cluster.nodes() {
+        secured.set_tls(node, "required");
+    }
+    secured.cluster.start_all().expect("they start");
+    secured.save_profile().await;
+    secured.until_healthy().await;
+    let (stores, process) = (secured.cluster.stores(), secured.certificate("process"));
+    let granted = async {
+        let mut pace = interval(Duration::from_millis(100));
+        while !relays(&process, &stores[0], &stores[1]).await {
+            pace.tick().await;
+        }
+    };
+    timeout(PATIENCE, granted)
+        .await
+        .expect("the stores become peers");
+    assert!(!relays(&process, &stores[0], &secured.cluster.resp()[1]).await);
+    for caller in [
+        Credentials::default(),
+        Credentials::certificate(secured.tls()),
+        secured.certificate("admin"),
+    ] {
+        assert!(!relays(&caller, &stores[0], &stores[1]).await, "{caller:?}");
     }
 }
