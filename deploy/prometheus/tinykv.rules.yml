@@ -21,6 +21,15 @@ groups:
         expr: max(tinykv_placement_stores_down) > 0
         annotations:
           summary: "{{ $value }} stores have been silent so long that their replicas are replaced"
+      - alert: TinykvNotReady
+        expr: tinykv_is_ready == 0
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} is cut off or still catching up: see its /readyz"
+      - alert: TinykvPeerUnreachable
+        expr: tinykv_peer_unreachable_seconds > 120
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach its peer {{ $labels.peer }}"
       - alert: TinykvDiskLow
         expr: tinykv_disk_is_low == 1
         annotations:
