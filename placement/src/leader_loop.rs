@@ -33,6 +33,9 @@ const CLOCK_LAG_FROM: u32 = 6;
 
 /// The loop's interval while work is in progress.
 const TICK: Duration = Duration::from_millis(50);
+
+/// Interval at which a waiting call checks the lease. At round trips of 300 ms, a lease lasts 33 ms.
+const LEASE_POLL: Duration = Duration::from_millis(15);
 /// The loop's interval while idle. New work wakes the loop, so this only serves time-driven work.
 /// It is well below the time within which the timestamp bound must be raised.
 const TICK_AT_REST: Duration = Duration::from_millis(250);
@@ -111,6 +114,15 @@ impl LeaderLoop {
         self.group.holds_lease(current.term).then_some(current)
     }
 
+    /// Returns this member's leadership, even between two leases. With round trips above 230 ms, each
+    /// lease expires before the next begins. Not for answers that only the true leader may give.
+    pub(crate) fn presumed_leadership(&self) -> Option<Arc<Leadership>> {
+        let known = self.group.known_leader();
+        self.current
+            .load_full()
+            .filter(|it| known.leads && known.term == it.term)
+    }
+
     /// Returns this member's leadership, waiting up to `patience` for an election to finish.
     /// Returns `None` immediately if another member is known to be the leader.
     pub(crate) async fn await_leadership(&self, patience: Duration) -> Option<Arc<Leadership>> {
@@ -126,7 +138,7 @@ impl LeaderLoop {
                     return None;
                 }
                 // The lease can become valid again without a notification, so poll as well.
-                let _elapsed_or_turned = self.group.within(TICK, turns.changed()).await;
+                let _elapsed_or_turned = self.group.within(LEASE_POLL, turns.changed()).await;
             }
         });
         waited.await.flatten()

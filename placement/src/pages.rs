@@ -62,7 +62,7 @@ pub(crate) fn router(
 /// Returns whether the member has a leader and has caught up.
 pub(crate) fn health(leader_loop: &LeaderLoop, readiness: Readiness) -> Health {
     let known_leader = leader_loop.group().known_leader();
-    let (healthy, message) = match (leader_loop.leadership(), known_leader.leader) {
+    let (healthy, message) = match (leader_loop.presumed_leadership(), known_leader.leader) {
         (Some(leadership), _) => {
             let coordinator = leadership.coordinator();
             let full = coordinator.view().stores_out_of_space();
@@ -102,7 +102,7 @@ impl Collector for Figures {
         };
         let group = self.leader_loop.group();
         let known_leader = group.known_leader();
-        let leadership = self.leader_loop.leadership();
+        let leadership = self.leader_loop.presumed_leadership();
         gauge(
             "tinykv_placement_term",
             "Latest Raft term of the placement group.",

@@ -114,8 +114,10 @@ impl Service {
         credentials: &Credentials,
         channels: &mut BTreeMap<String, Channel>,
     ) -> Option<()> {
-        let (leadership, (overview, problems)) =
-            (self.leadership()?, self.overview_and_problems().await.ok()?);
+        let (leadership, (overview, problems)) = (
+            self.leader_loop().presumed_leadership()?,
+            self.overview_and_problems().await.ok()?,
+        );
         let heard = overview
             .stores
             .into_iter()

@@ -107,7 +107,7 @@ impl Service {
     }
 
     pub(super) fn note_refused_store(&self, kind: &'static str, store: StoreId, sentence: String) {
-        if let Some(leadership) = self.leadership() {
+        if let Some(leadership) = self.leader_loop().presumed_leadership() {
             let now = self.group().now();
             leadership.change(|it| it.refuse(kind, (None, vec![store]), sentence, now));
         }

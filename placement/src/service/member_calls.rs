@@ -1,5 +1,7 @@
 //! The `tinykv.placement.Members` service, for calls between members outside of Raft.
 
+use std::time::Duration;
+
 use tinykv_process::identity::Starts;
 use tinykv_proto::placement;
 use tinykv_raft::PeerId;
@@ -10,6 +12,9 @@ use super::{Leader, Service, millis, unavailable};
 use crate::membership::{Objection, check_registration};
 use crate::readiness::Knowledge;
 use crate::state::{MemberRecord, Reply};
+
+/// Longest time between two leases of a working leader, which renews its lease every 100 ms.
+const LEASE_GAP_MAX: Duration = Duration::from_millis(150);
 
 #[tonic::async_trait]
 impl placement::members_server::Members for Service {
@@ -30,7 +35,9 @@ impl placement::members_server::Members for Service {
         let known = self.shared.known_members.incarnation(PeerId(request.from));
         let wanted = request.cluster_version_wanted;
         let versions = leader_loop.group().platform().prepare_for(wanted).await;
-        let (leads, group) = (leader_loop.leadership().is_some(), leader_loop.group());
+        let leads = leader_loop.presumed_leadership().is_some()
+            && leader_loop.await_leadership(LEASE_GAP_MAX).await.is_some();
+        let group = leader_loop.group();
         let time_ms = match leads {
             true => group.time_ms(),
             false => group.clock().at(group.now()).map_or(0, millis),

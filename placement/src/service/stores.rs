@@ -133,7 +133,7 @@ impl Service {
         let group = self.group();
         let reply = group.propose(command, None).await;
         let reply = reply.map_err(|error| unavailable(&error))?;
-        if let Some(leadership) = self.leadership() {
+        if let Some(leadership) = self.leader_loop().presumed_leadership() {
             leadership.follow(&group.state().read());
         }
         Ok(reply)

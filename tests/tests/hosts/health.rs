@@ -78,3 +78,17 @@ fn stores_restart_and_serve_without_placement() {
         assert_eq!(redis(cluster, 0, "HINCRBY key field 1"), Answer::Integer(5));
     });
 }
+
+#[test]
+fn placements_leader_stays_ready_between_its_leases() {
+    on_hosts(3, |cluster, network| {
+        lead_placement(cluster, "placement-1");
+        until_ready(cluster, Node::Placement(0));
+        network.set_round_trip(Duration::from_millis(270));
+        let begin = tokio::time::Instant::now();
+        while begin.elapsed() < Duration::from_secs(1) {
+            let answer = within_limit(http::answer(cluster.address(Node::Placement(0)), "/readyz"));
+            assert_eq!(answer.0, 200, "{answer:?}");
+        }
+    });
+}
