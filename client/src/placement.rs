@@ -16,6 +16,7 @@
 mod erased;
 mod error;
 mod members;
+mod names;
 mod request;
 
 use std::future::pending;
@@ -207,17 +208,20 @@ impl Link {
         request: R,
     ) -> Result<R::Response, CallError> {
         let deadline = self.clock.now() + self.timeout;
+        let last_deadline = Mutex::new(deadline);
         let attempt = || {
             let attempt_deadline = match R::DELIVERY {
                 Delivery::AtLeastOnce => deadline.min(self.clock.now() + ATTEMPT_TIMEOUT),
                 Delivery::AtMostOnce => deadline,
             };
+            *last_deadline.lock() = attempt_deadline;
             self.call_by(request.clone(), attempt_deadline)
         };
         repeat(RETRY_INTERVAL, attempt, |error| {
             let may_pass = match error {
                 CallError::NoLeader { .. } | CallError::NoAnswer { .. } => true,
-                CallError::Unreachable { .. } => self.connections.is_connecting(),
+                // A slow name look-up or handshake continues after the attempt.
+                CallError::Unreachable { .. } => self.clock.now() >= *last_deadline.lock(),
                 _ => false,
             };
             may_pass && self.clock.now() + RETRY_INTERVAL < deadline

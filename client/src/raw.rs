@@ -93,10 +93,7 @@ impl RawClient {
         credentials: Credentials,
     ) -> Result<RawClient, Error> {
         let client = RawClient::new_with(placements, options, credentials);
-        client
-            .driver
-            .locate(Point::At(Bytes::new()), client.deadline())
-            .await?;
+        client.driver.connect(client.deadline()).await?;
         Ok(client)
     }
 

@@ -170,6 +170,10 @@ impl Cli {
             self.global.credentials = profile.credentials()?;
             self.global.placement = profile.placement;
             self.global.identity_flags = profile.flags;
+            // An explicit timeout includes the look-ups.
+            if self.global.timeout.is_none() {
+                self.global.link().look_up_names().await;
+            }
         }
         let global = &self.global;
         match self.command {

@@ -115,14 +115,6 @@ impl Connections {
         }
     }
 
-    /// Returns whether a connection is still being opened, for example after a slow name look-up.
-    pub(crate) fn is_connecting(&self) -> bool {
-        let pool = self.pool.lock();
-        pool.by_address
-            .values()
-            .any(|it| it.channel.peek().is_none() && it.is_usable())
-    }
-
     /// Records a response on a connection.
     pub(crate) fn on_answer(&self, connection: &Connection) {
         connection.state.last_received.now();

@@ -241,6 +241,17 @@ impl Driver {
         }
     }
 
+    /// Looks up the first region, and meanwhile the cluster's host names.
+    pub(crate) async fn connect(&self, deadline: Duration) -> Result<(), Error> {
+        let names = async {
+            let until = self.clock.instant(deadline);
+            let _lookups_continue =
+                tokio::time::timeout_at(until, self.placement.look_up_names()).await;
+            Ok(())
+        };
+        tokio::try_join!(self.locate(Point::At(bytes::Bytes::new()), deadline), names).map(drop)
+    }
+
     /// Returns the route of the region that contains a point, from the cache or from placement.
     pub(crate) async fn locate(
         &self,

@@ -15,7 +15,6 @@ use tokio::task::JoinSet;
 use super::timestamps::Timestamps;
 use super::{Timestamp, TransactionError, TransactionOptions};
 use crate::error::{Error, Reason};
-use crate::routing::Point;
 use crate::shell::Driver;
 use crate::simulation::Host;
 use crate::watch::Source;
@@ -57,7 +56,7 @@ impl Cluster {
             Some(name) => Keyspace::load(&driver, name, deadline).await?,
             None => Keyspace::default(),
         };
-        driver.locate(Point::At(Bytes::new()), deadline).await?;
+        driver.connect(deadline).await?;
         Ok(Arc::new(Cluster {
             driver: Arc::new(driver),
             timestamps: Timestamps::default(),

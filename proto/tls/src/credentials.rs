@@ -85,6 +85,14 @@ impl Credentials {
         self.timeouts
     }
 
+    /// Looks up the name in `host:port`, so that a connection does not have to wait for it.
+    ///
+    /// # Errors
+    /// The look-up fails or times out, and no earlier one has succeeded.
+    pub async fn look_up(&self, address: &str) -> io::Result<()> {
+        Host::of(address).refresh(self.timeouts).await
+    }
+
     /// Returns a copy with the limits of [`Timeouts::for_long_calls`].
     #[must_use]
     pub fn for_long_calls(&self) -> Credentials {

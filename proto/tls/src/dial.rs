@@ -188,7 +188,7 @@ impl Host {
     }
 
     /// Looks the name up. Fails only if no earlier address is known.
-    async fn refresh(self: &Arc<Host>, timeouts: Timeouts) -> io::Result<()> {
+    pub(crate) async fn refresh(self: &Arc<Host>, timeouts: Timeouts) -> io::Result<()> {
         let Some(lookup) = self.look_up() else {
             return Ok(());
         };

@@ -92,6 +92,16 @@ fn stores_find_each_other_with_look_ups_of_five_seconds() {
 }
 
 #[test]
+fn commands_succeed_with_slow_look_ups_and_long_round_trips() {
+    on_hosts(1, |cluster, network| {
+        lead(cluster, "key", 1);
+        network.set_look_up_time(Duration::from_secs(5));
+        network.set_round_trip(Duration::from_millis(300));
+        cluster.done(&["put", "key", "1"]);
+    });
+}
+
+#[test]
 fn no_call_fails_while_every_process_restarts_with_a_new_ip() {
     let packages = match Packages::of_this_machine(2_000) {
         Ok(packages) => packages,
