@@ -78,6 +78,9 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
                         tracing::debug!(%store, protocol = link.protocol(), "connected to a peer");
                         shared.metrics.connections(link.protocol()).inc();
                         connected_at = Some(tokio::time::Instant::now());
+                        if !back_off.is_first() {
+                            queue.discard_appends();
+                        }
                         transport.queue(store, CONTROL_LANE).request_connection();
                         let moved = queue.connect(&destination.address);
                         reach(&|reach, now| reach.connect(store, now));

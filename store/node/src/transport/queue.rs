@@ -8,7 +8,8 @@ use bytes::BytesMut;
 use parking_lot::{Mutex, MutexGuard};
 use tinykv_env::Env;
 use tinykv_proto::peer::Heartbeat;
-use tinykv_replica::{PeerMessage, StoreId};
+use tinykv_raft::MessageBody;
+use tinykv_replica::{PeerBody, PeerMessage, StoreId};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -253,6 +254,17 @@ impl PeerQueue {
     /// Discards the queue's contents, which are too stale to be worth sending.
     pub(super) fn clear(&self) {
         *self.waiting.lock() = Waiting::default();
+    }
+
+    /// Discards the appends that were queued while the store was unreachable. Their old commit indexes
+    /// would tell it that it has missed nothing. The leaders probe it again with their next heartbeats.
+    pub(super) fn discard_appends(&self) {
+        let mut waiting = self.waiting.lock();
+        waiting.messages.retain(|message| match &message.body {
+            PeerBody::Raft(raft) => !matches!(raft.body, MessageBody::Append(_)),
+            _ => true,
+        });
+        waiting.bytes = waiting.messages.iter().map(codec::size).sum();
     }
 
     pub(super) fn dropped(&self) -> u64 {

@@ -33,6 +33,28 @@ fn append(group: u64, bytes: usize) -> PeerMessage {
 }
 
 #[tokio::test]
+async fn a_returning_store_receives_no_append_from_its_absence() {
+    let addresses = Addresses::default();
+    let one = End::start(1, 7, 1, &addresses).await;
+    one.transport.send(vec![message(1, 2, 1)]);
+    let is_missed = |received: &Received| received.unreachable.contains(&StoreId(2));
+    one.heard.until("the failure", is_missed).await;
+
+    let two = End::start(2, 7, 1, &addresses).await;
+    one.transport.send(vec![append(2, 10), message(1, 2, 3)]);
+    two.heard
+        .until("the probe", |it| it.groups.contains(&3))
+        .await;
+    one.transport.send(vec![append(4, 10)]);
+    two.heard
+        .until("a new append", |it| it.groups.contains(&4))
+        .await;
+    assert_eq!(two.heard.now().groups, [3, 4]);
+    one.end().await;
+    two.end().await;
+}
+
+#[tokio::test]
 async fn both_protocols_carry_more_than_a_socket_holds_in_order() {
     for (is_direct, protocol) in [(true, "direct"), (false, "grpc")] {
         let addresses = Addresses::default();
