@@ -59,18 +59,20 @@ pub struct GroupStatus {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Counts this peer if it is a voter that has to catch up.
+    /// Counts this peer if it may be a voter and has to catch up.
     pub(crate) fn count_catch_up(&self, counts: &mut CatchUp) {
         let role = self.region.peer(self.peer.id).unwrap_or(self.peer).role;
         let is_leaving =
             self.life.is_damaged() || self.life.is_removing() || self.life.stopped().is_some();
-        if role == PeerRole::Learner || is_leaving || self.raft.is_caught_up() {
+        if is_leaving || self.raft.is_caught_up() {
             return;
         }
+        let (is_voter, has_region) = (role != PeerRole::Learner, self.state.is_some());
         match self.raft.leader() {
-            Some(_) => counts.behind += 1,
-            // Without a region, this may be the remains of a cancelled move.
-            None => counts.leaderless += usize::from(self.state.is_some()),
+            // A learner's promotion may be among the entries that it has missed.
+            Some(_) => counts.behind += usize::from(is_voter || has_region),
+            // Other peers may be the remains of a cancelled move.
+            None => counts.leaderless += usize::from(is_voter && has_region),
         }
     }
 

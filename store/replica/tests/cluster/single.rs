@@ -325,3 +325,27 @@ fn an_installation_that_waits_is_not_given_up() {
     let effects = single.run(Event::Tick);
     assert_eq!(effects.snapshot_installs.len(), 1);
 }
+
+#[test]
+fn a_learner_has_to_catch_up_because_it_may_have_been_promoted() {
+    let (peer, leader) = (
+        Peer::learner(HERE.id, HERE.store),
+        Peer::voter(PeerId(2), StoreId(2)),
+    );
+    let mut single = Single::new();
+    single.run(Event::Create(Birth {
+        peer,
+        state: state(&[peer, leader]),
+    }));
+    for (commit, behind) in [(FIRST_ENTRY.index.next(), 1), (FIRST_ENTRY.index, 0)] {
+        let heartbeat = MessageBody::Append(Append {
+            previous: FIRST_ENTRY,
+            entries: Vec::new(),
+            commit,
+            round: HeartbeatRound::default(),
+        });
+        let body = raft(leader, FIRST_ENTRY.term.0 + 1, heartbeat);
+        single.run(Event::Message(message(leader, RegionEpoch::FIRST, body)));
+        assert_eq!(single.shard.catch_up().behind, behind);
+    }
+}
