@@ -357,6 +357,13 @@ impl<S: StateMachine> Host<S> {
         running.is_some_and(|running| running.log_is_stuck)
     }
 
+    /// Gives the log room for seconds of uncommitted entries, as in production. A full log is a fault
+    /// that makes a store hand over its leaderships.
+    pub(super) fn with_large_log(mut self) -> Self {
+        self.options.wal.segments_max = 1_000;
+        self
+    }
+
     /// Returns whether the process is down or may have lost acknowledged data.
     pub(super) fn is_hurt(&self) -> bool {
         self.running.is_none() || self.broke_its_word()

@@ -133,6 +133,10 @@ impl World {
         let count = size.stores;
         let stores: Vec<Store> = (0..count)
             .map(|index| store_host(index, &size, focus, setup, &mut random))
+            .map(|host| match network_drill {
+                Some(_) => host.with_large_log(),
+                None => host,
+            })
             .map(|host| Store::new(host, Contacts::new(member_ids.clone())))
             .collect();
         let members: Vec<Member> = member_ids
