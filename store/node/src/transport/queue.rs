@@ -257,7 +257,7 @@ impl PeerQueue {
     }
 
     /// Discards the appends that were queued while the store was unreachable. Their old commit indexes
-    /// would tell it that it has missed nothing. The leaders probe it again with their next heartbeats.
+    /// would make its replicas count as caught up. The leaders probe again with their next heartbeats.
     pub(super) fn discard_appends(&self) {
         let mut waiting = self.waiting.lock();
         waiting.messages.retain(|message| match &message.body {
