@@ -262,6 +262,11 @@ impl Driver {
         Ok(self.until_sent(&mut call).await?.route)
     }
 
+    /// Returns whether the route of a point is cached.
+    pub(super) fn has_route(&self, point: &Point) -> bool {
+        self.routes.lock().find(point).is_some()
+    }
+
     /// Looks up a store's address at placement, bypassing the cache.
     pub(crate) async fn store_address(&self, store: StoreId, deadline: Duration) -> Option<String> {
         let found = lookup::store_address(&self.placement, store, deadline).await;

@@ -14,6 +14,12 @@ use crate::routing::Point;
 /// Maximum number of a batch's parts in flight.
 pub(crate) const PARTS_AT_ONCE: usize = 8;
 
+/// Number of keys that one round of look-ups samples from each run of keys without a route.
+const SAMPLES: usize = 8;
+
+/// Maximum number of a batch's look-ups in flight.
+const LOOKUPS_AT_ONCE: usize = 64;
+
 impl Driver {
     /// Makes the next call of a visit.
     pub(crate) async fn visit_next<V>(&self, visit: &mut V, deadline: Duration) -> Result<(), Error>
@@ -38,14 +44,51 @@ impl Driver {
         let mut groups = Vec::new();
         let mut rest = items;
         while let Some(first) = rest.first() {
-            let route = self
-                .locate(Point::At(first.key().clone()), deadline)
-                .await?;
+            let point = Point::At(first.key().clone());
+            // The first region is looked up alone, because many batches have no other.
+            if !groups.is_empty() && !self.has_route(&point) {
+                Box::pin(self.locate_all(rest, deadline)).await?;
+            }
+            let route = self.locate(point, deadline).await?;
             let (group, after) = rest.split_at(part_len(rest, &route).max(1));
             groups.push(group);
             rest = after;
         }
         Ok(groups)
+    }
+
+    /// Caches the routes of sorted items in a few rounds of concurrent look-ups. A round trip for each
+    /// region would use up the deadline of a distant client.
+    async fn locate_all<T: Item>(&self, items: &[T], deadline: Duration) -> Result<(), Error> {
+        let mut runs = vec![items];
+        while !runs.is_empty() {
+            let lookups: Vec<_> = runs
+                .iter()
+                .flat_map(|run| run.chunks(run.len().div_ceil(SAMPLES)))
+                .map(|run| self.skip_first_region(run, deadline))
+                .collect();
+            runs = stream::iter(lookups)
+                .buffer_unordered(LOOKUPS_AT_ONCE)
+                .try_collect()
+                .await?;
+            runs.retain(|run| !run.is_empty());
+        }
+        Ok(())
+    }
+
+    /// Locates the first of the sorted items, and returns the items after its region.
+    async fn skip_first_region<'a, T: Item>(
+        &self,
+        items: &'a [T],
+        deadline: Duration,
+    ) -> Result<&'a [T], Error> {
+        let Some((first, rest)) = items.split_first() else {
+            return Ok(items);
+        };
+        let route = self
+            .locate(Point::At(first.key().clone()), deadline)
+            .await?;
+        Ok(&rest[rest.partition_point(|item| route.bounds().contains(item.key()))..])
     }
 
     /// Sends sorted items to their regions, and returns each request's items with its response, in

@@ -1,5 +1,7 @@
 //! Links that are silent, broken or thin.
 
+use bytes::Bytes;
+
 use super::*;
 
 #[test]
@@ -92,5 +94,30 @@ fn snapshots_cross_a_thin_link_once() {
             "{sent}\n{}",
             cluster.logs()
         );
+    });
+}
+
+#[test]
+fn the_first_batch_of_a_distant_client_spans_many_regions() {
+    on_hosts(3, |cluster, network| {
+        // One round trip for each region would take 12 s.
+        let keys = Vec::from_iter((10..70).map(|it| Bytes::from(format!("key{it}"))));
+        let placements = cluster.placements();
+        within_limit(operator::split_often(&placements, &keys, PATIENCE));
+        lead_placement(cluster, "placement-2");
+        network.set_round_trip(Duration::from_millis(200));
+        let pairs = Vec::from_iter(keys.iter().map(|it| (it.clone(), it.clone())));
+        let new_client =
+            || tinykv_cluster::load::client(&placements[1..2], Duration::from_secs(10));
+        let found = within_limit(async {
+            let written = new_client().await?.batch_put(pairs.clone()).await;
+            written.map_err(|error| error.to_string())?;
+            new_client()
+                .await?
+                .batch_get(keys)
+                .await
+                .map_err(|error| error.to_string())
+        });
+        assert_eq!(found, pairs);
     });
 }
