@@ -82,15 +82,15 @@ PURE = r"std::fs|std::thread|std::net|Instant::now|SystemTime|\bHashMap\b|\bHash
 SHELLED = r"std::fs|std::thread::(spawn|sleep)|std::net|Instant::now|SystemTime|\brand::"
 BANNED = {
     "proto/keys/src": PURE,
-    "store/access/src": PURE,
+    "store/process/access/src": PURE,
     "store/raft/src": PURE,
-    "store/replica/src": PURE,
-    "store/transaction/src": PURE,
-    "store/command/src": PURE,
-    "store/types/src": PURE,
+    "store/node/replica/src": PURE,
+    "store/machine/transaction/src": PURE,
+    "store/machine/command/src": PURE,
+    "store/redis/types/src": PURE,
     "store/machine/src": PURE,
-    "store/lsm/src": SHELLED,
-    "store/wal/src": SHELLED,
+    "store/engine/lsm/src": SHELLED,
+    "store/engine/wal/src": SHELLED,
     "store/engine/src": SHELLED,
 }
 

@@ -1,0 +1,51 @@
+//! libFuzzer targets for the decoders of a store's files and of unauthenticated network input.
+//!
+//! `./run TARGET SECONDS` (in this folder) builds the fuzzer and runs one target on its corpus. The
+//! ordinary tests of `tinykv-wal` and `tinykv-lsm` replay the corpora. `TINYKV_FUZZ_TARGET` selects
+//! the target, and `TINYKV_FUZZ_SEED` names a file to write its seed input to.
+
+#![no_main]
+
+mod strangers;
+
+// These modules are included by path, because their crates would add the whole network stack to
+// this build.
+#[path = "../../../proto/tls/src/certificate.rs"]
+mod certificate;
+#[path = "../../../store/redis/src/inline.rs"]
+mod inline;
+#[path = "../../../store/redis/src/number.rs"]
+mod number;
+#[path = "../../../store/redis/src/splitter.rs"]
+mod splitter;
+
+use std::sync::LazyLock;
+
+use libfuzzer_sys::fuzz_target;
+
+/// A target's name, entry point and seed input.
+type Target = (&'static str, fn(&[u8]), fn() -> Vec<u8>);
+
+fn targets() -> Vec<Target> {
+    let lsm = tinykv_lsm::fuzzing::TARGETS.iter();
+    let lsm = lsm.map(|target| (target.name, target.run, target.seed));
+    let wal = tinykv_wal::fuzzing::TARGETS.iter();
+    lsm.chain(wal.map(|target| (target.name, target.run, target.seed)))
+        .chain(strangers::TARGETS)
+        .collect()
+}
+
+/// The entry point of the selected target.
+static RUN: LazyLock<fn(&[u8])> = LazyLock::new(|| {
+    let wanted = std::env::var("TINYKV_FUZZ_TARGET").unwrap_or_default();
+    let Some((_, run, seed)) = targets().into_iter().find(|(name, ..)| *name == wanted) else {
+        let names: Vec<&str> = targets().into_iter().map(|(name, ..)| name).collect();
+        panic!("TINYKV_FUZZ_TARGET must be one of {names:?}");
+    };
+    if let Some(path) = std::env::var_os("TINYKV_FUZZ_SEED") {
+        std::fs::write(path, seed()).expect("the seed can be written");
+    }
+    run
+});
+
+fuzz_target!(init: { LazyLock::force(&RUN); }, |data: &[u8]| (*RUN)(data));
