@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_dies_keeps_nobody_from_a_flush() {
+    fn a_destroyed_group_does_not_block_later_flush_requests() {
         let env = SimEnv::new(1);
         let options = EngineOptions::default();
         let (engine, recovery) =

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_alone_stands_in_the_current_directory() {
+    fn an_empty_parent_path_syncs_the_current_directory() {
         let parent = Path::new("name").parent().expect("an empty one");
         OsEnv.sync_dir(parent).expect("the current directory");
     }

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_about_equal() {
+    fn a_range_divides_into_parts_of_about_equal_size() {
         let cut = |names: &str, parts| {
             let stretches = names.chars().map(|name| stretch(&name.to_string(), 10));
             let cuts = divide(stretches.collect(), parts);
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn one_large_stretch_is_one_part() {
+    fn a_single_large_span_is_not_divided() {
         let stretches = vec![stretch("a", 1), stretch("b", 100), stretch("c", 1)];
         assert_eq!(divide(stretches, 3), ["b", "c"]);
     }

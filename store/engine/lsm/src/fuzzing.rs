@@ -153,7 +153,7 @@ fn manifest_seed() -> Vec<u8> {
 
 #[cfg(test)]
 #[test]
-fn whatever_the_fuzzer_kept_is_taken() {
+fn the_fuzz_corpus_replays_without_failure() {
     for target in &TARGETS {
         target::replay(target);
     }

@@ -72,7 +72,7 @@ mod tests {
     use super::{BURST, PAUSE_MAX, Pace, rate_at};
 
     #[test]
-    fn the_rate_rises_without_a_step_and_ends_where_pressure_begins() {
+    fn the_rate_limit_rises_smoothly_and_is_lifted_under_pressure() {
         assert_eq!(rate_at(0.0, 100.0), Some(100.0));
         assert_eq!(rate_at(0.5, 100.0), Some(200.0));
         assert_eq!(rate_at(1.0, 100.0), None);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_add_up_to_the_rate() {
+    fn pauses_enforce_the_rate_limit() {
         let pace = Pace::default();
         let begun = Duration::from_secs(100);
         let mut now = begun;
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_time_is_not_saved_and_debts_are_forgiven() {
+    fn bursts_and_pauses_are_capped() {
         let pace = Pace::default();
         let second = Duration::from_secs(1);
         assert!(pace.wrote(1_000_000, Some(1000.0), second) == PAUSE_MAX);

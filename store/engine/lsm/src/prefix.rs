@@ -78,7 +78,7 @@ mod tests {
     use super::PrefixRule;
 
     #[test]
-    fn only_some_keys_are_cut() {
+    fn only_keys_that_match_the_rule_lose_their_suffix() {
         let rule = PrefixRule::new(3, b"vw\xff\0");
         for (key, prefix) in [
             ("", ""),

@@ -125,7 +125,7 @@ mod tests {
     use super::{Pressure, PressureCause, Stalls, ramp};
 
     #[test]
-    fn it_begins_at_nothing_and_rises_steadily() {
+    fn pressure_starts_at_zero_and_rises_steadily() {
         assert_eq!(ramp(0.0, 8.0, 24.0), 0.0);
         assert_eq!(ramp(8.0, 8.0, 24.0), 0.0);
         assert_eq!(ramp(16.0, 8.0, 24.0), 0.5);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn stalls_add_up() {
+    fn stall_time_accumulates() {
         let at = |fraction| Pressure {
             fraction,
             cause: PressureCause::Debt,

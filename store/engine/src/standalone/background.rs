@@ -270,7 +270,7 @@ mod tests {
     use super::{BRAKE, BRAKE_BYTES, BRAKE_MAX, brake_time};
 
     #[test]
-    fn brakes_take_hold_steadily_and_by_size() {
+    fn throttle_delay_grows_with_pressure_and_write_size() {
         assert!(brake_time(0.001, 100) < BRAKE / 900);
         assert_eq!(brake_time(0.5, 100), BRAKE / 2);
         assert_eq!(brake_time(0.5, BRAKE_BYTES), BRAKE / 2);

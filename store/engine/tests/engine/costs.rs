@@ -94,7 +94,7 @@ fn a_round_is_one_write_and_one_sync() {
 }
 
 #[test]
-fn rounds_allocate_only_to_grow() {
+fn rounds_allocate_only_when_buffers_grow() {
     const ROUNDS: u64 = 400;
     let dir = tempfile::tempdir().expect("directory");
     let opened = Engine::open(OsEnv::shared(), dir.path(), EngineOptions::default());
@@ -113,7 +113,7 @@ fn rounds_allocate_only_to_grow() {
 }
 
 #[test]
-fn single_embedded_writes_allocate_only_to_grow() {
+fn single_embedded_writes_allocate_only_when_buffers_grow() {
     const KEYS: u64 = 2000;
     let dir = tempfile::tempdir().expect("directory");
     let store = Standalone::open_dir(dir.path(), StandaloneOptions::default()).expect("open");

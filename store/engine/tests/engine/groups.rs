@@ -550,7 +550,7 @@ fn data_of(engine: &Engine, group: u64) -> Data {
 const STEPS: u32 = 70;
 
 #[test]
-fn crash_at_every_io_in_every_mode() {
+fn groups_recover_from_a_crash_at_every_io_in_every_mode() {
     let mut recoveries = 0u64;
     for seed in 0..cases(4) {
         let mut whole = Life::new(seed);
@@ -574,7 +574,7 @@ fn crash_at_every_io_in_every_mode() {
 }
 
 #[test]
-fn long_lives_with_random_crashes() {
+fn groups_recover_from_random_crashes_in_long_runs() {
     let (mut truncations, mut installs) = (0, 0);
     for seed in 1000..1000 + cases(15) {
         let mut life = Life::new(seed);

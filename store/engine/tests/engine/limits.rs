@@ -22,7 +22,7 @@ fn value(byte: u8) -> Bytes {
 }
 
 #[test]
-fn a_directory_is_used_by_one() {
+fn a_directory_in_use_cannot_be_opened_again() {
     let env = SimEnv::new(1);
     let store = open(&env);
     let error = Standalone::open(env.shared(), Path::new(DIR), tiny_standalone());
@@ -119,7 +119,7 @@ fn options_that_contradict_each_other_are_refused() {
 }
 
 #[test]
-fn a_store_directory_is_no_standalone_store() {
+fn a_cluster_directory_cannot_be_opened_as_standalone() {
     let env = SimEnv::new(5);
     let dir = Path::new(DIR);
     let (engine, mut recovery) = Engine::open(env.shared(), dir, tiny_options()).expect("open");
@@ -183,7 +183,7 @@ fn a_failed_sync_fails_every_write_after_it() {
 }
 
 #[test]
-fn a_full_disk_passes_and_loses_nothing() {
+fn writes_resume_without_loss_after_a_full_disk() {
     let env = SimEnv::new(7);
     let store = open(&env);
     let mut written = 0u64;
@@ -215,7 +215,7 @@ fn a_full_disk_passes_and_loses_nothing() {
 }
 
 #[test]
-fn a_write_that_finds_the_quota_full_at_its_sync_is_refused_for_good() {
+fn a_write_that_exceeds_the_quota_at_sync_never_takes_effect() {
     for clears_before_crash in [false, true] {
         let env = SimEnv::new(9);
         let store = open(&env);
@@ -249,7 +249,7 @@ fn a_write_that_finds_the_quota_full_at_its_sync_is_refused_for_good() {
 }
 
 #[test]
-fn a_tree_ahead_of_its_log_is_damage() {
+fn a_tree_ahead_of_its_log_is_reported_as_damaged() {
     // The last frames of the log are lost without a watermark behind them; the tree, which has
     // flushed them, convicts.
     let env = SimEnv::new(8);
@@ -295,7 +295,7 @@ fn a_tree_ahead_of_its_log_is_damage() {
 }
 
 #[test]
-fn a_group_that_only_the_tree_knows_is_damaged() {
+fn a_group_in_the_tree_but_not_in_the_log_is_damaged() {
     let env = SimEnv::new(8);
     let dir = Path::new(DIR);
     let (engine, recovery) = Engine::open(env.shared(), dir, tiny_options()).expect("open");
@@ -351,7 +351,7 @@ fn a_group_that_only_the_tree_knows_is_damaged() {
 
 #[test]
 #[should_panic(expected = "log is durable up to")]
-fn applying_before_durable_is_a_bug_of_the_caller() {
+fn applying_an_entry_before_it_is_durable_panics() {
     let env = SimEnv::new(9);
     let (engine, recovery) =
         Engine::open(env.shared(), Path::new(DIR), tiny_options()).expect("open");
@@ -437,7 +437,7 @@ fn a_half_deleted_directory_is_refused() {
 }
 
 #[test]
-fn half_of_a_directory_is_no_store() {
+fn a_directory_without_its_log_or_tree_is_refused() {
     let (whole, _) = closed_store();
     let dir = Path::new(DIR);
     for (half, sentence) in [
@@ -465,7 +465,7 @@ fn half_of_a_directory_is_no_store() {
 }
 
 #[test]
-fn the_disk_may_be_full_at_any_write() {
+fn the_store_survives_a_full_disk_at_any_write() {
     let (mut refused, mut too_early) = (0, 0);
     for pages in 8..90 {
         let env = SimEnv::new(11);

@@ -5,13 +5,13 @@ use tinykv_engine::StandaloneOptions;
 const PAGE: &str = include_str!("../../../../docs/embedded.md");
 
 #[test]
-fn its_program_is_the_example() {
+fn the_documented_program_matches_the_example() {
     let program = include_str!("../../examples/embedded.rs");
     assert!(PAGE.contains(&format!("```rust\n{program}```\n")));
 }
 
 #[test]
-fn its_figures_are_the_defaults() {
+fn the_documented_defaults_match_the_code() {
     let (normal, small) = (StandaloneOptions::default(), StandaloneOptions::small());
     let size = |bytes: u64| match bytes >> 20 {
         0 => format!("{} KiB", bytes >> 10),

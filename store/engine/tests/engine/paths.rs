@@ -16,14 +16,14 @@ fn open(dir: &str) -> Standalone {
 }
 
 #[test]
-fn a_name_alone_is_a_directory_and_a_place_for_a_copy() {
+fn relative_paths_work_for_stores_and_checkpoints() {
     if std::env::var_os(INSIDE).is_none() {
         let dir = tempfile::tempdir().expect("a directory");
         let this = std::env::current_exe().expect("this program");
         let ran = Command::new(this)
             .args([
                 "--exact",
-                "paths::a_name_alone_is_a_directory_and_a_place_for_a_copy",
+                "paths::relative_paths_work_for_stores_and_checkpoints",
             ])
             .env(INSIDE, "1")
             .current_dir(dir.path())

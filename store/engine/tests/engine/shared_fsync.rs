@@ -59,7 +59,7 @@ fn concurrent_writers_share_a_sync_and_lose_nothing() {
 }
 
 #[test]
-fn a_group_costs_one_sync() {
+fn a_group_commit_costs_one_sync() {
     const THREADS: u64 = 16;
     const WRITES: u64 = 50;
     let env: SimEnv = SimEnv::new(1);
@@ -90,7 +90,7 @@ fn a_group_costs_one_sync() {
 }
 
 #[test]
-fn snapshots_and_scans_stand_still_while_others_write() {
+fn snapshots_and_scans_are_isolated_from_concurrent_writes() {
     let dir = tempfile::tempdir().expect("directory");
     let options = StandaloneOptions {
         background_threads: 1,

@@ -201,7 +201,7 @@ fn apply(model: &mut Model, batch: &WriteBatch) {
 const STEPS: u32 = 60;
 
 #[test]
-fn crash_at_every_io_in_every_mode() {
+fn the_store_recovers_from_a_crash_at_every_io_in_every_mode() {
     let mut recoveries = 0u64;
     for seed in 0..cases(4) {
         let mut whole = Life::new(seed);
@@ -240,14 +240,14 @@ fn recover(stopped: &Life, mode: CrashMode) {
 }
 
 #[test]
-fn long_lives_with_random_crashes() {
+fn the_store_recovers_from_random_crashes_in_long_runs() {
     for seed in 1000..1000 + cases(10) {
         Life::new(seed).live(300);
     }
 }
 
 #[test]
-fn a_checkpoint_is_the_store_at_its_moment() {
+fn a_checkpoint_is_a_point_in_time_copy() {
     let env = SimEnv::new(3);
     let store = Standalone::open(env.shared(), Path::new(DIR), tiny_standalone()).expect("open");
     let mut random = Prng::new(3);
@@ -293,7 +293,7 @@ impl CompactionFilter for DueValues {
 /// Obsolete values are dropped without further writes, but not before the revisit interval has
 /// passed.
 #[test]
-fn tables_are_revisited_in_time() {
+fn tables_pass_through_the_compaction_filter_periodically() {
     let filter = Arc::new(DueValues::default());
     let mut options = tiny_standalone();
     options.engine.lsm.compaction_filter = Some(filter.clone());

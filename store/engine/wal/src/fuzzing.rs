@@ -127,7 +127,7 @@ fn frames_seed() -> Vec<u8> {
 
 #[cfg(test)]
 #[test]
-fn whatever_the_fuzzer_kept_is_taken() {
+fn the_fuzz_corpus_replays_without_failure() {
     for target in &TARGETS {
         target::replay(target);
     }

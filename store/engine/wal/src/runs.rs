@@ -139,7 +139,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn runs_hold_what_a_map_of_entries_holds(
+        fn runs_match_a_map_of_entries(
             changes in prop::collection::vec(
                 (0..60_u64, prop_oneof![9 => 0..6_u64, 1 => 0..60_u64], prop::bool::weighted(0.8)),
                 0..60,

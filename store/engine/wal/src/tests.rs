@@ -158,7 +158,7 @@ fn records_read_back_as_written() {
 }
 
 #[test]
-fn a_frame_is_only_where_and_whose_it_was_written() {
+fn a_frame_is_valid_only_in_its_own_log_and_position() {
     let position = Position::new(3, 128);
     let mut contents = vec![0; 128];
     contents.extend_from_slice(&frame(position, b"payload"));
@@ -181,7 +181,7 @@ fn a_frame_is_only_where_and_whose_it_was_written() {
 }
 
 #[test]
-fn a_newer_frame_is_named_as_such() {
+fn a_frame_of_a_newer_format_is_reported_as_newer() {
     let mut bytes = frame(Position::new(2, 0), b"x");
     bytes[8..10].copy_from_slice(&9u16.to_le_bytes());
     let crc = checksum(LOG, &bytes[4..]);
@@ -190,7 +190,7 @@ fn a_newer_frame_is_named_as_such() {
 }
 
 #[test]
-fn the_scan_goes_on_past_a_bad_frame() {
+fn the_scan_continues_past_a_bad_frame() {
     let mut contents = vec![0u8; 4096];
     for offset in [0u32, 512, 1024] {
         let bytes = frame(Position::new(2, offset), &[1; 300]);
@@ -206,7 +206,7 @@ fn the_scan_goes_on_past_a_bad_frame() {
 }
 
 #[test]
-fn a_payload_that_looks_like_a_frame_is_not_one() {
+fn a_payload_is_never_mistaken_for_a_frame() {
     // Even when the frame around it is bad, a client's bytes do not pass: the checksum covers the
     // log's id.
     let inner = frame(Position::new(2, 64 + FRAME_ALIGN), b"forged");
@@ -290,14 +290,14 @@ fn a_gap_in_a_replayed_log_is_reported_and_cut() {
 
 proptest! {
     #[test]
-    fn decoders_take_any_bytes(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         decode_everything(&bytes);
     }
 
     /// Valid records with damage that the checksum is made to cover: the body's decoder alone
     /// stands between these bytes and the books.
     #[test]
-    fn bodies_with_a_valid_checksum_take_any_damage(
+    fn decoding_a_corrupt_body_with_a_valid_checksum_never_panics(
         which in 0usize..11,
         seed in any::<u64>(),
         flips in 1usize..6,

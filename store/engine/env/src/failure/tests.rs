@@ -11,7 +11,7 @@ fn class_of(call: Call, errno: i32) -> ErrorClass {
 }
 
 #[test]
-fn the_class_follows_from_call_and_number() {
+fn errors_are_classified_by_call_and_errno() {
     for call in Call::ALL {
         for number in [libc::ENOSPC, libc::EDQUOT] {
             assert_eq!(class_of(call, number), ErrorClass::NoSpace, "{call:?}");
@@ -35,12 +35,12 @@ fn the_class_follows_from_call_and_number() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_opened_was_not_synced() {
+fn failing_to_open_a_directory_is_not_a_failed_sync() {
     assert_eq!(class_of(Call::OpenDir, libc::EMFILE), ErrorClass::Retry);
 }
 
 #[test]
-fn number_kind_and_path_stay() {
+fn an_error_keeps_its_errno_kind_and_path() {
     let plain = io::Error::from_raw_os_error(libc::EMFILE);
     let error = failed_call(Call::Open, Path::new("d/f"), &plain);
     assert_eq!(errno(&error), Some(libc::EMFILE));
@@ -52,7 +52,7 @@ fn number_kind_and_path_stay() {
 }
 
 #[test]
-fn a_shortage_is_told_from_a_broken_disk() {
+fn a_resource_shortage_is_distinguished_from_a_broken_disk() {
     let read = |errno| {
         let error = io::Error::from_raw_os_error(errno);
         is_shortage(&failed_call(Call::Read, Path::new("f"), &error))
@@ -62,7 +62,7 @@ fn a_shortage_is_told_from_a_broken_disk() {
 }
 
 #[test]
-fn a_file_system_without_links_is_known_by_its_answer() {
+fn missing_hard_link_support_is_detected_from_the_error() {
     let error = |call, errno| {
         let error = io::Error::from_raw_os_error(errno);
         failed_call(call, Path::new("f"), &error)

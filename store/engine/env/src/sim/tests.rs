@@ -39,7 +39,7 @@ fn synced_data_survives_every_mode() {
 }
 
 #[test]
-fn unsynced_data_goes_with_the_power() {
+fn unsynced_data_is_lost_on_power_loss() {
     let env = machine();
     synced_file(&env, b"old");
     env.open(Path::new("d/f"))
@@ -64,7 +64,7 @@ fn unsynced_data_survives_a_killed_process() {
 }
 
 #[test]
-fn what_a_killed_process_left_unsynced_is_lost_with_the_power() {
+fn unsynced_data_of_a_killed_process_is_lost_on_power_loss() {
     let env = machine();
     synced_file(&env, b"old");
     env.open(Path::new("d/f"))
@@ -80,7 +80,7 @@ fn what_a_killed_process_left_unsynced_is_lost_with_the_power() {
 }
 
 #[test]
-fn a_name_without_directory_sync_is_lost() {
+fn a_new_file_is_lost_without_a_directory_sync() {
     let env = machine();
     let file = env.create(Path::new("d/f")).expect("create");
     file.write_at(b"x", 0).expect("write");
@@ -90,7 +90,7 @@ fn a_name_without_directory_sync_is_lost() {
 }
 
 #[test]
-fn a_rename_happens_whole_or_not_at_all() {
+fn a_rename_is_atomic_across_a_crash() {
     for mode in CrashMode::ALL {
         for seed in 0..20 {
             let env = SimEnv::new(seed);
@@ -109,7 +109,7 @@ fn a_rename_happens_whole_or_not_at_all() {
 }
 
 #[test]
-fn random_pages_survive_in_no_order() {
+fn unsynced_pages_can_survive_a_crash_out_of_order() {
     let (mut hole_before_data, mut all_kept) = (false, false);
     for seed in 0..200 {
         let env = SimEnv::new(seed);
@@ -127,7 +127,7 @@ fn random_pages_survive_in_no_order() {
 }
 
 #[test]
-fn sectors_tear_and_rot_only_where_they_were_written() {
+fn a_crash_tears_or_corrupts_only_written_sectors() {
     let (mut torn, mut rotten) = (false, false);
     for seed in 0..100 {
         for mode in [CrashMode::TearSectors, CrashMode::CorruptSectors] {
@@ -178,7 +178,7 @@ fn the_machine_stops_at_its_crash_point() {
 }
 
 #[test]
-fn a_full_disk_says_so_and_reads_go_on() {
+fn a_full_disk_fails_writes_but_serves_reads() {
     let env = machine();
     synced_file(&env, &[1; 4096]);
     env.set_capacity(Some(2 * 4096));
@@ -192,7 +192,7 @@ fn a_full_disk_says_so_and_reads_go_on() {
 }
 
 #[test]
-fn a_directory_is_locked_once_per_life() {
+fn a_directory_lock_is_exclusive_and_released_by_a_crash() {
     let env = machine();
     let lock = env.lock_dir(Path::new("d")).expect("lock");
     let held = env.lock_dir(Path::new("d")).expect_err("held");
@@ -207,7 +207,7 @@ fn a_directory_is_locked_once_per_life() {
 }
 
 #[test]
-fn same_seed_same_disk() {
+fn the_same_seed_produces_the_same_disk() {
     let run = |seed| {
         let env = SimEnv::new(seed);
         let file = env.create(Path::new("f")).expect("create");
@@ -251,7 +251,7 @@ fn the_nth_matching_call_fails_and_does_nothing() {
 }
 
 #[test]
-fn a_lasting_fault_stays_over_a_crash_until_it_is_cleared() {
+fn a_persistent_fault_survives_a_crash_until_cleared() {
     let env = machine();
     synced_file(&env, b"old");
     env.inject(Fault::from_nth(SystemError::ProcessDescriptors, 1));
@@ -266,7 +266,7 @@ fn a_lasting_fault_stays_over_a_crash_until_it_is_cleared() {
 }
 
 #[test]
-fn what_a_full_quota_kept_from_the_disk_has_to_be_written_again() {
+fn pages_lost_to_a_full_quota_must_be_rewritten() {
     for again in [false, true] {
         let env = machine();
         synced_file(&env, b"old");
@@ -286,7 +286,7 @@ fn what_a_full_quota_kept_from_the_disk_has_to_be_written_again() {
 }
 
 #[test]
-fn a_failed_write_may_leave_a_part() {
+fn a_failed_write_may_be_partial() {
     let mut lengths = std::collections::BTreeSet::new();
     for seed in 0..50 {
         let env = SimEnv::new(seed);
@@ -299,7 +299,7 @@ fn a_failed_write_may_leave_a_part() {
 }
 
 #[test]
-fn a_broken_promise_spares_files_in_which_nothing_was_promised() {
+fn an_injected_sync_failure_skips_files_without_acknowledged_data() {
     let env = machine();
     env.break_promise_from(1);
     let file = env.create(Path::new("d/f")).expect("create");

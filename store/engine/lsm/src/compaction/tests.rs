@@ -97,7 +97,7 @@ fn numbers(choice: &Choice) -> Vec<u64> {
 }
 
 #[test]
-fn nothing_to_do() {
+fn no_compaction_is_picked_when_none_is_due() {
     assert!(pick(&version(&[]), &options(), &[]).is_none());
     let one = version(&[(0, meta(1, "a-m", 50)), (4, meta(2, "a-z", 1000))]);
     assert!(pick_old(&one, &options(), &[], 1).is_none());
@@ -106,7 +106,7 @@ fn nothing_to_do() {
 }
 
 #[test]
-fn level_zero_goes_whole_to_the_last_level_of_a_small_tree() {
+fn all_of_level_zero_compacts_into_the_last_level_of_a_small_tree() {
     let version = version(&[
         (0, meta(3, "c-f", 10)),
         (0, meta(4, "a-d", 10)),
@@ -121,7 +121,7 @@ fn level_zero_goes_whole_to_the_last_level_of_a_small_tree() {
 }
 
 #[test]
-fn the_base_rises_as_the_tree_grows() {
+fn the_base_level_rises_as_the_tree_grows() {
     let l0 = [(0, meta(8, "a-b", 10)), (0, meta(9, "a-b", 10))];
     for (bytes, base) in [(100, 4), (101, 3), (1010, 2), (10_100, 1), (1 << 40, 1)] {
         let mut tables = l0.to_vec();
@@ -132,7 +132,7 @@ fn the_base_rises_as_the_tree_grows() {
 }
 
 #[test]
-fn levels_above_the_base_are_drained_and_not_passed() {
+fn levels_above_the_base_are_drained_and_not_skipped() {
     let version = version(&[
         (0, meta(8, "a-b", 10)),
         (0, meta(9, "a-b", 10)),
@@ -158,7 +158,7 @@ fn levels_above_the_base_are_drained_and_not_passed() {
 }
 
 #[test]
-fn the_table_that_drags_least_along_goes_first() {
+fn the_table_with_the_least_overlap_is_compacted_first() {
     let version = version(&[
         (3, meta(1, "a-c", 200)),
         (3, meta(2, "e-g", 200)),
@@ -176,7 +176,7 @@ fn the_table_that_drags_least_along_goes_first() {
 }
 
 #[test]
-fn compactions_at_once_are_disjoint() {
+fn concurrent_compactions_are_disjoint() {
     let version = version(&[
         (3, meta(1, "a-c", 400)),
         (3, meta(2, "d-g", 400)),
@@ -191,7 +191,7 @@ fn compactions_at_once_are_disjoint() {
 }
 
 #[test]
-fn a_lone_table_is_moved_but_not_its_deletes_to_the_last_level() {
+fn a_trivial_move_to_the_last_level_requires_no_deletes() {
     let options = LsmOptions {
         compression_last_level: options().compression,
         ..options()
@@ -212,7 +212,7 @@ fn a_lone_table_is_moved_but_not_its_deletes_to_the_last_level() {
 
 /// Compressed for a level above it would stay larger than it need be.
 #[test]
-fn a_lone_table_is_moved_to_the_last_level_only_in_its_compression() {
+fn a_trivial_move_to_the_last_level_requires_matching_compression() {
     let below = (4, meta(2, "p-q", 1000));
     let mut table = meta(1, "a-c", 2000);
     let choice = pick(
@@ -228,7 +228,7 @@ fn a_lone_table_is_moved_to_the_last_level_only_in_its_compression() {
 }
 
 #[test]
-fn deletes_go_down_when_nothing_else_is_due() {
+fn deletes_are_compacted_when_nothing_else_is_due() {
     let mut masking = meta(3, "a-k", 10);
     masking.range_tombstones = 1;
     let tables = [
@@ -247,7 +247,7 @@ fn deletes_go_down_when_nothing_else_is_due() {
 }
 
 #[test]
-fn what_stands_above_the_last_level_is_kept_small_when_nobody_works() {
+fn upper_levels_are_drained_when_no_job_is_running() {
     let tables = |size| {
         version(&[
             (0, meta(9, "a-m", 30)),
@@ -331,7 +331,7 @@ fn many_small_tables_of_level_zero_are_merged_with_each_other_first() {
 }
 
 #[test]
-fn small_tables_are_merged_above_those_on_their_way_down() {
+fn small_tables_are_merged_while_older_tables_are_being_compacted() {
     let tables: Vec<_> = (2..10).map(|number| (0, meta(number, "b-y", 9))).collect();
     let version = version(&tables);
     let down = Busy {
@@ -357,7 +357,7 @@ fn small_tables_are_merged_above_those_on_their_way_down() {
 }
 
 #[test]
-fn what_there_is_no_room_for_is_not_chosen() {
+fn a_compaction_that_exceeds_the_free_space_is_not_picked() {
     let mut stale = meta(7, "x-z", 40);
     stale.deletes = 4;
     stale.entries = 6;

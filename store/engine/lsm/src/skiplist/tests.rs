@@ -58,7 +58,7 @@ proptest! {
     }
 
     #[test]
-    fn it_holds_what_a_sorted_map_holds(
+    fn the_skip_list_matches_a_sorted_map(
         entries in prop::collection::vec(
             (prop::collection::vec(0..4_u8, 0..4), prop_oneof![9 => 0..20_usize, 1 => 500..600_usize]),
             0..200,
@@ -114,7 +114,7 @@ proptest! {
 
 /// Every reader sees, in either direction, all that was there when it began, in order.
 #[test]
-fn readers_miss_nothing_beside_a_writer() {
+fn readers_miss_no_entry_during_concurrent_inserts() {
     const ENTRIES: u64 = 20_000;
     let list = Arc::new(SkipList::new(16 << 10));
     let written = AtomicU64::new(0);
@@ -232,7 +232,7 @@ impl Drop for Counted {
 }
 
 #[test]
-fn long_values_are_shared_until_the_list_goes() {
+fn long_values_are_shared_until_the_list_is_dropped() {
     let dropped = Arc::new(AtomicUsize::new(0));
     let list = Arc::new(SkipList::new(16 << 10));
     for (sequence, bytes) in [10, COPIED_BYTES_MAX + 1, 1 << 20].into_iter().enumerate() {

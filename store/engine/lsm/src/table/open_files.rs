@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_closed_for_one_that_cannot_be_opened() {
+    fn running_out_of_descriptors_closes_other_files() {
         let env = SimEnv::new(1);
         let files = OpenFiles::new(4);
         files.get(1, || file(&env, 1)).expect("opens");

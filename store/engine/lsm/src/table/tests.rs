@@ -41,7 +41,7 @@ fn block_of(keys: &[Vec<u8>], interval: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_block_walks_both_ways() {
+fn a_block_iterates_in_both_directions() {
     for seed in 0..40 {
         let random = &mut Prng::new(seed);
         let count = random.between(1, 60);
@@ -108,7 +108,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn any_block_is_survived(
+    fn reading_an_arbitrary_block_never_panics(
         bytes in prop::collection::vec(any::<u8>(), 0..200),
         restarts in 1u32..4,
         target in prop::collection::vec(any::<u8>(), 0..20),
@@ -121,7 +121,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_block_is_survived(seed: u64, at: usize, byte: u8) {
+    fn reading_a_corrupt_block_never_panics(seed: u64, at: usize, byte: u8) {
         let random = &mut Prng::new(seed);
         let mut bytes = block_of(&keys(random, 30), 4);
         let at = at % bytes.len();
@@ -130,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn any_filter_footer_and_properties_are_survived(
+    fn decoding_arbitrary_filters_footers_and_properties_never_panics(
         bytes in prop::collection::vec(any::<u8>(), 0..120),
         shift in 0u32..8,
         hash: u64,
@@ -159,7 +159,7 @@ proptest! {
     }
 
     #[test]
-    fn a_filter_never_denies_a_key(mut hashes in prop::collection::vec(any::<u64>(), 1..400)) {
+    fn a_filter_has_no_false_negatives(mut hashes in prop::collection::vec(any::<u64>(), 1..400)) {
         // Duplicates, as two keys with one hash would make them.
         hashes.extend_from_within(..hashes.len() / 2);
         if let Some(bytes) = filter::build(hashes.clone()) {
@@ -172,7 +172,7 @@ proptest! {
 }
 
 #[test]
-fn filters_of_all_sizes_are_built_and_skip_most() {
+fn filters_of_all_sizes_reject_most_absent_keys() {
     let random = &mut Prng::new(3);
     for size in (1..200).chain([1000, 10_000]) {
         let hashes: Vec<u64> = (0..size).map(|_| random.next_u64()).collect();
@@ -190,7 +190,7 @@ fn filters_of_all_sizes_are_built_and_skip_most() {
 }
 
 #[test]
-fn a_footer_of_a_newer_format_says_so() {
+fn a_footer_of_a_newer_format_is_reported_as_newer() {
     let footer = Footer {
         salt: 1,
         top_index: Handle { offset: 2, len: 3 },
@@ -227,7 +227,7 @@ fn source(path: &Path, sequence: Option<u64>) -> TableSource {
 }
 
 #[test]
-fn a_table_taken_in_shows_its_sequence() {
+fn an_ingested_table_uses_its_assigned_sequence() {
     let env: Arc<dyn Env> = SimEnv::new(1).shared();
     env.create_dir_all(Path::new("/t")).expect("create_dir_all");
     let path = Path::new("/t/1.sst");
@@ -277,7 +277,7 @@ fn version(name: &str, time: u64) -> Vec<u8> {
 }
 
 #[test]
-fn a_filter_over_prefixes_knows_all_versions() {
+fn a_prefix_filter_matches_all_versions_of_a_key() {
     let env: Arc<dyn Env> = SimEnv::new(1).shared();
     env.create_dir_all(Path::new("/t")).expect("create_dir_all");
     let path = Path::new("/t/1.sst");
@@ -324,7 +324,7 @@ fn a_filter_over_prefixes_knows_all_versions() {
 /// A walk forward reads far less often than there are blocks; jumps and walks backward read what
 /// they need. All see the same.
 #[test]
-fn a_walk_forward_reads_ahead() {
+fn a_forward_scan_reads_ahead() {
     let env: Arc<dyn Env> = SimEnv::new(1).shared();
     env.create_dir_all(Path::new("/t")).expect("create_dir_all");
     let path = Path::new("/t/1.sst");
@@ -375,7 +375,7 @@ fn a_walk_forward_reads_ahead() {
 }
 
 #[test]
-fn any_file_is_no_table() {
+fn opening_a_random_file_reports_corruption() {
     let env: Arc<dyn Env> = SimEnv::new(1).shared();
     env.create_dir_all(Path::new("/t")).expect("create_dir_all");
     let cache = Arc::new(BlockCache::new(1 << 20, 4096));

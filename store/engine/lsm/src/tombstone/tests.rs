@@ -52,7 +52,7 @@ proptest! {
     }
 
     #[test]
-    fn a_merge_keeps_the_newest(a in deletes(), b in deletes(), sequence in 0u64..40) {
+    fn merging_keeps_the_newest_tombstone(a in deletes(), b in deletes(), sequence in 0u64..40) {
         let parts = [build(&a, 1), build(&b, 20)];
         let merged = Fragments::merge(&parts, sequence);
         assert_sorted(&merged);
@@ -63,7 +63,7 @@ proptest! {
     }
 
     #[test]
-    fn a_clip_keeps_what_is_inside(deletes in deletes(), from in 0u8..17, to in 0u8..17) {
+    fn clipping_keeps_tombstones_inside_the_range(deletes in deletes(), from in 0u8..17, to in 0u8..17) {
         let fragments = Fragments::merge(&[build(&deletes, 1)], u64::MAX);
         let clipped = fragments.clip(Some(&key(from)), Some(&key(to)));
         assert_sorted(&clipped);
@@ -75,7 +75,7 @@ proptest! {
     }
 
     #[test]
-    fn covers_all_means_every_key(
+    fn covers_all_requires_every_key_to_be_covered(
         deletes in deletes(),
         from in 0u8..16,
         len in 0u8..16,
@@ -92,13 +92,13 @@ proptest! {
     }
 
     #[test]
-    fn what_is_written_is_read(deletes in deletes()) {
+    fn tombstones_round_trip(deletes in deletes()) {
         let fragments = Fragments::merge(&[build(&deletes, 1)], u64::MAX);
         prop_assert_eq!(Fragments::decode(&fragments.encode()), Ok(fragments));
     }
 
     #[test]
-    fn any_bytes_are_survived(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
         if let Ok(fragments) = Fragments::decode(&bytes) {
             assert_sorted(&fragments);
         }

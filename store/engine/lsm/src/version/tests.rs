@@ -59,7 +59,7 @@ fn an_edit_survives_the_round_trip() {
 }
 
 #[test]
-fn edits_add_up_over_restarts() {
+fn edits_accumulate_across_restarts() {
     let env = SimEnv::new(1).shared();
     let dir = Path::new("/m");
     env.create_dir_all(dir).expect("create_dir_all");
@@ -95,7 +95,7 @@ fn a_contradictory_edit_is_refused() {
 }
 
 #[test]
-fn a_lost_current_is_not_taken_for_an_empty_directory() {
+fn a_missing_current_file_is_not_mistaken_for_an_empty_tree() {
     let env = SimEnv::new(1).shared();
     let dir = Path::new("/m");
     env.create_dir_all(dir).expect("create_dir_all");
@@ -110,7 +110,7 @@ fn a_lost_current_is_not_taken_for_an_empty_directory() {
 
 /// After a crash there is all that was acknowledged, and nothing else but the edit that failed last.
 #[test]
-fn a_shortage_at_any_call_loses_no_edit() {
+fn a_resource_shortage_at_any_call_loses_no_edit() {
     let mut failed = 0;
     for error in [
         SystemError::ProcessDescriptors,
@@ -168,14 +168,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn any_edit_is_survived(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+    fn decoding_an_arbitrary_edit_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
         if let Ok(edit) = VersionEdit::decode(&bytes) {
             prop_assert_eq!(VersionEdit::decode(&edit.encode()), Ok(edit));
         }
     }
 
     #[test]
-    fn any_manifest_is_survived(bytes in prop::collection::vec(any::<u8>(), 0..200), at in 0u64..9000) {
+    fn recovering_an_arbitrary_manifest_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200), at in 0u64..9000) {
         let env = SimEnv::new(1).shared();
         let dir = Path::new("/m");
         env.create_dir_all(dir).expect("create_dir_all");

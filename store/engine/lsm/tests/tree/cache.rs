@@ -53,7 +53,7 @@ fn read_hot(lsm: &Lsm, snapshot: &Snapshot) -> f64 {
 }
 
 #[test]
-fn it_stays_within_its_bytes_and_keeps_what_is_read_often() {
+fn the_cache_stays_within_capacity_and_keeps_hot_blocks() {
     let lsm = open();
     assert!(lsm.statistics().levels[0].bytes > 8 * CACHE_BYTES);
     let snapshot = lsm.snapshot();
@@ -94,7 +94,7 @@ fn a_background_scan_reads_the_same_pairs_and_caches_nothing() {
 
 /// A cache too small for anything is no cache, and not wrong.
 #[test]
-fn without_room_everything_is_read() {
+fn reads_work_with_a_zero_size_cache() {
     let options = LsmOptions {
         cache_bytes_max: 0,
         ..LsmOptions::default()
@@ -115,7 +115,7 @@ fn without_room_everything_is_read() {
 /// Keys in the same block share one cache lookup for that block, and for its index and filter
 /// partitions.
 #[test]
-fn many_keys_at_once_look_once_into_a_block() {
+fn multi_get_fetches_each_block_once() {
     let lsm = open();
     let snapshot = lsm.snapshot();
     let keys: Vec<String> = (5000..5200).map(key).collect();

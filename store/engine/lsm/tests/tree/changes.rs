@@ -19,7 +19,7 @@ fn due(lsm: &Lsm) -> [bool; 2] {
 }
 
 #[test]
-fn no_work_becomes_due_and_no_index_durable_in_silence() {
+fn due_work_and_flushed_indexes_always_signal_a_change() {
     let mut heard = [0; 2];
     for seed in 0..cases(20) {
         let env = SimEnv::new(seed).shared();
@@ -50,7 +50,7 @@ fn no_work_becomes_due_and_no_index_durable_in_silence() {
 }
 
 #[test]
-fn what_is_given_back_unrun_is_told() {
+fn dropping_a_planned_job_signals_a_change() {
     let env = SimEnv::new(1).shared();
     let mut driver = Driver::open(&env, Path::new("/db"), tiny()).expect("open");
     let mut given_back = BTreeSet::new();
@@ -74,7 +74,7 @@ fn what_is_given_back_unrun_is_told() {
 }
 
 #[test]
-fn who_waits_is_woken_and_who_is_late_does_not_wait() {
+fn waiting_returns_on_a_new_or_missed_change() {
     const TURNS: u64 = 1_000;
     let (there, back) = (Changes::default(), Changes::default());
     thread::scope(|scope| {

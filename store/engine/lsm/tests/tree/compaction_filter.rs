@@ -111,7 +111,7 @@ fn run(seed: u64, name: &str, options: LsmOptions) {
 }
 
 #[test]
-fn nothing_but_what_it_drops_changes() {
+fn the_filter_affects_only_the_entries_it_drops() {
     for seed in 0..cases(4) {
         for (name, options) in option_sets() {
             run(seed + 700, name, options);
@@ -121,7 +121,7 @@ fn nothing_but_what_it_drops_changes() {
 
 /// In one level everything meets at the bottom: all that may go is gone.
 #[test]
-fn what_it_drops_is_gone_at_the_bottom() {
+fn filtered_entries_are_removed_at_the_last_level() {
     let filter = Arc::new(Expiry::default());
     filter.upto.store(u64::MAX, Ordering::Relaxed);
     let options = LsmOptions {
@@ -149,7 +149,7 @@ fn what_it_drops_is_gone_at_the_bottom() {
 
 /// A newer value that goes must not bring back an older one from below.
 #[test]
-fn an_older_value_stays_hidden() {
+fn filtering_a_value_does_not_expose_an_older_version() {
     let filter = Arc::new(Expiry::default());
     filter.upto.store(u64::MAX, Ordering::Relaxed);
     let options = LsmOptions {
@@ -186,7 +186,7 @@ fn an_older_value_stays_hidden() {
 
 /// Crashes between compactions that drop: what comes back is a prefix but for what may be gone.
 #[test]
-fn crashes_around_it_change_nothing_else() {
+fn crashes_during_filtering_leave_other_entries_intact() {
     let filter = Arc::new(Expiry::default());
     filter.upto.store(u64::MAX, Ordering::Relaxed);
     let options = LsmOptions {
@@ -217,7 +217,7 @@ fn crashes_around_it_change_nothing_else() {
 
 /// A requested filter pass drops expired entries in ranges that receive no writes.
 #[test]
-fn a_pass_drops_what_has_expired_where_nobody_writes() {
+fn a_filter_pass_drops_expired_entries_without_new_writes() {
     for seed in 0..cases(3) {
         let filter = Arc::new(Expiry::default());
         let options = LsmOptions {

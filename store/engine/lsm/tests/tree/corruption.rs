@@ -175,7 +175,7 @@ fn is_covered(path: &Path) -> bool {
 }
 
 #[test]
-fn a_changed_byte_is_found() {
+fn a_changed_byte_is_detected() {
     let mut found = 0;
     for seed in 0..cases(1) {
         let (env, map) = build(seed + 3);
@@ -201,7 +201,7 @@ fn a_changed_byte_is_found() {
 
 /// A salvaging iterator shows nothing but the truth, and names the keys that it cannot vouch for.
 #[test]
-fn what_is_not_damaged_can_be_read() {
+fn undamaged_data_stays_readable() {
     let (mut partial, mut whole) = (0, 0);
     for seed in 0..cases(1) {
         let (env, map) = build(seed + 3);
@@ -252,7 +252,7 @@ fn is_table(path: &Path) -> bool {
 }
 
 #[test]
-fn zeroed_and_truncated_files_are_found() {
+fn zeroed_and_truncated_files_are_detected() {
     for seed in 0..cases(1) {
         let (env, map) = build(seed + 30);
         let mut random = Prng::new(seed);
@@ -282,7 +282,7 @@ fn zeroed_and_truncated_files_are_found() {
 
 /// A MANIFEST that lost its last edit is not taken for one that was torn by a crash.
 #[test]
-fn a_shortened_manifest_is_damage() {
+fn a_truncated_manifest_is_reported_as_corrupt() {
     let (env, map) = build(5);
     let path = files(&env)
         .into_iter()
@@ -300,7 +300,7 @@ fn a_shortened_manifest_is_damage() {
 }
 
 #[test]
-fn swapped_and_missing_tables_are_found() {
+fn swapped_and_missing_tables_are_detected() {
     let (env, map) = build(6);
     let all = files(&env);
     let tables: Vec<&PathBuf> = all
@@ -332,7 +332,7 @@ fn swapped_and_missing_tables_are_found() {
 
 /// Two blocks of a table that change places verify nowhere.
 #[test]
-fn moved_blocks_are_found() {
+fn moved_blocks_are_detected() {
     let (env, map) = build(7);
     let random = &mut Prng::new(7);
     for path in files(&env).iter().filter(|path| path.extension().is_some()) {
@@ -367,7 +367,7 @@ fn make_newer(bytes: &mut [u8], begin: usize, version_at: usize) {
 
 /// Files in a newer format are distinguished from damaged ones, and are not modified.
 #[test]
-fn a_newer_format_is_refused_by_name() {
+fn a_newer_format_is_refused_with_a_specific_error() {
     let (whole, map) = build(8);
     for path in files(&whole) {
         let mut bytes = read(&whole, &path);

@@ -237,7 +237,7 @@ fn a_kill_and_then_power_loss_recovers_a_prefix() {
 
 /// D4: after a failed sync nothing is acknowledged any more, and what was durable still is.
 #[test]
-fn a_failed_sync_is_final_and_loses_nothing_durable() {
+fn a_failed_sync_is_fatal_and_loses_nothing_durable() {
     for seed in 0..cases(2) {
         let history = history(seed + 50, STEPS, KEYS);
         let whole = SimEnv::new(seed);

@@ -77,7 +77,7 @@ fn run(seed: u64, history: &[Step], fault: Fault, is_promise: bool, what: &str) 
 }
 
 #[test]
-fn every_system_error_at_every_call_passes() {
+fn the_tree_recovers_from_every_system_error_at_every_call() {
     for seed in 0..cases(1) {
         let history = history(seed + 300, STEPS, KEYS);
         for error in SystemError::ALL {
@@ -103,7 +103,7 @@ fn every_system_error_at_every_call_passes() {
 
 /// A failed edit may remain in the MANIFEST, complete or not. Recovery succeeds in both cases.
 #[test]
-fn a_crash_after_an_edit_that_found_no_space_finds_a_tree() {
+fn the_tree_recovers_from_a_crash_after_an_edit_ran_out_of_space() {
     let history = history(301, STEPS, KEYS);
     const CALLS: &[Call] = &[Call::Write, Call::Sync, Call::SyncDir, Call::Rename];
     let mut crashes = 0;

@@ -9,7 +9,7 @@ use tinykv_lsm::{Lsm, LsmError, LsmOptions};
 type Spoil = fn(&mut LsmOptions);
 
 #[test]
-fn contradictory_options_are_refused_by_name() {
+fn the_error_for_contradictory_options_names_the_option() {
     let spoils: [(&str, Spoil); 13] = [
         ("memtable_bytes_max", |o| o.memtable_bytes_max = 100),
         ("immutable_memtables_max", |o| o.immutable_memtables_max = 0),

@@ -48,7 +48,7 @@ fn assert_near(found: u64, expected: u64, off: u64) {
 }
 
 #[test]
-fn of_a_tree_with_nothing_in_it() {
+fn an_empty_or_single_key_range_has_no_middle() {
     let lsm = open(tiny());
     assert_eq!(lsm.approximate_middle(b"", b""), None);
     fill(&lsm, 5..6, 1);
@@ -73,7 +73,7 @@ fn one_key_of_many_versions_has_no_middle() {
 }
 
 #[test]
-fn in_memory() {
+fn the_middle_key_is_found_in_a_memtable() {
     for count in [100u64, 20_000] {
         let lsm = open(LsmOptions::default());
         fill(&lsm, 0..count, count);
@@ -87,7 +87,7 @@ fn in_memory() {
 }
 
 #[test]
-fn in_tables_of_every_level() {
+fn the_middle_key_is_found_across_all_levels() {
     let lsm = open(tiny());
     for round in 0..4 {
         fill(&lsm, 0..2000, round);
@@ -108,7 +108,7 @@ fn in_tables_of_every_level() {
 
 /// A large memtable shifts the midpoint, and a small one is ignored.
 #[test]
-fn in_memory_and_in_tables() {
+fn the_middle_key_accounts_for_memtables_and_tables() {
     let options = LsmOptions {
         memtable_bytes_max: 64 << 20,
         ..LsmOptions::default()
@@ -126,7 +126,7 @@ fn in_memory_and_in_tables() {
 
 /// A range far smaller than the tables around it is still divided by blocks.
 #[test]
-fn a_small_part_of_large_tables() {
+fn the_middle_key_is_found_in_a_small_range_of_large_tables() {
     let lsm = open(LsmOptions::default());
     fill(&lsm, 0..30_000, 1);
     lsm.flush().expect("flush");
@@ -137,7 +137,7 @@ fn a_small_part_of_large_tables() {
 
 /// No data block is read: with those damaged the answer is the same.
 #[test]
-fn data_blocks_are_not_read() {
+fn finding_the_middle_key_reads_no_data_blocks() {
     let env = SimEnv::new(1);
     let dir = Path::new("/tree");
     let lsm = Lsm::open(env.shared(), dir, LsmOptions::default()).expect("open");

@@ -176,7 +176,7 @@ fn a_tree_reopens_with_other_options() {
 }
 
 #[test]
-fn what_was_not_flushed_is_gone_after_a_restart() {
+fn unflushed_writes_are_lost_on_restart() {
     let env = SimEnv::new(1).shared();
     let dir = Path::new("/tree");
     let driver = Driver::open(&env, dir, tiny()).expect("open");

@@ -65,7 +65,7 @@ fn filters_indexes_and_data_come_from_the_page_cache_and_are_kept() {
 }
 
 #[test]
-fn closed_tables_large_blocks_and_errors_are_left_to_a_read_that_waits() {
+fn closed_tables_large_blocks_and_errors_need_a_blocking_read() {
     let env = SimEnv::new(1);
     let lsm = reopened(&env);
     let calls = env.calls(&Call::ALL);

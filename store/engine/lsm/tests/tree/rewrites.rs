@@ -42,7 +42,7 @@ fn tables(driver: &Driver) -> BTreeSet<(String, u64)> {
 }
 
 #[test]
-fn a_compaction_spares_the_tables_between_its_keys() {
+fn a_compaction_does_not_rewrite_tables_between_its_keys() {
     let (mut driver, mut all) = (open(), pairs("k", 1_000));
     write(
         &mut driver,
@@ -61,7 +61,7 @@ fn a_compaction_spares_the_tables_between_its_keys() {
 }
 
 #[test]
-fn ingested_tables_reach_the_last_level_as_they_are() {
+fn ingested_tables_reach_the_last_level_without_a_rewrite() {
     let (mut driver, mut all, mut sizes) = (open(), Map::new(), Vec::new());
     for prefix in ["m", "c", "x", "n"] {
         let pairs = pairs(prefix, 200);

@@ -47,7 +47,7 @@ fn large(batch: &mut WriteBatch) -> &mut WriteBatch {
 }
 
 #[test]
-fn they_are_merged_above_an_older_one_whose_keys_they_delete() {
+fn merging_small_tables_keeps_deletes_that_cover_an_older_table() {
     let lsm = Lsm::open(SimEnv::new(1).shared(), Path::new("/tree"), options()).expect("open");
     flushed(&lsm, large);
     flushed(&lsm, |batch| batch.delete("a000"));
@@ -73,7 +73,7 @@ fn they_are_merged_above_an_older_one_whose_keys_they_delete() {
 }
 
 #[test]
-fn they_make_no_pressure_while_a_large_compaction_runs() {
+fn small_tables_cause_no_pressure_during_a_large_compaction() {
     let lsm = Lsm::open(SimEnv::new(1).shared(), Path::new("/tree"), options()).expect("open");
     for _ in 0..4 {
         flushed(&lsm, large);

@@ -64,7 +64,7 @@ fn a_compaction_waits_until_its_output_fits() {
 }
 
 #[test]
-fn after_one_that_found_no_space_only_smaller_ones_begin() {
+fn only_smaller_compactions_start_after_running_out_of_space() {
     let env = SimEnv::new(1);
     let lsm = Lsm::open(env.shared(), Path::new(DIR), options()).expect("open");
     for _ in 0..4 {
@@ -81,7 +81,7 @@ fn after_one_that_found_no_space_only_smaller_ones_begin() {
 }
 
 #[test]
-fn deletes_lead_out_of_a_full_disk() {
+fn deletes_free_space_on_a_full_disk() {
     for by_range in [true, false] {
         let env = SimEnv::new(1);
         let lsm = Lsm::open(env.shared(), Path::new(DIR), options()).expect("open");
@@ -114,7 +114,7 @@ fn deletes_lead_out_of_a_full_disk() {
 
 /// Tables that range deletes cover in part are merged although they themselves would not fit.
 #[test]
-fn what_range_deletes_cover_needs_no_room() {
+fn compacting_range_deleted_data_needs_no_free_space() {
     let env = SimEnv::new(1);
     let lsm = Lsm::open(env.shared(), Path::new(DIR), options()).expect("open");
     for _ in 0..3 {

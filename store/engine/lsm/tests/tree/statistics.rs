@@ -15,7 +15,7 @@ fn put(lsm: &Lsm, key: &str, value: &[u8]) {
 }
 
 #[test]
-fn of_nothing() {
+fn ratios_of_empty_statistics_are_zero() {
     let none = Statistics::default();
     assert_eq!(none.write_amplification(), 0.0);
     assert_eq!(none.space_amplification(), 0.0);
@@ -24,7 +24,7 @@ fn of_nothing() {
 }
 
 #[test]
-fn amplification_is_what_was_written_and_what_is_kept() {
+fn amplification_reflects_bytes_written_and_stored() {
     let options = LsmOptions {
         levels: 2,
         l0_compaction_files: 4,
@@ -78,7 +78,7 @@ fn filters_prevent_nearly_all_needless_lookups() {
 }
 
 #[test]
-fn time_at_the_limit_is_counted() {
+fn write_stall_time_is_counted() {
     let env = SimEnv::new(1);
     let lsm = Lsm::open(env.shared(), Path::new("/tree"), tiny()).expect("open");
     let mut number = 0;
@@ -167,7 +167,7 @@ fn a_paced_compaction_keeps_its_rate() {
 
 /// A flush takes its time beside writes, and none without them or when they fill the next memtable.
 #[test]
-fn a_paced_flush_hurries_unless_writes_leave_it_time() {
+fn a_flush_is_paced_only_under_a_light_write_load() {
     for (later_writes, has_time) in [(0, false), (1, true), (1200, false)] {
         let env = SimEnv::new(1);
         let options = LsmOptions {
@@ -202,7 +202,7 @@ fn a_paced_flush_hurries_unless_writes_leave_it_time() {
 /// A single-threaded caller can flush during a compaction's pauses, even when the compaction is
 /// urgent.
 #[test]
-fn a_pause_is_time_for_a_flush() {
+fn a_flush_can_run_during_a_compaction_pause() {
     for rate in [1 << 20, 0] {
         let env = SimEnv::new(1);
         let options = LsmOptions {

@@ -68,7 +68,7 @@ fn entries_after_reads(lsm: &Lsm, filter: &Expired, reads: u32, is_backward: boo
 }
 
 #[test]
-fn deletes_go_once_reads_have_stepped_over_them_often() {
+fn deletes_that_reads_often_skip_are_compacted_away() {
     for (is_flushed, is_backward) in [(false, false), (false, true), (true, false), (true, true)] {
         let (env, filter) = (SimEnv::new(1), Arc::default());
         let lsm = queue(&env, &filter);
@@ -89,7 +89,7 @@ fn deletes_go_once_reads_have_stepped_over_them_often() {
 }
 
 #[test]
-fn garbage_goes_from_the_last_level_too() {
+fn a_sweep_removes_garbage_from_the_last_level() {
     let (env, filter) = (SimEnv::new(2), Arc::<Expired>::default());
     let lsm = queue(&env, &filter);
     lsm.flush().expect("flush");

@@ -84,7 +84,7 @@ fn ingest(lsm: &Lsm, env: &Arc<dyn Env>, rounds: u64) {
 }
 
 #[test]
-fn snapshots_are_whole_while_everything_moves() {
+fn snapshots_stay_consistent_during_writes_and_background_work() {
     let env = SimEnv::new(1).shared();
     env.create_dir_all(Path::new("/in"))
         .expect("create_dir_all");
@@ -152,7 +152,7 @@ fn snapshots_are_whole_while_everything_moves() {
 
 /// A table ingested into the range of a running compaction does not conflict with its output.
 #[test]
-fn an_ingest_into_the_gap_of_a_running_compaction() {
+fn an_ingest_into_the_range_of_a_running_compaction_is_kept() {
     let env = SimEnv::new(1).shared();
     let dir = Path::new("/tree");
     let lsm = Lsm::open(env.clone(), dir, tiny()).expect("open");
@@ -265,7 +265,7 @@ fn a_large_compaction_is_done_in_parts() {
 
 /// A part that finds the disk full gives up all parts, and the whole is due again.
 #[test]
-fn a_compaction_whose_part_fails_leaves_nothing() {
+fn a_compaction_with_a_failed_part_leaves_no_output() {
     let options = LsmOptions {
         levels: 2,
         compaction_parts_max: 8,

@@ -186,7 +186,7 @@ fn writers_of_the_same_keys_match_the_model() {
 }
 
 #[test]
-fn more_writers_than_may_insert_at_once_match_the_model() {
+fn writers_beyond_the_concurrency_limit_match_the_model() {
     check(Keys::Disjoint, 48, cases(20));
 }
 

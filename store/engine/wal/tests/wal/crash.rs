@@ -15,7 +15,7 @@ fn cases(base: u64) -> u64 {
 }
 
 #[test]
-fn crash_at_every_io_in_every_mode() {
+fn the_log_recovers_from_a_crash_at_every_io_in_every_mode() {
     let (mut recoveries, mut recycled) = (0u64, 0);
     for seed in 0..cases(8) {
         let mut whole = Life::new(seed);
@@ -60,7 +60,7 @@ fn recover_twice(stopped: &Life, mode: CrashMode) {
 /// Frames of the next segment may survive when the end of the one before did not. They are void,
 /// and whatever is written into their file later, none of them may come back with it.
 #[test]
-fn what_was_torn_over_a_border_stays_away() {
+fn frames_discarded_across_a_segment_boundary_never_reappear() {
     let mut torn = 0;
     for seed in 0..cases(300) {
         let mut life = Life::new(seed);
@@ -87,7 +87,7 @@ fn what_was_torn_over_a_border_stays_away() {
 }
 
 #[test]
-fn long_lives_with_random_crashes() {
+fn the_log_recovers_from_random_crashes_in_long_runs() {
     let mut recycled = 0;
     for seed in 1000..1000 + cases(30) {
         let mut life = Life::new(seed);

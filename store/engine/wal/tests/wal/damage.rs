@@ -88,7 +88,7 @@ fn assert_all_damaged(recovered: &Recovered) {
 }
 
 #[test]
-fn any_flipped_byte_is_damage_or_harmless() {
+fn any_flipped_byte_is_detected_or_harmless() {
     let (mut damaged, mut harmless) = (0, 0);
     for seed in 0..8 {
         let life = settled(seed);
@@ -184,7 +184,7 @@ fn damage_is_remembered_until_the_group_is_gone() {
 }
 
 #[test]
-fn a_bad_frame_above_every_watermark_is_torn() {
+fn a_bad_frame_above_every_watermark_counts_as_a_torn_write() {
     let mut life = three_groups(2);
     let durable = life.history.last().expect("never empty").clone();
     // Two frames in one sync: the watermark of neither covers the other.
@@ -209,7 +209,7 @@ fn a_bad_frame_above_every_watermark_is_torn() {
 }
 
 #[test]
-fn a_lost_file_is_damage() {
+fn a_missing_file_is_reported_as_damage() {
     let life = settled(3);
     life.env.crash(CrashMode::KeepAll);
     assert!(segment_files(&life.env).len() >= 3);
@@ -233,7 +233,7 @@ fn a_lost_file_is_damage() {
 }
 
 #[test]
-fn zeroed_and_cut_files_are_damage() {
+fn zeroed_and_truncated_files_are_reported_as_damage() {
     for (name, cut) in [("zeroed", false), ("cut", true)] {
         let life = settled(4);
         life.env.crash(CrashMode::KeepAll);
@@ -263,7 +263,7 @@ fn read(env: &SimEnv, path: &Path) -> Vec<u8> {
 /// A frame says which segment it belongs to and where it stands, so files may change names but
 /// frames may not change places.
 #[test]
-fn what_changes_places_is_damage_or_harmless() {
+fn swapped_files_and_frames_are_detected_or_harmless() {
     let life = settled(5);
     life.env.crash(CrashMode::KeepAll);
     let paths = segment_files(&life.env);
@@ -311,7 +311,7 @@ fn what_changes_places_is_damage_or_harmless() {
 }
 
 #[test]
-fn a_log_without_identity_is_not_taken_for_a_new_one() {
+fn a_log_without_its_identity_file_is_not_mistaken_for_a_new_log() {
     let life = settled(5);
     life.env.crash(CrashMode::KeepAll);
     let identity = Path::new(DIR).join("FORMAT");
@@ -330,7 +330,7 @@ fn a_log_without_identity_is_not_taken_for_a_new_one() {
 }
 
 #[test]
-fn an_entry_that_rots_while_running_is_never_served() {
+fn an_entry_corrupted_at_runtime_is_never_served() {
     let mut life = three_groups(6);
     let wal = life.wal.take().expect("open");
     let reader = wal.reader();

@@ -44,7 +44,7 @@ fn troubled(seed: u64, error: SystemError, n: u64) -> Life {
 }
 
 #[test]
-fn no_passing_error_at_any_call_costs_a_promise() {
+fn a_transient_error_at_any_call_loses_no_acknowledged_write() {
     for error in SystemError::ALL {
         let (mut lives, mut refused) = (0, 0);
         for seed in 0..3 {
@@ -76,7 +76,7 @@ fn no_passing_error_at_any_call_costs_a_promise() {
 
 /// The process ends while the error lasts: the kernel may call pages clean that the disk never got.
 #[test]
-fn a_crash_in_the_middle_of_an_error_costs_no_promise() {
+fn a_crash_during_an_error_loses_no_acknowledged_write() {
     for error in SystemError::ALL {
         for n in (1..200).step_by(3) {
             let mut life = troubled(n, error, n);

@@ -49,7 +49,7 @@ fn append_command(wal: &mut Wal, index: u64, bytes: usize) -> Result<Position, W
 }
 
 #[test]
-fn a_command_is_written_like_a_batch_of_its_entry() {
+fn appending_a_command_equals_appending_a_one_entry_batch() {
     let written = |append: fn(&mut Wal, u64, usize) -> Result<Position, WalError>| {
         let life = Life::new(1);
         let (mut wal, _) = open(&life);
@@ -76,14 +76,14 @@ fn a_command_is_written_like_a_batch_of_its_entry() {
 
 #[test]
 #[should_panic(expected = "do not follow a log")]
-fn a_command_may_leave_no_gap() {
+fn appending_a_command_after_a_gap_panics() {
     let (mut wal, _) = open(&Life::new(1));
     wal.append(&birth(GROUP)).expect("append");
     append_command(&mut wal, 2, 10).expect("it panics first");
 }
 
 #[test]
-fn a_failed_sync_is_final_and_marks_the_directory() {
+fn a_failed_sync_is_fatal_and_marks_the_directory() {
     let mut probe = Life::new(1);
     probe.live(40);
     let syncs = probe.env.sync_count();
@@ -140,7 +140,7 @@ fn a_failed_sync_is_final_and_marks_the_directory() {
 }
 
 #[test]
-fn a_spare_segment_that_cannot_be_made_costs_a_second_attempt() {
+fn failed_creation_of_a_spare_segment_is_retried() {
     let calls: [&[Call]; 5] = [
         &[Call::Create],
         &[Call::SyncDir],
@@ -168,7 +168,7 @@ fn a_spare_segment_that_cannot_be_made_costs_a_second_attempt() {
 
 /// The page of the tombstone never reached the disk, and the cache that says otherwise goes with the power.
 #[test]
-fn a_tombstone_read_after_a_failed_sync_stays() {
+fn a_tombstone_recovered_after_a_failed_sync_stays_durable() {
     let life = Life::new(3);
     let (mut wal, _) = open(&life);
     wal.append(&birth(GROUP)).expect("append");
@@ -193,7 +193,7 @@ fn a_tombstone_read_after_a_failed_sync_stays() {
 }
 
 #[test]
-fn a_full_disk_shows_before_the_write_and_passes() {
+fn a_full_disk_is_reported_before_writing_and_is_recoverable() {
     let life = Life::new(2);
     let (mut wal, _) = open(&life);
     wal.append(&birth(GROUP)).expect("append");
@@ -294,7 +294,7 @@ fn a_full_log_is_freed_by_a_truncation() {
 }
 
 #[test]
-fn every_batch_finds_room_once_the_pins_are_cut() {
+fn every_batch_fits_once_pinning_groups_are_truncated() {
     // Entries of about half a segment take as many segments after they were copied as before.
     let sizes = (500..12_000)
         .step_by(1_500)
@@ -322,7 +322,7 @@ fn every_batch_finds_room_once_the_pins_are_cut() {
 }
 
 #[test]
-fn an_idle_group_does_not_hold_the_log() {
+fn an_idle_group_does_not_pin_old_segments() {
     let life = Life::new(4);
     let (mut wal, _) = open(&life);
     let idle = GroupId(1);
@@ -355,7 +355,7 @@ fn an_idle_group_does_not_hold_the_log() {
 }
 
 #[test]
-fn a_group_that_cannot_commit_does_not_fill_the_log_for_others() {
+fn a_group_that_cannot_commit_does_not_fill_the_shared_log() {
     let life = Life::new(10);
     let (mut wal, _) = open(&life);
     let stuck = GroupId(1);
@@ -408,7 +408,7 @@ fn a_reader_keeps_its_segment() {
 }
 
 #[test]
-fn large_batches_are_cut_and_larger_entries_refused() {
+fn large_batches_are_split_and_oversized_entries_refused() {
     let life = Life::new(6);
     let (mut wal, _) = open(&life);
     wal.append(&birth(GROUP)).expect("append");
@@ -449,7 +449,7 @@ fn large_batches_are_cut_and_larger_entries_refused() {
 }
 
 #[test]
-fn options_are_refused_with_a_sentence() {
+fn invalid_options_are_refused_with_an_explanation() {
     let life = Life::new(7);
     let cases = [
         (
@@ -499,7 +499,7 @@ fn a_log_may_be_reopened_with_another_segment_size() {
 
 #[test]
 #[should_panic(expected = "do not follow a log")]
-fn a_gap_is_a_bug_of_the_caller() {
+fn appending_entries_after_a_gap_panics() {
     let life = Life::new(9);
     let (mut wal, _) = open(&life);
     wal.append(&birth(GROUP)).expect("append");

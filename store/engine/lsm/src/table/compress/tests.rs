@@ -19,7 +19,7 @@ fn text(random: &mut Prng, len: usize) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_compressed_is_read() {
+fn compressed_blocks_round_trip() {
     let random = &mut Prng::new(1);
     let mut compressor = Compressor::default();
     for len in [200, 1000, 4096, 100_000] {
@@ -50,7 +50,7 @@ fn zstd_is_smaller_than_lz4() {
 }
 
 #[test]
-fn what_does_not_shrink_is_stored() {
+fn an_incompressible_block_is_stored_uncompressed() {
     let random = &mut Prng::new(3);
     let mut compressor = Compressor::default();
     for len in [0, 1, 20, 4096] {
@@ -63,7 +63,7 @@ fn what_does_not_shrink_is_stored() {
 }
 
 #[test]
-fn text_behind_random_blocks_is_soon_compressed_again() {
+fn compression_resumes_soon_after_incompressible_blocks() {
     let random = &mut Prng::new(5);
     let (mut compressor, mut skipped) = (Compressor::default(), 0);
     for random_blocks in 0..5 * TRIES {
@@ -85,7 +85,7 @@ fn text_behind_random_blocks_is_soon_compressed_again() {
 
 /// A megabyte of zeros is a few dozen bytes to zstd; a reader would not believe it.
 #[test]
-fn nothing_shrinks_by_more_than_a_reader_believes() {
+fn the_compression_ratio_stays_within_the_reader_limit() {
     let block = vec![0; 1 << 20];
     let compressed = Compressor::default().compress(&block, Compression::Zstd);
     let (codec, bytes) = compressed.expect("it shrinks");
@@ -95,7 +95,7 @@ fn nothing_shrinks_by_more_than_a_reader_believes() {
 }
 
 #[test]
-fn a_false_length_is_refused() {
+fn a_wrong_uncompressed_length_is_refused() {
     let block = text(&mut Prng::new(4), 1000);
     let mut compressor = Compressor::default();
     for compression in [Compression::Lz4, Compression::Zstd] {
@@ -111,7 +111,7 @@ fn a_false_length_is_refused() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_survived(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn decompressing_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         for codec in [Codec::Lz4, Codec::Zstd] {
             if let Ok(block) = uncompress(codec, &bytes) {
                 prop_assert!(block.len() <= bytes.len() * RATIO_MAX);
@@ -120,7 +120,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_block_is_survived(seed: u64, at: prop::sample::Index, bit in 0u32..8) {
+    fn decompressing_a_corrupt_block_never_panics(seed: u64, at: prop::sample::Index, bit in 0u32..8) {
         let block = text(&mut Prng::new(seed), 500);
         for compression in [Compression::Lz4, Compression::Zstd] {
             let compressed = Compressor::default().compress(&block, compression);
