@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_each_half_decides() {
+    fn a_joint_quorum_needs_a_majority_of_each_half() {
         let value = |peer: PeerId| peer.0 * 10;
         assert_eq!(configuration(&[], &[]).quorum_value(value), None);
         assert_eq!(configuration(&[7], &[]).quorum_value(value), Some(70));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_of_others_do_not_count() {
+    fn votes_of_non_voters_do_not_count() {
         let votes =
             |list: &[(u64, bool)]| list.iter().map(|(id, yes)| (PeerId(*id), *yes)).collect();
         let three = configuration(&[1, 2, 3], &[]);

@@ -23,7 +23,7 @@ fn log(terms: &[u64]) -> Log {
 }
 
 #[test]
-fn every_term_is_answerable() {
+fn the_term_of_every_entry_can_be_looked_up() {
     let log = log(&[1, 1, 3, 3, 3, 7]);
     let terms = (0..8).map(|index| log.term(LogIndex(index)).map(|term| term.0));
     let expected = [
@@ -59,7 +59,7 @@ fn last_of_term_finds_where_logs_may_agree() {
 }
 
 #[test]
-fn last_of_term_stops_where_the_log_was_cut() {
+fn last_of_term_stops_at_the_compaction_point() {
     let mut log = log(&[1, 1, 3, 3, 3, 7]);
     log.raise_commit(LogIndex(4));
     log.set_handed(LogIndex(4));
@@ -84,7 +84,7 @@ fn last_of_term_stops_where_the_log_was_cut() {
 }
 
 #[test]
-fn cutting_keeps_the_runs_in_step() {
+fn compaction_keeps_the_term_runs_consistent() {
     for cut in 0..=6 {
         let mut log = log(&[1, 1, 3, 3, 3, 7]);
         log.raise_commit(LogIndex(6));
@@ -109,7 +109,7 @@ fn cutting_keeps_the_runs_in_step() {
 }
 
 #[test]
-fn dropping_keeps_the_runs_in_step() {
+fn dropping_a_suffix_keeps_the_term_runs_consistent() {
     for from in 1..=7 {
         let mut log = log(&[1, 1, 3, 3, 3, 7]);
         log.drop_from(LogIndex(from));
@@ -125,7 +125,7 @@ fn dropping_keeps_the_runs_in_step() {
 }
 
 #[test]
-fn entries_are_cut_by_bytes_but_never_to_nothing() {
+fn entries_respects_the_byte_limit_but_returns_at_least_one() {
     let log = log(&[1, 1, 1, 1]);
     let count = |bytes| log.entries(LogIndex(2), LogIndex(4), bytes).len();
     assert_eq!(

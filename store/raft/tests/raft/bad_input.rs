@@ -76,7 +76,7 @@ fn refused(message: Message) -> StepError {
 }
 
 #[test]
-fn appends_that_no_leader_sends_are_refused() {
+fn invalid_appends_are_refused() {
     let malformed = [
         append(id(1, 5), vec![entry(3, 5, Payload::Empty)], 1),
         append(id(1, 5), vec![entry(2, 4, Payload::Empty)], 1),
@@ -95,7 +95,7 @@ fn appends_that_no_leader_sends_are_refused() {
 }
 
 #[test]
-fn changes_that_no_leader_proposes_are_refused() {
+fn invalid_membership_changes_are_refused() {
     let twice = [
         MembershipStep::AddVoter(PeerId(4)),
         MembershipStep::Remove(PeerId(4)),
@@ -116,7 +116,7 @@ fn changes_that_no_leader_proposes_are_refused() {
 }
 
 #[test]
-fn messages_that_do_not_belong_here_are_refused() {
+fn misaddressed_messages_are_refused() {
     let heartbeat = || append(id(1, 5), Vec::new(), 1);
     let mut other = from(2, 5, heartbeat());
     other.to = PeerId(9);
@@ -127,7 +127,7 @@ fn messages_that_do_not_belong_here_are_refused() {
 
 /// A single message must not exhaust a group's term numbers.
 #[test]
-fn terms_that_nobody_can_have_reached_are_refused() {
+fn implausibly_high_terms_are_refused() {
     let leap = 1 << 32;
     let vote = |campaign| {
         MessageBody::VoteRequest(VoteRequest {
@@ -155,7 +155,7 @@ fn terms_that_nobody_can_have_reached_are_refused() {
 }
 
 #[test]
-fn votes_and_orders_of_another_term_than_their_sender_s_are_refused() {
+fn vote_requests_and_timeout_now_with_a_mismatched_term_are_refused() {
     let request = |kind| {
         MessageBody::VoteRequest(VoteRequest {
             kind,
@@ -176,7 +176,7 @@ fn votes_and_orders_of_another_term_than_their_sender_s_are_refused() {
 }
 
 #[test]
-fn snapshots_that_cannot_be_are_refused() {
+fn invalid_snapshots_are_refused() {
     let both = Configuration {
         learners: [PeerId(1)].into(),
         ..voters(&[1])
@@ -203,7 +203,7 @@ fn snapshots_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn answers_to_what_was_never_sent_are_refused() {
+fn replies_to_unsent_appends_are_refused() {
     let config = Config::new(PeerId(1), 1);
     let initial = Initial::new(voters(&[1]), Duration::ZERO);
     let mut raft = Raft::new(config, initial);
@@ -244,7 +244,7 @@ fn answers_to_what_was_never_sent_are_refused() {
 }
 
 #[test]
-fn settings_that_contradict_themselves_are_refused_in_a_sentence() {
+fn contradictory_settings_are_refused_with_an_explanation() {
     let wrong: [fn(&mut Config); 8] = [
         |it| it.id = PeerId(0),
         |it| it.heartbeat_ticks = 0,

@@ -39,7 +39,7 @@ fn invariants_hold_under_faults() {
 }
 
 #[test]
-fn the_same_seed_does_the_same() {
+fn the_same_seed_produces_the_same_run() {
     for seed in 0..5 {
         assert_eq!(
             run(seed),

@@ -36,7 +36,7 @@ fn waits(raft: &mut Raft, count: usize) -> Vec<u32> {
 }
 
 #[test]
-fn a_peer_campaigns_within_the_limits() {
+fn a_peer_campaigns_within_the_election_timeout_range() {
     let config = Config::new(PeerId(1), 0);
     let limits = config.election_ticks_min..config.election_ticks_max;
     let mut seen = BTreeSet::new();
