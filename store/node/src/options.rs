@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_budget_makes_valid_options() {
+    fn every_memory_budget_yields_valid_options() {
         for mib in [96, 100, 128, 200, 512, 1000, 5000, 100_000, 1 << 23] {
             let shares = Shares::of(mib << 20);
             let mut options = EngineOptions::default();

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_is_done_and_everybody_hears_of_the_end() {
+    async fn the_pool_runs_jobs_until_closed_and_then_refuses_them() {
         let (threads, pool) = pool(2);
         assert_eq!(pool.run(|| 6 * 7).await, Ok(42));
         pool.close();
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_patient_job_holds_no_thread_between_its_turns() {
+    async fn a_resumable_job_holds_no_thread_between_turns() {
         let (threads, pool) = pool(1);
         let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
         let mut turns = 0;
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_at_the_end_is_dropped_and_its_asker_told() {
+    async fn closing_drops_queued_jobs_and_notifies_their_callers() {
         let (threads, pool) = pool(1);
         let (begin, begun) = oneshot::channel();
         let (release, held) = std::sync::mpsc::channel::<()>();

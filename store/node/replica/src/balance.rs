@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn homes_are_even_for_every_step_of_ids() {
+    fn home_shards_are_balanced_for_every_id_stride() {
         for step in 1..=8 {
             let mut counts = [0; 4];
             for nth in 0..64 {
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn hot_groups_part_but_a_single_one_stays() {
+    fn hot_groups_are_spread_but_a_single_hot_group_stays() {
         let hot = |count| (1..=count).map(|id| (GroupId(id), 5_000)).collect();
         assert_eq!(plan_moves(hot(1), vec![5_000, 0, 0], 0), []);
         assert_eq!(
@@ -78,7 +78,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn moves_end_and_never_raise_the_highest_load(groups in prop::collection::vec((0..3_000_u64, 0..4_usize), 1..80)) {
+        fn rebalancing_terminates_and_never_raises_the_highest_load(groups in prop::collection::vec((0..3_000_u64, 0..4_usize), 1..80)) {
             let mut groups = groups;
             let loads = |groups: &[(u64, usize)]| -> Vec<u64> {
                 (0..4).map(|shard| groups.iter().filter(|it| it.1 == shard).map(|it| it.0).sum()).collect()

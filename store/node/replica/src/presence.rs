@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn any_difference_gives_another_number_and_the_order_does_not() {
+    fn the_digest_depends_on_every_field_but_not_on_order() {
         let here = presence(&[(1, 10, 3, 1), (2, 20, 5, 2)]);
         assert_eq!(here, presence(&[(2, 20, 5, 2), (1, 10, 3, 1)]));
         for other in [
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_what_every_version_makes_of_it() {
+    fn the_digest_is_stable_across_releases() {
         assert_eq!(presence(&[]), Presence(0));
         let one = Presence(0x20e0_9011_64b6_9f30);
         assert_eq!(presence(&[(1, 10, 3, 1)]), one);

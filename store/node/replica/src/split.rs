@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_ascend_and_ids_are_new_and_complete() {
+    fn split_keys_must_ascend_and_ids_must_be_new_and_complete() {
         let two = [ids(10, [11, 12]), ids(20, [21, 22])];
         for keys in [["m", "f"], ["f", "f"]] {
             let refusal = SplitRefusal::KeysNotAscending { key: "f".into() };

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_of_a_hundred_decide_and_the_worse_of_both() {
+    fn the_score_follows_the_worse_p99_of_commands_and_syncs() {
         assert_eq!(after(9, &[], &[]), 1, "nobody waits");
         assert_eq!(after(9, &[(500, MS)], &[(500, 10 * MS)]), 1);
         assert_eq!(after(9, &[(1_000, MS), (9, 2_000 * MS)], &[]), 1, "too few");
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_name_takes_a_few_looks_and_goes_more_slowly() {
+    fn the_score_rises_gradually_and_decays_more_slowly() {
         assert_eq!(after(1, &[(10, 9_000 * MS)], &[]), 51);
         let (latencies, mut slowness) = (Latencies::default(), Slowness::default());
         (0..10).for_each(|_| latencies.on_command(9_000 * MS));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_that_does_not_end_counts() {
+    fn a_hung_sync_raises_the_score() {
         let (latencies, mut slowness) = (Latencies::default(), Slowness::default());
         latencies.on_sync_begun(1_000 * MS);
         assert_eq!(slowness.look(&latencies, 1_001 * MS), 1);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_hold_what_they_say() {
+    fn a_latency_falls_within_the_bounds_of_its_bucket() {
         for us in [0, 1, 2, 3, 4, 1_000, 1 << 40] {
             let latency = Duration::from_micros(us);
             let at = bucket(latency);

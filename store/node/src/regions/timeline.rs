@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn floods_are_counted_and_the_rest_is_bounded() {
+    fn repeated_events_are_coalesced_and_the_timeline_is_bounded() {
         let (timeline, at) = (Timeline::default(), Duration::ZERO);
         timeline.record(GroupId(1), "election", "won", at);
         (0..1_000).for_each(|round| {

@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn looks_do_not_take_from_each_other() {
+    fn reading_the_counters_does_not_reset_them() {
         let traffic = Traffic::default();
         traffic.on_read(2, 10, 1_000);
         let first = traffic.flow();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_are_kept_only_while_somebody_watches() {
+    fn samples_are_kept_only_while_the_region_is_watched() {
         let traffic = Traffic::default();
         let key = || [Span::key(b"k")];
         assert!(!traffic.is_watched());

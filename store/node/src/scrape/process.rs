@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_told_by_the_usual_names() {
+    fn process_metrics_use_the_standard_names() {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(ProcessCollector));
         let mut text = String::new();

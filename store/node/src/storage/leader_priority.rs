@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shortage_counts_when_it_lasts_and_ends_later_than_it_began() {
+    fn a_shortage_begins_and_ends_with_hysteresis() {
         let (full, free) = (false, true);
         assert_eq!(follows(&[free, full, free, full, free]), []);
         assert_eq!(
@@ -108,12 +108,12 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_starts_without_space_becomes_reluctant() {
+    fn a_process_that_starts_without_space_lowers_its_leader_priority() {
         assert_eq!(follows(&[false, false]), [(1, LeaderPriority::Last)]);
     }
 
     #[test]
-    fn it_lasts_once_others_had_the_time_to_take_over() {
+    fn a_shortage_counts_as_lasting_after_the_transfer_period() {
         let mut shortage = Shortage::default();
         let mut lasts = |second| {
             let now = Duration::from_secs(second);

@@ -123,7 +123,7 @@ fn start(path: &Path) {
 }
 
 #[test]
-fn an_installation_cut_off_by_a_crash_is_finished_once() {
+fn an_installation_interrupted_by_a_crash_is_finished_once() {
     let temp = tempfile::tempdir().expect("temp dir");
     begin_installation(temp.path());
     start(temp.path());
@@ -131,7 +131,7 @@ fn an_installation_cut_off_by_a_crash_is_finished_once() {
 }
 
 #[test]
-fn snapshots_that_nobody_installs_are_removed_at_the_start() {
+fn orphaned_snapshots_are_removed_at_startup() {
     let temp = tempfile::tempdir().expect("temp dir");
     let (dir, mut storage) = open(temp.path());
     let folder = dir.snapshot_dir().join("0000000000000001");
@@ -144,7 +144,7 @@ fn snapshots_that_nobody_installs_are_removed_at_the_start() {
 }
 
 #[test]
-fn a_snapshot_that_is_no_good_costs_one_replica() {
+fn a_corrupt_snapshot_damages_only_its_replica() {
     let temp = tempfile::tempdir().expect("temp dir");
     begin_installation(temp.path());
     let (dir, storage) = open(temp.path());

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_groups_away_from_home_are_listed() {
+    fn only_groups_off_their_home_shard_are_listed() {
         let (shard_map, group) = (ShardMap::new(2), GroupId(7));
         let home = shard_map.of(group);
         assert!(!shard_map.set(group, home));

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_comes_in_while_the_log_waits_for_space() {
+    fn commands_and_entries_are_refused_while_the_log_waits_for_space() {
         let throttle = Throttle::new(100);
         throttle.set_log_is_stuck(true);
         assert!(!throttle.messages());
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_refuses_only_once_the_log_cannot_go_on() {
+    fn a_full_disk_refuses_commands_only_once_the_log_is_stuck() {
         let throttle = Throttle::new(100);
         throttle.set_disk_is_low(true);
         assert_eq!(throttle.command(), Verdict::After(Duration::ZERO));

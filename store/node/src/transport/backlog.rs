@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lasting_block_is_a_backlog() {
+    fn only_a_persistently_blocked_lane_has_a_backlog() {
         let at = |ms| move || Duration::from_millis(ms);
         let mut backlog = Backlog::default();
         backlog.on_blocked(at(0));

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_is_told_of_when_no_connection_has_held_for_some_seconds() {
+    fn a_store_without_a_stable_connection_is_reported_unreachable() {
         let mut reach = Reach::default();
         fail_from(&mut reach, 0..3);
         assert_eq!(reach.unreachable(at(2_900)), []);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attempt_without_end_is_told_of_and_an_unwanted_store_is_not() {
+    fn a_hung_attempt_is_reported_but_an_unneeded_store_is_not() {
         let mut reach = Reach::default();
         reach.begin(STORE, true, at(0));
         assert_eq!(

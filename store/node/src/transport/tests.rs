@@ -277,7 +277,7 @@ async fn messages_arrive_in_order_and_a_dead_process_is_noticed_at_once() {
 }
 
 #[tokio::test]
-async fn a_restart_is_noticed_by_those_it_speaks_to() {
+async fn a_receiver_detects_that_the_sender_restarted() {
     let addresses = Addresses::default();
     let one = End::start(1, 7, 1, &addresses).await;
     for start_number in [1, 2] {
@@ -293,7 +293,7 @@ async fn a_restart_is_noticed_by_those_it_speaks_to() {
 }
 
 #[tokio::test]
-async fn a_store_that_tells_another_address_is_looked_for_there() {
+async fn a_store_is_reached_at_its_newly_announced_address() {
     let addresses = Addresses::default();
     let one = End::start(1, 7, 1, &addresses).await;
     let two = End::start(2, 7, 1, &addresses).await;
@@ -313,7 +313,7 @@ async fn a_store_that_tells_another_address_is_looked_for_there() {
 }
 
 #[tokio::test]
-async fn unknown_and_false_stores_are_not_heard() {
+async fn unknown_stores_and_impostors_are_refused() {
     let addresses = Addresses::default();
     let one = End::start(1, 7, 1, &addresses).await;
     let stranger = End::start(2, 8, 1, &addresses).await;
@@ -334,7 +334,7 @@ async fn unknown_and_false_stores_are_not_heard() {
 }
 
 #[tokio::test]
-async fn a_queue_that_nobody_empties_drops_what_is_too_much() {
+async fn a_full_queue_drops_messages() {
     let queue = queue::PeerQueue::new(StoreId(2), 0, OsEnv::shared());
     let size = message_size(&message(1, 2, 0));
     let fits = (64 << 20) / size;
@@ -353,7 +353,7 @@ async fn a_queue_that_nobody_empties_drops_what_is_too_much() {
 /// Two stores exchange heartbeats as long as one of them wants to know, and a start of either is
 /// lost before the next is fresh.
 #[tokio::test]
-async fn neighbours_are_fresh_until_they_end_and_again_when_they_are_back() {
+async fn watched_stores_are_lost_on_exit_and_fresh_after_a_restart() {
     let addresses = Addresses::default();
     let one = End::start(1, 7, 1, &addresses).await;
     let two = End::start(2, 7, 1, &addresses).await;

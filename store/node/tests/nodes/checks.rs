@@ -55,7 +55,7 @@ fn are_alike(sums: &BTreeMap<u64, Sum>) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_are_alike_at_one_entry_while_writes_go_on() {
+async fn replica_checksums_match_during_concurrent_writes() {
     in_time(async {
         let cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);
@@ -85,7 +85,7 @@ async fn replicas_are_alike_at_one_entry_while_writes_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_changed_value_on_one_store_shows() {
+async fn a_changed_value_on_one_store_changes_its_checksum() {
     in_time(async {
         let mut cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);
@@ -119,7 +119,7 @@ async fn one_changed_value_on_one_store_shows() {
 
 /// A replica that was down applies the check late, but to the same state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_comes_back_is_summed_up_where_the_others_were() {
+async fn a_restarted_replica_computes_its_checksum_at_the_same_entry() {
     in_time(async {
         let mut cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);

@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, target};
 use crate::in_time;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_read_is_served_under_a_lease_where_that_is_off() {
+async fn no_lease_read_is_served_if_lease_reads_are_disabled() {
     in_time(async {
         let mut cluster = Cluster::start_without_lease_reads(3).await;
         cluster.create(1, &[1, 2, 3]);
@@ -37,7 +37,7 @@ async fn no_read_is_served_under_a_lease_where_that_is_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_gets_a_lease_where_that_is_on() {
+async fn a_leader_gets_a_lease_if_lease_reads_are_enabled() {
     in_time(async {
         let cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);

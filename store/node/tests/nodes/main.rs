@@ -26,7 +26,7 @@ pub(crate) async fn in_time(test: impl Future<Output = ()>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_survives_the_death_of_its_leader_and_its_return() {
+async fn a_group_survives_a_leader_crash_and_restart() {
     in_time(async {
         let mut cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);
@@ -48,7 +48,7 @@ async fn a_group_survives_the_death_of_its_leader_and_its_return() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn acknowledged_writes_survive_the_death_of_all() {
+async fn acknowledged_writes_survive_a_crash_of_all_stores() {
     in_time(async {
         let mut cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);
@@ -105,7 +105,7 @@ async fn a_new_member_gets_a_snapshot_and_then_the_log() {
 /// Writes 3 MB through a 1.5 MB log. The log is truncated after flushes while writes continue, and
 /// a member that was down catches up from a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_short_log_is_cut_and_who_was_away_gets_a_snapshot() {
+async fn a_peer_behind_the_truncated_log_gets_a_snapshot() {
     in_time(async {
         let mut cluster = Cluster::start_with_short_logs(3).await;
         cluster.create(1, &[1, 2, 3]);
@@ -131,7 +131,7 @@ async fn a_short_log_is_cut_and_who_was_away_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopping_node_hands_its_leaders_away_first() {
+async fn a_stopping_node_transfers_its_leaderships_first() {
     in_time(async {
         let mut cluster = Cluster::start(3).await;
         for group in 1..=4 {
@@ -150,7 +150,7 @@ async fn a_stopping_node_hands_its_leaders_away_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everybody_is_answered() {
+async fn invalid_and_interrupted_requests_are_answered() {
     in_time(async {
         let mut cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);
@@ -293,7 +293,7 @@ async fn replace(cluster: &mut Cluster, damaged: u64) {
 /// group itself. The others count the ignored messages, report them in their metrics, and reply
 /// that the peer is gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_was_removed_is_not_heard_and_counted() {
+async fn messages_from_a_removed_peer_are_dropped_and_counted() {
     in_time(async {
         let mut cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);

@@ -33,7 +33,7 @@ impl Cluster {
 /// A group's id says on which of the two shards it lives after a restart: source and target meet on
 /// one, and from one to the other, in either direction.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn regions_of_two_shards_become_one() {
+async fn regions_on_different_shards_merge() {
     in_time(async {
         let mut cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);
@@ -70,7 +70,7 @@ async fn regions_of_two_shards_become_one() {
 
 /// Stores end in the middle of merges: each comes about, and nothing is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn merges_come_about_though_stores_end() {
+async fn merges_complete_despite_store_crashes() {
     in_time(async {
         let mut cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);

@@ -23,7 +23,7 @@ fn ids_at_home(shard: usize) -> impl Iterator<Item = u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_child_goes_to_its_home_without_a_restart() {
+async fn a_split_child_moves_to_its_home_shard_without_a_restart() {
     in_time(async {
         let parent = ids_at_home(0).next().expect("some id");
         let child = ids_at_home(1).find(|it| *it > 50).expect("some id");
@@ -43,7 +43,7 @@ async fn a_child_goes_to_its_home_without_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_busy_groups_part_and_every_request_is_answered() {
+async fn busy_groups_move_to_separate_shards_without_losing_requests() {
     in_time(async {
         let groups: Vec<u64> = ids_at_home(0).take(2).collect();
         let cluster = Cluster::start_supported(1).await;

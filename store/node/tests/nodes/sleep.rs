@@ -65,7 +65,7 @@ async fn idle_groups_cost_nothing_until_a_request_wakes_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sleepers_whose_leaders_store_dies_elect_another() {
+async fn hibernating_groups_elect_a_new_leader_after_a_store_crash() {
     in_time(async {
         let mut cluster = sleepers().await;
         let old = cluster.leader(1).await;

@@ -20,7 +20,7 @@ async fn all_hold(cluster: &Cluster, stores: &[u64], round: &str) {
 /// Some children have another home shard than their parent. After each restart, parents and children
 /// find each other again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn children_live_through_restarts_of_everybody() {
+async fn split_children_survive_a_restart_of_all_stores() {
     in_time(async {
         let mut cluster = Cluster::start(3).await;
         cluster.create(1, &[1, 2, 3]);
@@ -49,7 +49,7 @@ async fn children_live_through_restarts_of_everybody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_go_on_while_regions_split_and_stores_die() {
+async fn writes_continue_during_splits_and_store_crashes() {
     in_time(async {
         let mut cluster = Cluster::start(3).await;
         cluster.create(2, &[1, 2, 3]);
@@ -80,7 +80,7 @@ async fn writes_go_on_while_regions_split_and_stores_die() {
 /// A store that was away while a region was split and its log cut gets both parts by snapshots: the
 /// child's is refused until the parent here has given its keys away.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_missed_a_split_gets_both_parts_by_snapshots() {
+async fn a_store_that_missed_a_split_gets_snapshots_of_both_regions() {
     in_time(async {
         let mut cluster = Cluster::start_with_short_logs(3).await;
         cluster.create(1, &[1, 2, 3]);
@@ -103,7 +103,7 @@ async fn who_missed_a_split_gets_both_parts_by_snapshots() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_outdated_request_learns_of_the_children() {
+async fn a_stale_epoch_error_lists_the_split_children() {
     in_time(async {
         let cluster = Cluster::start(1).await;
         cluster.create(1, &[1]);
@@ -126,7 +126,7 @@ async fn an_outdated_request_learns_of_the_children() {
 
 /// Children split from a region go to another store, with their parent gone from there meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_child_moves_on_its_own() {
+async fn a_split_child_replicates_independently_of_its_parent() {
     in_time(async {
         let cluster = Cluster::start(2).await;
         cluster.create(1, &[1]);

@@ -35,7 +35,7 @@ fn absorb(target: &RegionState, source: &RegionState) -> RegionState {
 }
 
 #[test]
-fn the_union_is_newer_than_both_and_keeps_the_later_of_what_the_machines_keep() {
+fn a_merged_region_has_a_newer_epoch_and_the_joined_machine_state() {
     let (left, right) = (state(1, "", "m", 4), state(2, "m", "", 8));
     for (source, target) in [(&left, &right), (&right, &left)] {
         let frozen = freeze(source, target);
@@ -56,7 +56,7 @@ fn the_union_is_newer_than_both_and_keeps_the_later_of_what_the_machines_keep() 
 }
 
 #[test]
-fn who_does_not_fit_is_told_why() {
+fn incompatible_regions_are_refused_with_a_reason() {
     let (left, right) = (state(1, "", "m", 4), state(2, "m", "", 8));
     let check = |source: &RegionState, target: &RegionState| {
         super::check::<Map>(&source.region, &target.region)
@@ -88,7 +88,7 @@ fn who_does_not_fit_is_told_why() {
 }
 
 #[test]
-fn a_state_beyond_the_named_epoch_tells_which_it_was() {
+fn a_target_past_the_named_epoch_reports_merged_or_declined() {
     let (left, right) = (state(1, "", "m", 4), state(2, "m", "", 8));
     let named = right.region.epoch;
     let status = |it: &RegionState| super::status(it, GroupId(1), named);
@@ -112,7 +112,7 @@ fn a_state_beyond_the_named_epoch_tells_which_it_was() {
 }
 
 #[test]
-fn a_merge_target_answers_for_whom_it_has_absorbed() {
+fn a_region_reports_the_merge_status_for_absorbed_targets() {
     let (left, right) = (state(1, "", "m", 4), state(2, "m", "t", 8));
     let merge_target = state(3, "t", "", 2);
     let with_both = absorb(&merge_target, &absorb(&right, &left));
@@ -136,7 +136,7 @@ fn a_merge_target_answers_for_whom_it_has_absorbed() {
 
 /// A forgotten merge is never reported with a definite status.
 #[test]
-fn memory_is_bounded_and_knows_its_bounds() {
+fn merge_history_is_bounded_and_never_gives_a_wrong_status() {
     let mut target = state(1, "", "b", 10);
     let mut versions = Vec::new();
     for id in 100..100 + 2 * ABSORBED_MAX as u64 {

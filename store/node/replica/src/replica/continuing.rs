@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joint_membership_is_left_before_and_after() {
+    fn forced_removal_never_ends_in_a_joint_membership() {
         use PeerRole::{IncomingVoter, Learner, LeavingVoter, Voter};
         assert_eq!(steps(&[Voter, Voter, Voter], &[1]), Ok(vec![2, 0]));
         assert_eq!(steps(&[Voter, Voter], &[2]), Ok(vec![1]));

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn children_of_a_split_that_is_applied_again_live_beside_their_parent() {
+    fn children_of_a_replayed_split_recover_on_the_parent_shard() {
         let groups = [
             found(1, None),
             found(2, Some((1, APPLIED + 1))),
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn records_that_contradict_each_other_end_nowhere() {
+    fn cyclic_parent_records_do_not_hang_recovery() {
         let groups = [found(1, Some((2, 99))), found(2, Some((1, 99)))];
         assert_eq!(recover_beside(&groups, &[]).len(), 2);
     }

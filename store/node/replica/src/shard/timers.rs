@@ -89,14 +89,14 @@ mod tests {
     }
 
     #[test]
-    fn each_pace_has_its_interval() {
+    fn each_tick_rate_has_its_interval() {
         assert_eq!(visits(3, |_| Pace::Fast), [1, 2, 3]);
         assert_eq!(visits(65, |_| Pace::Slow), [20, 40, 60]);
         assert!(visits(65, |_| Pace::Hibernating).is_empty());
     }
 
     #[test]
-    fn a_change_of_pace_takes_effect_at_the_next_tick() {
+    fn a_new_tick_rate_takes_effect_at_the_next_tick() {
         let busy_once = |tick| if tick == 7 { Pace::Fast } else { Pace::Slow };
         assert_eq!(visits(50, busy_once), [7, 27, 47]);
         let sleeps = |tick| {

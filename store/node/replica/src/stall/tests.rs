@@ -26,7 +26,7 @@ impl Leader {
 }
 
 #[test]
-fn a_disk_is_judged_by_the_others() {
+fn a_stall_is_measured_relative_to_other_stores() {
     for (own_ms, others_ms, is_stalled) in [
         (40, 1, false),
         (60, 1, true),
@@ -40,7 +40,7 @@ fn a_disk_is_judged_by_the_others() {
 }
 
 #[test]
-fn a_slow_write_now_and_then_is_no_stall() {
+fn an_occasional_slow_write_is_not_a_stall() {
     let mut leader = Leader::default();
     for _ in 0..20 {
         assert!(!leader.write(900, 1, 1) && !leader.write(1, 1, 1));

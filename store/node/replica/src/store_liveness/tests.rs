@@ -73,7 +73,7 @@ impl Pair {
 }
 
 #[test]
-fn one_exchange_a_pair_keeps_both_fresh() {
+fn one_heartbeat_exchange_keeps_both_stores_fresh() {
     let mut pair = Pair::both_need_each_other();
     let mut said = pair.said();
     said.sort_unstable();
@@ -89,7 +89,7 @@ fn one_exchange_a_pair_keeps_both_fresh() {
 }
 
 #[test]
-fn who_needs_nobody_answers_and_calls_nobody() {
+fn a_store_with_no_watches_only_answers_heartbeats() {
     let mut pair = Pair::new();
     pair.run(5_000);
     assert_eq!(pair.sent, 0);
@@ -99,7 +99,7 @@ fn who_needs_nobody_answers_and_calls_nobody() {
 }
 
 #[test]
-fn silence_loses_a_store_and_a_word_brings_it_back() {
+fn a_silent_store_is_lost_until_its_next_heartbeat() {
     let mut pair = Pair::both_need_each_other();
     pair.said();
     pair.is_cut = true;
@@ -115,7 +115,7 @@ fn silence_loses_a_store_and_a_word_brings_it_back() {
 }
 
 #[test]
-fn broken_connection_is_found_out_sooner() {
+fn a_broken_connection_shortens_the_timeout() {
     let mut pair = Pair::both_need_each_other();
     pair.said();
     let now = pair.now;
@@ -137,7 +137,7 @@ fn broken_connection_is_found_out_sooner() {
 }
 
 #[test]
-fn another_boot_is_a_loss_and_an_older_word_is_none() {
+fn a_restart_is_reported_as_lost_and_old_heartbeats_are_ignored() {
     let mut pair = Pair::both_need_each_other();
     pair.said();
     pair.stores
@@ -162,7 +162,7 @@ fn another_boot_is_a_loss_and_an_older_word_is_none() {
 }
 
 #[test]
-fn own_pause_condemns_nobody() {
+fn a_local_pause_marks_no_store_as_lost() {
     let mut pair = Pair::both_need_each_other();
     pair.said();
     pair.now += Duration::from_secs(10);
@@ -171,7 +171,7 @@ fn own_pause_condemns_nobody() {
 }
 
 #[test]
-fn a_store_nobody_watches_is_not_fresh_when_it_is_needed_again() {
+fn an_unwatched_store_is_not_fresh_when_watched_again() {
     let mut pair = Pair::both_need_each_other();
     pair.said();
     pair.need(ONE, &[]);

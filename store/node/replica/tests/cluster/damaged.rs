@@ -168,7 +168,7 @@ fn asked(single: &mut Single, ticks: u32) -> Vec<Peer> {
 }
 
 #[test]
-fn a_damaged_peer_asks_now_and_then_whether_it_was_removed() {
+fn a_damaged_peer_periodically_probes_its_membership() {
     let (mut single, _) = with_damaged_log();
     let questions = asked(&mut single, 400);
     assert!((4..=40).contains(&questions.len()), "{questions:?}");
@@ -178,7 +178,7 @@ fn a_damaged_peer_asks_now_and_then_whether_it_was_removed() {
 }
 
 #[test]
-fn a_damaged_peer_without_a_region_asks_whoever_spoke_to_it() {
+fn a_damaged_peer_without_a_region_probes_peers_that_contacted_it() {
     let birth = BirthRecord {
         state: None,
         ..founded()
@@ -210,7 +210,7 @@ fn persisted(effects: &Effects<Vec<u32>>) -> Event {
 }
 
 #[test]
-fn a_peer_whose_birth_is_lost_is_known_from_its_region() {
+fn a_peer_without_a_birth_record_is_identified_from_its_region() {
     let (parent, engine) = parent_found();
     let found = RecoveredReplica {
         log: without_birth(GROUP, 7).log,
@@ -228,7 +228,7 @@ fn a_peer_whose_birth_is_lost_is_known_from_its_region() {
 }
 
 #[test]
-fn what_nobody_can_be_told_of_is_destroyed_without_a_name() {
+fn an_unidentified_peer_is_destroyed_without_a_report() {
     let found = without_birth(GROUP, 0);
     let (mut single, effects) = restart(vec![found], Vec::new(), &States::default());
     assert!(effects.damaged.is_empty(), "there is no peer to report");
@@ -246,7 +246,7 @@ fn what_nobody_can_be_told_of_is_destroyed_without_a_name() {
 }
 
 #[test]
-fn who_is_destroyed_without_a_name_leaves_its_keys_and_its_predecessors_tombstone() {
+fn destroying_an_unidentified_peer_frees_its_range_and_keeps_old_tombstones() {
     // The engine has a region state from after the peer's own removal.
     let elsewhere = state(&[OTHER]).encode();
     let engine = States(BTreeMap::from([(Lists::state_key(GROUP), elsewhere)]));
@@ -421,7 +421,7 @@ fn a_removed_parent_that_cannot_read_its_log_is_destroyed() {
 }
 
 #[test]
-fn what_a_damaged_child_was_born_with_is_nobody_elses_when_its_parent_is_gone() {
+fn a_damaged_child_keeps_its_range_after_its_parent_is_destroyed() {
     let (mut single, _) = family();
     let effects = durably(&mut single, to(GROUP, OTHER, HERE, PeerBody::Gone));
     single.run(drops(&effects, GROUP, b""));
@@ -437,7 +437,7 @@ fn what_a_damaged_child_was_born_with_is_nobody_elses_when_its_parent_is_gone() 
 }
 
 #[test]
-fn a_restart_with_a_damaged_parent_goes_on_with_the_destruction_of_its_child() {
+fn destroying_a_child_resumes_after_a_restart_with_a_damaged_parent() {
     let (parent, engine) = parent_found();
     let record = TombstoneRecord {
         peer: CHILD_HERE,
@@ -470,7 +470,7 @@ fn after_damage(found: Vec<RecoveredReplica>) -> (Single, Effects<Vec<u32>>) {
 
 /// The damage erased all of a child's log records, so the store does not know that it voted.
 #[test]
-fn a_voter_that_is_called_where_a_log_was_damaged_is_damaged() {
+fn a_voter_recreated_after_log_damage_is_marked_damaged() {
     let (mut single, _) = after_damage(Vec::new());
     let effects = single.run(first_word(CHILD, CHILD_HERE));
     assert_eq!(reported(&effects), [(CHILD, CHILD_HERE.id)]);
@@ -489,7 +489,7 @@ fn a_voter_that_is_called_where_a_log_was_damaged_is_damaged() {
 }
 
 #[test]
-fn who_is_called_where_a_log_was_damaged_is_new_by_its_id() {
+fn after_log_damage_only_peers_with_new_ids_start_undamaged() {
     let (mut single, _) = after_damage(Vec::new());
     let here = HERE.store;
     let (older, newcomer) = (PeerId(39), PeerId(40));

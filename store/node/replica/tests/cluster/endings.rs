@@ -84,7 +84,7 @@ fn damage() -> Event {
 }
 
 #[test]
-fn whoever_waits_is_answered_when_the_peer_cannot_go_on() {
+fn pending_requests_are_answered_when_the_peer_stops() {
     let (group, peer) = (GROUP, HERE.id);
     let cases = [
         (damage(), Doubt::Damaged, Refusal::Damaged),
@@ -119,7 +119,7 @@ fn whoever_waits_is_answered_when_the_peer_cannot_go_on() {
 }
 
 #[test]
-fn whoever_waits_for_the_disk_is_answered_at_the_deadline() {
+fn requests_waiting_for_the_disk_are_answered_at_the_deadline() {
     let mut single = with_open_proposals();
     single.now = Duration::from_secs(4);
     let mut inbox = vec![Event::Tick];
@@ -158,7 +158,7 @@ pub(crate) fn said(from: Peer, term: u64, body: MessageBody) -> Event {
 }
 
 #[test]
-fn messages_that_cannot_be_right_are_told_apart() {
+fn invalid_messages_are_dropped_with_specific_reasons() {
     let mut single = Single::new();
     single.run(Event::Create(Birth {
         peer: HERE,
@@ -277,7 +277,7 @@ fn passed_on(effects: &Effects<Vec<u32>>) -> Vec<(PeerId, Peer)> {
 /// power failed for the others. They restarted with the old configuration, whose quorum needs the
 /// broken voter.
 #[test]
-fn that_a_membership_is_committed_is_on_record_once_it_is_applied() {
+fn applying_a_membership_change_persists_its_commit_index() {
     let mut single = Single::new();
     single.run(Event::Create(Birth {
         peer: HERE,

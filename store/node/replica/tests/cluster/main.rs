@@ -22,7 +22,7 @@ const SEEDS_DEFAULT: u64 = 150;
 const CHAOS_MS: u64 = 6_000;
 
 #[test]
-fn clusters_keep_their_word() {
+fn invariants_hold_in_randomized_cluster_runs() {
     let mut total = Figures::default();
     let seeds = seeds();
     for seed in seeds.clone() {
@@ -67,7 +67,7 @@ fn clusters_keep_their_word() {
 }
 
 #[test]
-fn same_seed_same_story() {
+fn the_same_seed_produces_the_same_run() {
     for seed in 1..4 {
         let trace = || {
             let mut cluster = Cluster::new(seed);
@@ -82,7 +82,7 @@ fn same_seed_same_story() {
 /// over. Every client gets a definite answer, whether the transfer succeeds or its target is
 /// paused.
 #[test]
-fn a_transfer_leaves_nobody_in_doubt() {
+fn a_leader_transfer_leaves_no_request_undetermined() {
     let mut transfers = 0;
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed);

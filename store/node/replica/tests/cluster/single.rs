@@ -139,7 +139,7 @@ fn accepts(single: &Single, from: Peer, upto: LogIndex) -> Event {
 
 /// Log damage may erase a peer completely, and only a message with its range can create it again.
 #[test]
-fn who_falls_silent_is_told_the_keys_once_more() {
+fn the_leader_resends_the_range_to_an_unresponsive_peer() {
     let other = Peer::learner(PeerId(2), StoreId(2));
     let mut single = leading(other);
     let last = single.shard.status(GROUP).expect("it lives").raft.last;
@@ -155,7 +155,7 @@ fn who_falls_silent_is_told_the_keys_once_more() {
 }
 
 #[test]
-fn who_needs_what_is_cut_gets_a_snapshot_at_once() {
+fn a_peer_that_needs_compacted_entries_gets_a_snapshot_immediately() {
     let other = Peer::learner(PeerId(2), StoreId(2));
     let mut single = leading(other);
     for number in 1..10 {
@@ -245,7 +245,7 @@ fn a_peer_damaged_by_its_snapshot_can_be_destroyed() {
 }
 
 #[test]
-fn a_damaged_peer_believes_that_it_was_removed() {
+fn a_damaged_peer_is_destroyed_when_dismissed() {
     let (mut single, last) = installing();
     let error = InstallError::Damaged(ReadError("a broken table".to_owned()));
     finish(&mut single, last, error);
@@ -261,7 +261,7 @@ fn a_damaged_peer_believes_that_it_was_removed() {
 /// A sibling's message creates no peer before the split is applied locally, because the keys still
 /// belong to the parent.
 #[test]
-fn sibling_message_before_the_split_is_applied() {
+fn a_message_creates_no_child_before_the_split_is_applied() {
     let mut single = Single::new();
     let parent = Event::Create(Birth {
         peer: HERE,
@@ -319,7 +319,7 @@ fn sibling_message_before_the_split_is_applied() {
 }
 
 #[test]
-fn an_installation_that_waits_is_not_given_up() {
+fn a_blocked_installation_is_not_abandoned() {
     let (mut single, last) = installing();
     finish(&mut single, last, InstallError::Overlap(GroupId(8)));
     let effects = single.run(Event::Tick);

@@ -302,7 +302,7 @@ fn child_waits_for_its_parent_after_a_restart() {
 /// The engine has lost the split but not the child's later state. Shells flush everything before
 /// they install or drop, but a replayed split leaves such a child alone anyway.
 #[test]
-fn replay_of_a_split_finds_its_child_alive() {
+fn replaying_a_split_does_not_reset_an_existing_child() {
     let mut lone = Lone::split(1_000, 0);
     lone.append(CHILD, SECOND, "p", 5);
     let child = lone.store.regions[&CHILD].1.region.clone();
@@ -321,7 +321,7 @@ fn replay_of_a_split_finds_its_child_alive() {
 }
 
 #[test]
-fn replay_of_a_split_finds_its_child_dead() {
+fn replaying_a_split_does_not_recreate_a_destroyed_child() {
     for tail_max in [0, 1_000] {
         let mut lone = Lone::split(tail_max, 50);
         let (group, peer) = (CHILD, PeerId(11));
@@ -409,7 +409,7 @@ fn a_removed_parent_applies_all_splits_that_children_wait_for() {
 }
 
 #[test]
-fn a_check_sees_what_came_before_it_and_nothing_after() {
+fn a_consistency_check_covers_exactly_the_preceding_entries() {
     let mut lone = Lone::new(1 << 20, 1);
     lone.append(PARENT, RegionEpoch::FIRST, "a", 1);
     // All of it is proposed in one run, and committed together.
@@ -437,7 +437,7 @@ fn a_check_sees_what_came_before_it_and_nothing_after() {
 }
 
 #[test]
-fn a_replay_after_a_restart_checks_once_more_and_finds_the_same() {
+fn a_replayed_consistency_check_has_the_same_result() {
     let mut lone = Lone::new(1 << 20, 1);
     lone.append(PARENT, RegionEpoch::FIRST, "a", 1);
     let waiter = lone.ask_check(RegionEpoch::FIRST, 77);

@@ -64,7 +64,7 @@ const PAIRS: [(&str, &str); 5] = [
 ];
 
 #[test]
-fn what_lies_in_the_region_is_summed_up() {
+fn the_checksum_covers_only_the_region() {
     let all = sum(&PAIRS);
     assert_eq!((all.pairs, all.bytes), (3, 14));
     assert_eq!(all.entry.index, LogIndex(12));
@@ -86,7 +86,7 @@ fn what_lies_in_the_region_is_summed_up() {
 }
 
 #[test]
-fn turns_make_no_difference_and_what_is_no_content_none_either() {
+fn the_checksum_ignores_turn_size_and_non_content_pairs() {
     for bytes_max in [1, 4, 5, 9] {
         let in_turns = sum_in_turns(&PAIRS, &check(1, 1), |_, _, _| true, bytes_max);
         assert_eq!(in_turns, sum(&PAIRS), "{bytes_max} bytes a turn");
@@ -97,7 +97,7 @@ fn turns_make_no_difference_and_what_is_no_content_none_either() {
 }
 
 #[tokio::test]
-async fn sums_wait_on_the_board_and_old_ones_go() {
+async fn results_reach_waiters_and_old_results_are_evicted() {
     let sums = Checksums::default();
     let one = check(1, 1);
     let found = sum(&PAIRS);

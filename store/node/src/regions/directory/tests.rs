@@ -66,7 +66,7 @@ fn the_nearest_region_is_found_only_if_it_holds_the_key() {
 }
 
 #[test]
-fn leadership_and_region_are_known_in_either_order() {
+fn leader_and_region_changes_apply_in_either_order() {
     let directory = Directory::default();
     directory.apply(&leader(1, 10));
     assert_eq!(found(&directory, "a"), None);
@@ -78,7 +78,7 @@ fn leadership_and_region_are_known_in_either_order() {
 }
 
 #[test]
-fn a_removed_peer_takes_its_lease_along_and_a_younger_one_stays() {
+fn removing_a_peer_revokes_its_lease_and_keeps_a_newer_peer() {
     let directory = Directory::default();
     directory.apply(&region(1, 10, "", ""));
     directory.apply(&leader(1, 10));

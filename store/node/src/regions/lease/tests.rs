@@ -54,7 +54,7 @@ fn read(
 fn nothing(_: &LeaseCell) {}
 
 #[test]
-fn a_valid_lease_serves() {
+fn a_valid_lease_serves_reads() {
     assert_eq!(
         read(Some(lease(1, 1, "z")), nothing, INSIDE, nothing),
         Ok("snapshot")
@@ -74,7 +74,7 @@ fn the_snapshot_is_not_even_taken_without_a_lease() {
 }
 
 #[test]
-fn the_end_is_exclusive() {
+fn the_lease_expiry_is_exclusive() {
     assert_eq!(
         read(Some(lease(1, 1, "z")), nothing, END, nothing),
         Err(NotInLease)
@@ -82,7 +82,7 @@ fn the_end_is_exclusive() {
 }
 
 #[test]
-fn a_key_outside_is_refused() {
+fn a_key_outside_the_region_is_refused() {
     assert_eq!(
         read(Some(lease(1, 1, "b")), nothing, INSIDE, nothing),
         Err(NotInLease)
@@ -90,7 +90,7 @@ fn a_key_outside_is_refused() {
 }
 
 #[test]
-fn a_lease_taken_back_while_reading_is_noticed() {
+fn a_lease_revoked_during_a_read_fails_the_read() {
     let revoke = |cell: &LeaseCell| cell.publish(None);
     assert_eq!(
         read(Some(lease(1, 1, "z")), revoke, INSIDE, nothing),
@@ -103,7 +103,7 @@ fn a_lease_taken_back_while_reading_is_noticed() {
 }
 
 #[test]
-fn another_term_or_epoch_is_another_lease() {
+fn a_term_or_epoch_change_during_a_read_fails_the_read() {
     let next_term = |cell: &LeaseCell| cell.publish(Some(lease(2, 1, "z")));
     assert_eq!(
         read(Some(lease(1, 1, "z")), next_term, INSIDE, nothing),
@@ -131,7 +131,7 @@ fn a_lease_extended_while_reading_counts_as_extended() {
 }
 
 #[test]
-fn only_reads_that_were_served_are_noted() {
+fn only_served_reads_are_recorded() {
     let cell = LeaseCell::new();
     cell.publish(Some(lease(1, 1, "z")));
     let read_at = |now| read_in_lease(&cell, |_| true, || (), || now);

@@ -44,7 +44,7 @@ impl Scene {
 }
 
 #[test]
-fn the_file_grows_with_the_store_and_has_no_name() {
+fn the_reserve_file_is_unlinked_and_grows_with_the_store() {
     let mut scene = Scene::new(1000 * MIB, 0);
     for (stored, taken) in [(0, 0), (15, 0), (16, 8), (100, 48), (5000, 128)] {
         scene.stored = stored * MIB;
@@ -56,7 +56,7 @@ fn the_file_grows_with_the_store_and_has_no_name() {
 }
 
 #[test]
-fn a_disk_that_runs_full_gives_the_reserve_back_before_it_is() {
+fn the_reserve_is_released_before_the_disk_is_full() {
     let mut scene = Scene::new(1000 * MIB, 800 * MIB);
     assert!(!scene.look(false));
     assert_eq!(scene.file_bytes(), RESERVE);
@@ -73,7 +73,7 @@ fn a_disk_that_runs_full_gives_the_reserve_back_before_it_is() {
 }
 
 #[test]
-fn a_quota_is_found_out_by_what_finds_no_space() {
+fn a_full_quota_is_detected_from_a_failed_write() {
     const UNKNOWN_TO_STATVFS: u64 = 1 << 40;
     let mut scene = Scene::new(200 * MIB, 800 * MIB);
     assert!(!scene.look_at(UNKNOWN_TO_STATVFS, false));
@@ -94,7 +94,7 @@ fn a_quota_is_found_out_by_what_finds_no_space() {
 }
 
 #[test]
-fn no_reserve_refuses_nothing() {
+fn a_disabled_reserve_refuses_no_writes() {
     let mut scene = Scene::new(0, 800 * MIB);
     scene.reserve.bytes = 0;
     assert!(!scene.look(true));

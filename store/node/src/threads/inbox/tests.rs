@@ -74,7 +74,7 @@ fn requests_over_the_limit_are_refused() {
 }
 
 #[test]
-fn a_closed_inbox_gives_back_what_waits_and_takes_nothing() {
+fn closing_returns_queued_items_and_refuses_new_items() {
     let inbox = Inbox::<Map>::new(|| ());
     let (reply, mut outcome) = oneshot::channel();
     let pushed = inbox.push_request(Event::Tick, WaiterId(1), reply);
@@ -93,7 +93,7 @@ fn a_closed_inbox_gives_back_what_waits_and_takes_nothing() {
 }
 
 #[test]
-fn proposals_gather_until_a_sync_ends_and_other_requests_pass() {
+fn only_proposals_are_held_back_during_a_sync() {
     let inbox = Inbox::<Map>::new(|| ());
     let propose = || {
         let waiter = WaiterId(1);

@@ -298,7 +298,7 @@ async fn data_of_a_removed_replica_waits_for_space_to_be_dropped() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_cannot_be_read_is_given_up_in_the_end() {
+async fn an_unreadable_snapshot_is_eventually_abandoned() {
     let bench = Bench::new();
     bench.jobs.files.discard(HANDLE).expect("removed");
     bench.jobs.install(installation());
@@ -324,7 +324,7 @@ async fn wait_in_vain(bench: &Bench) {
 }
 
 #[tokio::test]
-async fn a_read_that_lacks_something_waits_and_damages_nothing() {
+async fn a_read_waits_out_a_resource_shortage_without_damage() {
     for error in [SystemError::ProcessDescriptors, SystemError::Memory] {
         let mut bench = Bench::new();
         bench.jobs.install(installation());

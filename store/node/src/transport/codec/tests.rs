@@ -218,7 +218,7 @@ fn rest(random: &mut Prng) -> HibernationMessage {
 }
 
 #[test]
-fn every_message_comes_back_as_it_was() {
+fn every_message_round_trips() {
     let random = &mut Prng::new(1);
     for _ in 0..500 {
         let messages: Vec<_> = (0..random.below(4)).map(|_| message(random)).collect();
@@ -228,7 +228,7 @@ fn every_message_comes_back_as_it_was() {
 }
 
 #[test]
-fn a_snapshot_header_comes_back_as_it_was() {
+fn a_snapshot_header_round_trips() {
     let random = &mut Prng::new(2);
     for _ in 0..100 {
         let region = Region {

@@ -36,7 +36,7 @@ fn registered(incarnation: u64, start_number: u64) -> Destination {
 }
 
 #[test]
-fn only_the_right_store_of_the_right_cluster_may_speak() {
+fn only_the_right_store_of_the_right_cluster_is_admitted() {
     let wrong = [
         Hello {
             version: 2,
@@ -70,7 +70,7 @@ fn another_incarnation_or_an_older_start_than_registered_is_refused() {
 }
 
 #[test]
-fn a_newer_start_ends_the_streams_of_the_older_one() {
+fn a_restart_supersedes_the_streams_of_the_previous_process() {
     let roster = Roster::default();
     let Ok(Admitted::Known(old)) = roster.admit(&HERE, &hello(), None) else {
         panic!("the first is let in");
@@ -94,7 +94,7 @@ fn a_newer_start_ends_the_streams_of_the_older_one() {
 }
 
 #[test]
-fn an_announced_address_counts_unless_it_is_known() {
+fn an_announced_address_is_used_unless_already_known() {
     let said = Hello {
         from_address: "127.0.0.1:9".to_owned(),
         ..hello()
@@ -151,7 +151,7 @@ fn a_copy_of_the_registered_directory_is_refused() {
 }
 
 #[test]
-fn who_is_registered_takes_over_from_a_copy_that_was_heard_before() {
+fn the_registered_store_supersedes_a_copy_admitted_earlier() {
     let roster = Roster::default();
     let copy = hello_of(&[(5, 50), (6, 61), (7, 71), (8, 81)]);
     let Ok(Admitted::Known(copied)) = roster.admit(&HERE, &copy, None) else {

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pairs_and_totals_come_back_as_they_were() {
+    fn pairs_and_totals_round_trip() {
         let mut builder = ChunkBuilder::default();
         builder.add(b"a", b"1");
         builder.add(b"", b"");

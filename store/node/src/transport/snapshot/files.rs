@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_regions_state_fits_between_its_ranges() {
+    fn the_state_table_fits_between_the_data_ranges() {
         let temp = tempfile::tempdir().expect("temp dir");
         let env = OsEnv::shared();
         let dir = temp.path().join("snapshots");

@@ -107,7 +107,7 @@ fn raft(body: MessageBody) -> PeerMessage {
 }
 
 #[tokio::test]
-async fn hellos_of_others_are_refused_by_reason() {
+async fn invalid_hellos_are_refused_with_their_reason() {
     let one = Listener::start().await;
     one.hears_the_next().await;
     let (to, from) = (3, 1);
@@ -166,7 +166,7 @@ async fn hellos_of_others_are_refused_by_reason() {
 }
 
 #[tokio::test]
-async fn frames_that_mean_nothing_end_their_stream_only() {
+async fn malformed_frames_close_only_their_stream() {
     let one = Listener::start().await;
     let entry = Entry {
         id: EntryId {
@@ -216,7 +216,7 @@ async fn frames_that_mean_nothing_end_their_stream_only() {
 }
 
 #[tokio::test]
-async fn messages_out_of_place_are_dropped_and_the_stream_goes_on() {
+async fn misplaced_messages_are_dropped_without_closing_the_stream() {
     let one = Listener::start().await;
     let snapshot = raft(MessageBody::Snapshot(Snapshot {
         metadata: SnapshotMetadata::default(),
@@ -237,7 +237,7 @@ async fn messages_out_of_place_are_dropped_and_the_stream_goes_on() {
 }
 
 #[tokio::test]
-async fn snapshots_begin_with_what_they_are_of() {
+async fn a_snapshot_stream_must_begin_with_a_valid_hello_and_header() {
     let one = Listener::start().await;
     let hello = || SnapshotKind::Hello(hello());
     let nonsense = || seal(Bytes::from_static(b"nonsense"));

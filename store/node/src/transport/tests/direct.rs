@@ -33,7 +33,7 @@ fn append(group: u64, bytes: usize) -> PeerMessage {
 }
 
 #[tokio::test]
-async fn a_returning_store_receives_no_append_from_its_absence() {
+async fn appends_queued_while_a_store_was_down_are_discarded() {
     let addresses = Addresses::default();
     let one = End::start(1, 7, 1, &addresses).await;
     one.transport.send(vec![message(1, 2, 1)]);
@@ -55,7 +55,7 @@ async fn a_returning_store_receives_no_append_from_its_absence() {
 }
 
 #[tokio::test]
-async fn both_protocols_carry_more_than_a_socket_holds_in_order() {
+async fn both_protocols_keep_order_when_the_socket_buffer_fills() {
     for (is_direct, protocol) in [(true, "direct"), (false, "grpc")] {
         let addresses = Addresses::default();
         let one = End::start(1, 7, 1, &addresses).await;

@@ -426,7 +426,7 @@ fn name(life: &Life) -> &'static str {
 }
 
 #[test]
-fn no_order_of_events_leads_to_a_transition_that_does_not_exist() {
+fn no_order_of_events_causes_an_illegal_transition() {
     let config = Config {
         cases: 2_000,
         rng_seed: RngSeed::Fixed(7),

@@ -102,7 +102,7 @@ impl Cluster {
 }
 
 #[test]
-fn joint_change_moves_a_voter_in_one_go() {
+fn a_joint_change_moves_a_voter_atomically() {
     let mut cluster = Cluster::with_learner();
     let before = cluster.region().epoch.conf_ver;
     let (_, follower) = cluster.leader_and_follower();
@@ -181,7 +181,7 @@ fn leader_removed_by_a_joint_change_hands_over() {
 
 /// M11: the leader crashes as soon as any peer is joint, and so does its successor once it leads.
 #[test]
-fn leader_dies_in_a_joint_membership_and_the_next_one_leaves_it() {
+fn a_new_leader_leaves_the_joint_membership_of_a_crashed_leader() {
     let mut cluster = Cluster::with_learner();
     let (_, follower) = cluster.leader_and_follower();
     let changes = vec![
@@ -211,7 +211,7 @@ fn leader_dies_in_a_joint_membership_and_the_next_one_leaves_it() {
 }
 
 #[test]
-fn all_crash_in_a_joint_membership_and_go_on_with_it() {
+fn a_joint_change_completes_after_all_stores_crash() {
     let mut cluster = Cluster::with_learner();
     let (_, follower) = cluster.leader_and_follower();
     let changes = vec![
@@ -233,7 +233,7 @@ fn all_crash_in_a_joint_membership_and_go_on_with_it() {
 }
 
 #[test]
-fn changes_that_make_no_sense_are_refused_by_name() {
+fn invalid_changes_are_refused_with_a_reason() {
     let mut cluster = Cluster::with_learner();
     let (leader, follower) = cluster.leader_and_follower();
     let region = cluster.region();

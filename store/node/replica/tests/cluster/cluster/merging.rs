@@ -175,7 +175,7 @@ impl Cluster {
 }
 
 #[test]
-fn two_neighbours_become_one_whichever_is_the_source() {
+fn adjacent_regions_merge_in_either_direction() {
     for (source, target) in BOTH_WAYS {
         let mut cluster = Cluster::with_leaders(3, 2, None);
         let (before, other) = (cluster.region_of(target), cluster.region_of(source));
@@ -199,7 +199,7 @@ fn two_neighbours_become_one_whichever_is_the_source() {
 
 /// M5: the lease is revoked before any peer can learn of the freeze, and refusals state the reason.
 #[test]
-fn from_its_proposal_on_the_source_serves_nothing_and_says_why() {
+fn the_source_refuses_requests_once_a_merge_is_proposed() {
     let mut cluster = Cluster::with_leaders(3, 2, None);
     let leader = cluster.leader_store(LEFT).expect("it is led");
     let action = cluster.merge_action(LEFT, RIGHT);
@@ -289,7 +289,7 @@ fn waiting_reads_are_refused_by_the_freeze() {
 }
 
 #[test]
-fn merges_that_make_no_sense_are_refused_by_name() {
+fn invalid_merges_are_refused_with_a_reason() {
     let mut cluster = Cluster::with_leaders(3, 3, None);
     let refused = |cluster: &mut Cluster, action| cluster.merge_refusal(LEFT, action);
     let to = |cluster: &Cluster, target| cluster.merge_action(LEFT, target);
@@ -333,7 +333,7 @@ fn merges_that_make_no_sense_are_refused_by_name() {
 }
 
 #[test]
-fn boundaries_that_stay_are_not_merged_away() {
+fn regions_do_not_merge_across_a_permanent_boundary() {
     let mut cluster = Cluster::with_leaders(3, 1, None);
     let child = cluster.split_at(LEFT, "g1k3!");
     cluster.until("the child is led", |it| it.leader_store(child).is_some());
@@ -347,7 +347,7 @@ fn boundaries_that_stay_are_not_merged_away() {
 }
 
 #[test]
-fn no_merge_begins_while_a_peer_is_away() {
+fn no_merge_begins_while_a_peer_is_down() {
     let mut cluster = Cluster::with_leaders(3, 2, None);
     let leader = cluster.leader_store(LEFT).expect("it is led");
     let away = leader % 3 + 1;
@@ -364,7 +364,7 @@ fn no_merge_begins_while_a_peer_is_away() {
 
 /// A source peer crashes at the freeze, so the merge is rolled back and both regions continue.
 #[test]
-fn a_source_whose_peer_is_away_thaws() {
+fn a_source_with_an_unreachable_peer_rolls_back_its_freeze() {
     for (source, target) in BOTH_WAYS {
         let mut cluster = Cluster::with_leaders(3, 2, None);
         let leader = cluster.leader_store(source).expect("it is led");
@@ -397,7 +397,7 @@ fn a_source_whose_peer_is_away_thaws() {
 }
 
 #[test]
-fn a_target_that_is_split_meanwhile_declines() {
+fn a_target_that_splits_declines_the_pending_merge() {
     for (source, target) in BOTH_WAYS {
         let mut cluster = Cluster::with_leaders(3, 2, None);
         let action = cluster.merge_action(source, target);
@@ -433,7 +433,7 @@ fn merged_regions_are_merged_and_split_again() {
 
 /// Two sources for one target: one after the other, whatever the order.
 #[test]
-fn of_two_sources_for_one_target_both_end_well() {
+fn only_one_of_two_concurrent_merges_into_a_target_commits() {
     let mut cluster = Cluster::with_leaders(3, 3, None);
     cluster.ask_merge(LEFT, RIGHT);
     cluster.ask_merge(GroupId(3), RIGHT);
@@ -446,7 +446,7 @@ fn of_two_sources_for_one_target_both_end_well() {
 
 /// Each region tries to merge into the other. They must not both disappear.
 #[test]
-fn two_that_want_each_other_do_not_both_go() {
+fn regions_merging_into_each_other_both_roll_back() {
     let mut cluster = Cluster::with_leaders(3, 2, None);
     cluster.ask_merge(LEFT, RIGHT);
     cluster.ask_merge(RIGHT, LEFT);
@@ -456,7 +456,7 @@ fn two_that_want_each_other_do_not_both_go() {
 }
 
 #[test]
-fn sleeping_regions_wake_to_merge() {
+fn hibernating_regions_wake_to_merge() {
     let mut cluster = Cluster::with_leaders(3, 2, Some(2));
     cluster.until("all sleep", |cluster| {
         let hibernating = |store: &Store| store.shard.as_ref().map(|it| it.hibernating());
@@ -472,7 +472,7 @@ fn sleeping_regions_wake_to_merge() {
 
 /// The first request is rejected because the peers have long been silent. A retry finds them awake.
 #[test]
-fn regions_that_have_slept_for_long_merge_when_asked_again() {
+fn regions_merge_on_retry_after_a_long_hibernation() {
     let mut cluster = Cluster::with_leaders(3, 2, Some(2));
     cluster.until("all sleep", |cluster| {
         let hibernating = |store: &Store| store.shard.as_ref().map(|it| it.hibernating());
@@ -493,7 +493,7 @@ fn regions_that_have_slept_for_long_merge_when_asked_again() {
 /// A store is partitioned from the freeze onwards while the target's log is compacted. It receives
 /// a snapshot of the merged region, which destroys its source peer. The power may fail in between.
 #[test]
-fn a_snapshot_of_the_merged_region_takes_the_source_with_it() {
+fn a_snapshot_of_the_merged_region_destroys_the_source_peer() {
     let mut overtaken = 0;
     for (source, target) in BOTH_WAYS {
         for crash_after in [0, 10, 15, 20, 25, 30, 35, 40, 50, 60, 80, 100, 150] {
@@ -573,7 +573,7 @@ fn overtaken_source(source: GroupId, target: GroupId, crash_after: u64, is_slow:
 /// source there learns of the merge from tombstones, and waits until a split or a snapshot creates
 /// the target.
 #[test]
-fn a_source_waits_for_a_target_that_is_yet_to_be_born() {
+fn a_source_waits_for_a_target_that_is_not_created_yet() {
     for is_overtaken in [false, true] {
         let mut cluster = Cluster::with_leaders(3, 2, None);
         let target = {
@@ -799,41 +799,41 @@ fn whatever_comes_between(what: impl Fn(u64) -> Disturbance, leaders: &[(u64, u6
 }
 
 #[test]
-fn a_store_dies_in_a_merge() {
+fn a_merge_tolerates_a_store_crash() {
     whatever_comes_between(|turns| Disturbance::Crash(turns % 3 + 1), &[(1, 2), (2, 2)]);
     whatever_comes_between(|turns| Disturbance::CrashTwice(turns % 3 + 1), &[(3, 1)]);
 }
 
 #[test]
-fn all_stores_die_in_a_merge() {
+fn a_merge_tolerates_a_crash_of_all_stores() {
     whatever_comes_between(|_| Disturbance::CrashAll, &[(1, 1), (1, 2)]);
 }
 
 #[test]
-fn a_store_stands_still_in_a_merge() {
+fn a_merge_tolerates_a_paused_store() {
     whatever_comes_between(|turns| Disturbance::Pause(turns % 3 + 1), &[(1, 2), (2, 2)]);
     whatever_comes_between(|turns| Disturbance::Cut(turns % 3 + 1), &[(1, 2), (2, 2)]);
 }
 
 #[test]
-fn leaders_change_in_a_merge() {
+fn a_merge_tolerates_leader_changes() {
     whatever_comes_between(|turns| Disturbance::HandSourceTo(turns % 3 + 1), &[(1, 2)]);
     whatever_comes_between(|turns| Disturbance::HandTargetTo(turns % 3 + 1), &[(1, 2)]);
 }
 
 #[test]
-fn regions_are_split_in_a_merge() {
+fn a_merge_tolerates_concurrent_splits() {
     whatever_comes_between(|_| Disturbance::SplitTarget, &[(1, 2), (3, 3)]);
     whatever_comes_between(|_| Disturbance::SplitSource, &[(1, 2), (3, 3)]);
 }
 
 #[test]
-fn memberships_change_in_a_merge() {
+fn a_merge_tolerates_membership_changes() {
     whatever_comes_between(|_| Disturbance::GrowTarget, &[(1, 2), (3, 3)]);
     whatever_comes_between(|_| Disturbance::GrowSource, &[(1, 2), (3, 3)]);
 }
 
 #[test]
-fn a_source_that_is_taken_for_a_ghost_waits_for_its_target() {
+fn a_merge_source_defers_a_destroy_request_for_its_target() {
     whatever_comes_between(|turns| Disturbance::DestroySource(turns % 3 + 1), &[(1, 2)]);
 }

@@ -231,7 +231,7 @@ fn mixed_scripts() {
 }
 
 #[test]
-fn misspelt_names_of_scripts_are_told_near_ones() {
+fn a_misspelt_script_name_gets_suggestions() {
     assert_eq!(check_selection(""), Ok(()));
     assert_eq!(check_selection("both_want"), Ok(()));
     let problem = check_selection("both_vant_each").expect_err("there is none");
@@ -241,7 +241,7 @@ fn misspelt_names_of_scripts_are_told_near_ones() {
 /// There are enough scripts, and each has a unique name, unique steps, an invariant and a final
 /// check.
 #[test]
-fn scripts_are_many_and_each_is_its_own() {
+fn the_script_suite_is_large_and_has_no_duplicates() {
     let mut names = BTreeSet::new();
     let mut stories = BTreeSet::new();
     for file in FILES {

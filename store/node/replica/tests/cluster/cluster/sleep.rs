@@ -74,7 +74,7 @@ impl Cluster {
 }
 
 #[test]
-fn idle_groups_sleep_and_say_nothing() {
+fn idle_groups_hibernate_and_send_no_messages() {
     let mut cluster = Cluster::hibernating();
     cluster.pass(1_000);
     let before = cluster.figures.messages;
@@ -94,7 +94,7 @@ fn idle_groups_sleep_and_say_nothing() {
 }
 
 #[test]
-fn first_read_of_a_sleeping_group_takes_one_round() {
+fn the_first_read_of_a_hibernating_group_takes_one_round() {
     let mut cluster = Cluster::hibernating();
     cluster.pass(5_000);
     for group in (1..=GROUPS).map(GroupId) {
@@ -113,7 +113,7 @@ fn first_read_of_a_sleeping_group_takes_one_round() {
 
 /// Lease reads bypass the shard. The shell reports them at each lease renewal.
 #[test]
-fn group_that_is_only_read_in_its_lease_stays_awake() {
+fn lease_reads_keep_a_group_awake() {
     let mut cluster = Cluster::hibernating();
     let (used, idle) = (GroupId(1), GroupId(2));
     let leader = |cluster: &Cluster, group| cluster.leader_store(group).expect("in office");
@@ -138,7 +138,7 @@ fn group_that_is_only_read_in_its_lease_stays_awake() {
 }
 
 #[test]
-fn follower_that_is_asked_wakes_its_leader() {
+fn a_request_to_a_follower_wakes_its_leader() {
     let mut cluster = Cluster::hibernating();
     let group = GroupId(1);
     let leader = cluster.leader_store(group).expect("it sleeps in office");
@@ -152,7 +152,7 @@ fn follower_that_is_asked_wakes_its_leader() {
 }
 
 #[test]
-fn killed_store_s_sleeping_groups_elect_in_time() {
+fn hibernating_groups_of_a_killed_store_elect_leaders_in_time() {
     for is_break_seen in [true, false] {
         let mut cluster = Cluster::hibernating();
         cluster.pass(3_000);
@@ -168,7 +168,7 @@ fn killed_store_s_sleeping_groups_elect_in_time() {
 }
 
 #[test]
-fn restarted_store_s_groups_are_led_again() {
+fn groups_of_a_restarted_store_regain_leaders() {
     let mut cluster = Cluster::hibernating();
     let (victim, led) = cluster.kill_a_leader();
     let now = cluster.now;
@@ -179,7 +179,7 @@ fn restarted_store_s_groups_are_led_again() {
 }
 
 #[test]
-fn everything_wakes_when_all_have_crashed() {
+fn all_groups_wake_after_all_stores_crash() {
     let mut cluster = Cluster::hibernating();
     for store in 1..=3 {
         cluster.stores[store as usize - 1].crash();
@@ -192,7 +192,7 @@ fn everything_wakes_when_all_have_crashed() {
 }
 
 #[test]
-fn store_that_comes_back_finds_sleeping_groups_and_fits_in() {
+fn a_group_stays_awake_until_its_crashed_follower_returns() {
     let mut cluster = Cluster::hibernating();
     let group = GroupId(1);
     let leader = cluster.leader_store(group).expect("it sleeps in office");
@@ -209,7 +209,7 @@ fn store_that_comes_back_finds_sleeping_groups_and_fits_in() {
 
 /// Every message about the peer's removal is lost, and none is pending when the link is restored.
 #[test]
-fn who_slept_through_its_removal_is_told_before_the_others_sleep_again() {
+fn a_peer_removed_in_hibernation_is_dismissed_before_the_group_hibernates() {
     let mut cluster = Cluster::hibernating();
     let group = GroupId(1);
     let leader = cluster.leader_store(group).expect("it sleeps in office");
@@ -235,7 +235,7 @@ fn who_slept_through_its_removal_is_told_before_the_others_sleep_again() {
 }
 
 #[test]
-fn cut_off_pair_of_stores_wakes_what_they_share() {
+fn groups_regain_leaders_and_hibernate_after_a_partition() {
     let mut cluster = Cluster::hibernating();
     let until = cluster.now + 6_000;
     for (from, to) in [(1, 2), (2, 1)] {
@@ -249,7 +249,7 @@ fn cut_off_pair_of_stores_wakes_what_they_share() {
 }
 
 #[test]
-fn going_down_hibernating_leaves_nobody_waiting() {
+fn shutdown_answers_requests_to_hibernating_groups() {
     let mut cluster = Cluster::hibernating();
     let leader = cluster
         .leader_store(GroupId(1))
@@ -264,7 +264,7 @@ fn going_down_hibernating_leaves_nobody_waiting() {
 }
 
 #[test]
-fn reluctant_store_hands_over_what_it_leads_hibernating() {
+fn a_low_priority_store_transfers_hibernating_leaderships() {
     let mut cluster = Cluster::hibernating();
     let store = (1..=3).max_by_key(|store| cluster.led_by(*store).len());
     let store = store.expect("there are stores");
