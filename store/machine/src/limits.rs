@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_and_values_over_their_limits_are_told_their_length() {
+    fn errors_for_oversized_keys_and_values_state_the_length() {
         let sentence = |result: Result<(), Refused>| result.expect_err("refused").to_string();
         assert_eq!(sentence(check_key(b"")), "the key is empty");
         assert_eq!(
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_is_whole_or_refused() {
+    fn a_scan_over_the_key_limit_is_refused_not_truncated() {
         let counts = [0, 10_241, SCAN_KEYS_MAX, SCAN_KEYS_MAX + 1, 1 << 30];
         for (limit, stored) in counts.into_iter().flat_map(|a| counts.map(|b| (a, b))) {
             let found = stored.min(scan_keys_max(limit as u32));
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn one_column_family_under_two_names() {
+    fn the_only_column_family_is_accepted_under_both_names() {
         assert_eq!(check_column_family(""), Ok(()));
         assert_eq!(check_column_family("default"), Ok(()));
         let refused = check_column_family("write").expect_err("another family");
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn times_to_live_of_a_batch() {
+    fn a_batch_takes_no_ttl_one_ttl_or_one_per_pair() {
         assert_eq!(batch_ttls_ms(&[], 0, 2), Ok(vec![0, 0]));
         assert_eq!(batch_ttls_ms(&[], 3, 2), Ok(vec![3000, 3000]));
         assert_eq!(batch_ttls_ms(&[4], 3, 2), Ok(vec![4000, 4000]));

@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_of_engine_keys_lies_inside_or_not() {
+    fn engine_keys_and_ranges_are_checked_against_region_bounds() {
         let middle = region(b"b", b"d");
         assert!(encloses(&middle, b"rb", b"rd"));
         assert!(!encloses(&middle, b"ra", b"rd"));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn transactional_ranges_are_clamped_and_go_on_behind_the_region() {
+    fn transactional_ranges_are_clamped_and_resume_after_the_region() {
         let encoded = |key: &[u8]| Bytes::from(memcomparable::encode(key));
         let region = Region {
             start: encoded(b"b"),

@@ -305,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_writes_its_source_only_if_it_moves() {
+    fn a_copy_step_writes_its_source_key_only_when_moving() {
         for (moves, written) in [(false, &["to"][..]), (true, &["from", "to"])] {
             let step = Step {
                 key: Bytes::from_static(b"from"),

@@ -345,19 +345,19 @@ fn encode(command: &Command) -> Bytes {
 
 proptest! {
     #[test]
-    fn an_outcome_survives_its_encoding(outcome in transacted()) {
+    fn an_outcome_round_trips(outcome in transacted()) {
         prop_assert_eq!(StepsOutcome::decode(&outcome.encode()), Ok(outcome));
     }
 
     #[test]
-    fn a_command_survives_its_encoding(command in command()) {
+    fn a_command_round_trips(command in command()) {
         let encoded = encode(&command);
         prop_assert_eq!(encoded.len(), command.encoded_len());
         prop_assert_eq!(Command::decode(&encoded), Ok(command));
     }
 
     #[test]
-    fn every_cut_is_noticed(command in command()) {
+    fn a_truncated_command_fails_to_decode(command in command()) {
         let encoded = encode(&command);
         for len in 0..encoded.len() {
             prop_assert_eq!(Command::decode(&encoded.slice(..len)), Err(CommandError::CutShort));
@@ -365,7 +365,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_decode_to_themselves_or_are_refused(
+    fn arbitrary_bytes_round_trip_or_fail_to_decode(
         tail in vec(any::<u8>(), 0..64),
         kind in 0_u8..26,
     ) {
@@ -377,7 +377,7 @@ proptest! {
 }
 
 #[test]
-fn decoding_shares_the_input() {
+fn decoding_does_not_copy_the_input() {
     let put = Command {
         now: PlacementTime(7),
         operation: Operation::Put(Write {
@@ -403,7 +403,7 @@ fn decoding_shares_the_input() {
 }
 
 #[test]
-fn a_newer_format_and_damage_are_named() {
+fn decode_errors_identify_newer_formats_and_corruption() {
     let decode = |bytes: &'static [u8]| Command::decode(&Bytes::from_static(bytes));
     let advance = b"\x01\0\0\0\0\0\0\0\0\x00";
     assert!(decode(advance).is_ok());

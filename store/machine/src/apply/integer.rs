@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_texts_as_they_would_be_written() {
+    fn only_canonical_integers_are_parsed() {
         for number in [0, 1, -1, 10, 907, i64::MAX, i64::MIN] {
             assert_eq!(integer(number.to_string().as_bytes()), Some(number));
         }

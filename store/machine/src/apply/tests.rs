@@ -341,7 +341,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn every_reply_and_every_state_is_the_models(commands in commands()) {
+    fn replies_and_state_match_the_model(commands in commands()) {
         let mut single = Single::open();
         let mut model = Model::default();
         for (command, is_cold, is_compacted) in commands {
@@ -370,7 +370,7 @@ fn plain(key: &[u8]) -> Bytes {
 }
 
 #[test]
-fn keys_outside_the_region_are_refused_and_named() {
+fn a_key_outside_the_region_is_named_in_the_refusal() {
     let mut single = Single::open();
     let write = |key: &[u8]| Write {
         key: plain(key),
@@ -404,7 +404,7 @@ fn keys_outside_the_region_are_refused_and_named() {
 }
 
 #[test]
-fn the_stores_own_keys_cannot_be_reached() {
+fn commands_cannot_access_internal_keys() {
     let mut single = Single::open();
     let command = Command {
         now: PlacementTime(0),
@@ -423,7 +423,7 @@ fn the_stores_own_keys_cannot_be_reached() {
 }
 
 #[test]
-fn bytes_that_are_no_command_are_refused() {
+fn undecodable_commands_are_refused() {
     let region = Arc::new(Region::default());
     let empty_value = encoded(&Command {
         now: PlacementTime(0),
@@ -472,7 +472,7 @@ fn a_region_without_expiring_values_never_writes_its_time() {
 /// An expired value may be gone from one disk and remain on another, which is not a divergence
 /// between replicas.
 #[test]
-fn what_has_expired_by_the_regions_time_is_no_content() {
+fn values_expired_by_region_time_do_not_count_as_content() {
     let state = |time| {
         let machine = MachineState {
             time: PlacementTime(time),

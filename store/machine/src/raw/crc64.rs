@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_published_check_value() {
+    fn crc64_matches_the_published_check_value() {
         assert_eq!(crc64([b"123456789", b""]), 0x995D_C9BB_DF19_39FA);
         assert_eq!(crc64([b"1234", b"56789"]), 0x995D_C9BB_DF19_39FA);
         assert_eq!(crc64([b"", b""]), 0);

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_become_engine_keys_and_values_their_stored_form() {
+    fn planning_encodes_keys_and_values_for_the_engine() {
         let operation = put(PLAIN, pair(b"k", b"v")).expect("fine");
         let expected = Write {
             key: Bytes::from_static(b"rk"),
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_swap_says_what_is_expected_and_what_comes() {
+    fn compare_and_swap_without_a_new_value_plans_a_delete() {
         let removed = compare_and_swap(PLAIN, b"k", Some(b"old"), None).expect("fine");
         let expected = Operation::CompareAndSwap {
             key: Bytes::from_static(b"rk"),
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_is_released_by_a_swap_where_transactions_are_not_known() {
+    fn a_lock_release_converts_to_compare_and_swap_for_older_stores() {
         let step = |change| Step {
             key: Bytes::from_static(b"k"),
             when: When::IfIs(Bytes::from_static(b"me")),
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_need_a_beginning_before_their_end() {
+    fn a_range_must_start_before_its_end() {
         let range = |start: &[u8], end: &[u8]| delete_range(PLAIN, start, end);
         assert!(range(b"a", b"b").is_ok());
         assert!(range(b"b", b"b").is_ok_and(|nothing| nothing.is_nothing()));
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_into_one_command_is_refused() {
+    fn writes_over_the_command_size_limit_are_refused() {
         let value = vec![0; 8 << 20];
         assert!(put(PLAIN, pair(b"k", &value)).is_ok());
         let two = [pair(b"k", &value), pair(b"l", &value)];
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn one_bad_pair_refuses_the_batch() {
+    fn a_batch_with_one_invalid_pair_is_refused() {
         let pairs = [pair(b"k", b"v"), pair(b"", b"v")];
         assert!(matches!(
             batch_put(PLAIN, pairs.into_iter()),

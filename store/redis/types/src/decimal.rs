@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sums_are_exact_and_written_short() {
+    fn sums_are_exact_and_printed_in_shortest_form() {
         for (left, right, sum) in [
             ("0", "0.1", "0.1"),
             ("0.1", "0.2", "0.3"),
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_number_is_refused() {
+    fn malformed_and_oversized_numbers_are_refused() {
         for text in [
             "", "-", ".", "e5", "1e", "1 ", " 1", "1.2.3", "0x1", "abc", "nan",
         ] {

@@ -22,13 +22,13 @@ fn any_value() -> impl Strategy<Value = StoredValue> {
 
 proptest! {
     #[test]
-    fn a_value_survives_its_stored_form(value in any_value()) {
+    fn a_stored_value_round_trips(value in any_value()) {
         prop_assert_eq!(StoredValue::expiry_of(&value.encode()), value.ends_at());
         prop_assert_eq!(StoredValue::decode(&value.encode()), Ok(value));
     }
 
     #[test]
-    fn any_bytes_decode_or_are_refused(bytes in proptest::collection::vec(any::<u8>(), 0..32)) {
+    fn arbitrary_bytes_decode_or_return_an_error(bytes in proptest::collection::vec(any::<u8>(), 0..32)) {
         let bytes = Bytes::from(bytes);
         if let Ok(value) = StoredValue::decode(&bytes) {
             prop_assert_eq!(value.encode(), bytes);
@@ -37,12 +37,12 @@ proptest! {
 }
 
 #[test]
-fn a_plain_value_costs_one_byte() {
+fn a_plain_value_has_one_byte_of_overhead() {
     assert_eq!(StoredValue::encode_plain(b"v"), Bytes::from_static(b"\0v"));
 }
 
 #[test]
-fn a_value_expires_exactly_at_its_moment() {
+fn a_value_expires_exactly_at_its_expiry_time() {
     let value = StoredValue {
         collection: None,
         expires_at: Some(PlacementTime(1000)),

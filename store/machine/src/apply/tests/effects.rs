@@ -80,7 +80,7 @@ impl Single {
 }
 
 #[test]
-fn effects_apply_once_and_only_to_what_they_saw() {
+fn effects_apply_once_and_only_if_their_reads_are_unchanged() {
     let mut single = Single::open();
     assert_eq!(single.verdict(creation(1), 100), Verdict::Applied);
     assert_eq!(single.verdict(creation(2), 499), Verdict::Changed(KEY));
@@ -107,7 +107,7 @@ fn effects_apply_once_and_only_to_what_they_saw() {
 }
 
 #[test]
-fn raw_commands_never_take_a_head_for_a_string() {
+fn raw_commands_never_treat_a_collection_as_a_string() {
     let mut single = Single::open();
     single.verdict(creation(1), 100);
     for operation in [
@@ -139,7 +139,7 @@ fn raw_commands_never_take_a_head_for_a_string() {
 }
 
 #[test]
-fn staged_pages_are_written_part_by_part_despite_late_copies() {
+fn staged_pages_are_written_in_parts_despite_late_duplicates() {
     let mut single = Single::open();
     let owner = || Owner {
         primary: KEY,

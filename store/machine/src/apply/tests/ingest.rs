@@ -22,7 +22,7 @@ fn command(operation: Operation) -> Command {
 }
 
 #[test]
-fn a_command_of_the_same_run_reads_the_table() {
+fn a_later_command_in_the_same_batch_sees_the_ingested_table() {
     let (mut single, add) = (
         Single::open(),
         Operation::Shorthand(Shorthand::Increment {
@@ -40,7 +40,7 @@ fn a_command_of_the_same_run_reads_the_table() {
 }
 
 #[test]
-fn locks_and_versions_keep_a_table_out() {
+fn existing_locks_or_versions_prevent_ingestion() {
     let [lock, ..] = life();
     for (before, keys) in [
         (Operation::Locking(lock), ["rc", "rk"]),
@@ -60,7 +60,7 @@ fn locks_and_versions_keep_a_table_out() {
 }
 
 #[test]
-fn a_table_beyond_one_range_of_the_region_is_refused() {
+fn a_table_must_fit_in_one_engine_range_of_the_region() {
     for operation in [
         ingest(&["rc", "rz"]),
         ingest(&["rc", "vc"]),
@@ -72,7 +72,7 @@ fn a_table_beyond_one_range_of_the_region_is_refused() {
 }
 
 #[test]
-fn a_table_of_new_keys_replaces_no_value() {
+fn ingest_if_new_never_overwrites_a_value() {
     let only_new = |keys| match ingest(keys) {
         Operation::Ingest(tables) => Operation::IngestNew(tables),
         other => unreachable!("{other:?}"),

@@ -159,7 +159,7 @@ proptest! {
 }
 
 #[test]
-fn pages_hold_each_entry_once_and_divide_only_large_ones() {
+fn pages_return_each_entry_once_and_split_only_large_entries() {
     let (mut single, mut cursor) = Single::watched(Family::Raw);
     cursor.span.end = "x".into();
     single.put_bytes(&["d", "x", "c"], 1);
@@ -204,7 +204,7 @@ fn a_commit_that_only_locks_is_not_recorded() {
 }
 
 #[test]
-fn a_watched_region_ingests_nothing() {
+fn a_watched_region_refuses_ingestion() {
     let pairs = [("rc", StoredValue::encode_plain(b"v"))];
     let table = TableImage::build(&LsmOptions::default(), 1, pairs).expect("a table");
     let ingest = Operation::Ingest(vec![table.bytes().clone()]);

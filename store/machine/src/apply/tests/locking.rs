@@ -63,7 +63,7 @@ pub(super) fn life() -> [Locking; 5] {
 }
 
 #[test]
-fn a_key_is_blocked_from_its_lock_to_its_finish_and_repetitions_change_nothing() {
+fn a_locked_key_blocks_writes_until_finish_and_retries_are_idempotent() {
     let mut single = Single::open();
     let [begin, prepare, commit, finish, _] = life();
     for command in [begin, prepare, commit] {
@@ -77,7 +77,7 @@ fn a_key_is_blocked_from_its_lock_to_its_finish_and_repetitions_change_nothing()
 }
 
 #[test]
-fn a_late_copy_of_a_whole_transaction_writes_nothing() {
+fn a_replayed_transaction_writes_nothing() {
     let mut single = Single::open();
     life()
         .iter()
@@ -95,7 +95,7 @@ fn a_late_copy_of_a_whole_transaction_writes_nothing() {
 }
 
 #[test]
-fn a_removed_range_fails_a_transaction_or_comes_after_it() {
+fn a_range_delete_aborts_a_transaction_or_is_ordered_after_it() {
     let removal = Operation::DeleteRange {
         start: Bytes::from("rc"),
         end: Bytes::from("rx"),

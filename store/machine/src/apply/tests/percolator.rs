@@ -47,7 +47,7 @@ pub(super) fn prewrite(start: u64, chosen: u64, keys: &[&'static str]) -> Percol
 }
 
 #[test]
-fn locks_become_versions() {
+fn commit_turns_locks_into_versions() {
     let mut single = Single::open();
     let locked = percolate(&mut single, prewrite(10, 0, &["c", "d"]));
     assert!(
@@ -71,7 +71,7 @@ fn locks_become_versions() {
 }
 
 #[test]
-fn keys_of_transactions_belong_to_the_region_of_their_encoding() {
+fn transactional_keys_map_to_regions_by_their_encoded_form() {
     let mut single = Single::open();
     let command = Command {
         now: PlacementTime(0),
@@ -84,7 +84,7 @@ fn keys_of_transactions_belong_to_the_region_of_their_encoding() {
 }
 
 #[test]
-fn old_transactions_are_refused_and_what_became_of_them_is_no_content() {
+fn transactions_below_the_safe_point_are_refused_and_their_records_obsolete() {
     let mut single = Single::open();
     let start = Timestamp(10);
     let roll_back = Percolator::RollBack {
@@ -113,7 +113,7 @@ fn old_transactions_are_refused_and_what_became_of_them_is_no_content() {
 }
 
 #[test]
-fn what_a_region_keeps_beside_its_data_only_grows() {
+fn merging_machine_states_keeps_the_maximum_of_each_field() {
     let state = |time, safe_point| MachineState {
         time: PlacementTime(time),
         safe_point: Timestamp(safe_point),
@@ -143,7 +143,7 @@ fn what_a_region_keeps_beside_its_data_only_grows() {
 }
 
 #[test]
-fn keys_are_read_ahead_as_far_as_misses_are_frequent() {
+fn prefetching_grows_with_the_number_of_cache_misses() {
     // Of 2,000 commands that find their keys in memory, after some that did not.
     let read_ahead = |misses| {
         let mut single = Single::open();

@@ -62,7 +62,7 @@ fn at(ms: u64) -> NextExpiry {
 }
 
 #[test]
-fn later_steps_see_earlier_ones_and_errors_stand_alone() {
+fn steps_see_earlier_writes_and_continue_after_an_error() {
     let mut single = Single::open();
     let suffix = Bytes::from_static(b"x");
     let steps = vec![
@@ -87,7 +87,7 @@ fn later_steps_see_earlier_ones_and_errors_stand_alone() {
 }
 
 #[test]
-fn nothing_is_done_if_a_key_is_another() {
+fn no_step_runs_if_an_expected_value_differs() {
     let mut single = Single::open();
     single.transact(10, Vec::new(), vec![put(b"k", "v", NextExpiry::After(5))]);
     let expected = |payload: &'static str, expires_at| Expected {
@@ -126,7 +126,7 @@ fn nothing_is_done_if_a_key_is_another() {
 }
 
 #[test]
-fn an_expiry_is_set_if_it_compares_as_wanted() {
+fn an_expiry_is_set_only_if_its_condition_holds() {
     let (less, greater) = (Some(Ordering::Less), Some(Ordering::Greater));
     // The present expiry, the step, whether it is made, and the expiry after it.
     for (present, step, done, left) in [
@@ -162,7 +162,7 @@ fn an_expiry_is_set_if_it_compares_as_wanted() {
 }
 
 #[test]
-fn a_moment_that_is_over_removes_the_key() {
+fn an_expiry_in_the_past_removes_the_key() {
     let mut single = Single::open();
     single
         .step(10, put(b"k", "v", NextExpiry::Never))
@@ -175,7 +175,7 @@ fn a_moment_that_is_over_removes_the_key() {
 }
 
 #[test]
-fn parts_of_values_are_written_over() {
+fn overwrite_replaces_a_byte_range_of_a_value() {
     let mut single = Single::open();
     let over = |offset, bytes: &'static str| {
         let bytes = Bytes::from(bytes);
@@ -236,7 +236,7 @@ fn values_are_copied_and_moved_with_their_expiry() {
 }
 
 #[test]
-fn what_takes_too_much_is_not_done_at_all() {
+fn a_step_list_over_the_size_limit_changes_nothing() {
     let mut single = Single::open();
     let long = Bytes::from(vec![7; tinykv_keys::VALUE_BYTES_MAX]);
     let expiry = NextExpiry::Never;
@@ -323,7 +323,7 @@ proptest! {
     /// Steps in one transaction have the same effect as the same steps executed one by one with
     /// nothing in between.
     #[test]
-    fn steps_taken_together_do_what_they_do_one_by_one(steps in vec(any_step(), 1..12)) {
+    fn a_step_list_matches_running_its_steps_one_by_one(steps in vec(any_step(), 1..12)) {
         let (mut together, mut apart) = (Single::open(), Single::open());
         let one_by_one = steps.iter().map(|step| apart.step(10, step.clone())).collect();
         prop_assert_eq!(together.transact(10, Vec::new(), steps), StepsOutcome::Done(one_by_one));

@@ -69,7 +69,7 @@ fn stored(value: &'static str, expires_at: Option<u64>) -> Option<(Bytes, Option
 /// Checks the reply and the stored result of each update to a value of `5` that expires at 1,100,
 /// both just before and at that time.
 #[test]
-fn up_to_its_last_moment_a_value_counts_and_keeps_its_expiry() {
+fn updates_see_a_value_and_its_ttl_until_it_expires() {
     type After = (Reply, Option<(Bytes, Option<u64>)>);
     let changed = |had_expiry| Reply::Expiry(Expiry::Changed { had_expiry });
     let gone = stored("5", Some(1100));
@@ -128,7 +128,7 @@ fn up_to_its_last_moment_a_value_counts_and_keeps_its_expiry() {
 }
 
 #[test]
-fn a_new_expiry_tells_whether_there_was_one() {
+fn expire_reports_whether_the_key_had_an_expiry() {
     let mut single = Single::open();
     let changed = |had_expiry| Reply::Expiry(Expiry::Changed { had_expiry });
     assert_eq!(
@@ -148,7 +148,7 @@ fn a_new_expiry_tells_whether_there_was_one() {
 }
 
 #[test]
-fn sums_end_where_the_numbers_end() {
+fn increment_refuses_to_overflow() {
     let mut single = Single::open();
     let overflow = Reply::Conflict(Conflict::Overflow);
     assert_eq!(single.at(0, increment(i64::MIN)), Reply::Sum(i64::MIN));
@@ -163,7 +163,7 @@ fn sums_end_where_the_numbers_end() {
 }
 
 #[test]
-fn what_is_no_number_is_left_alone() {
+fn increment_leaves_a_non_integer_unchanged() {
     for text in ["", "-0", "+1", "01", " 1", "1 ", "a", "9223372036854775808"] {
         let mut single = Single::open();
         single.put(0, text.as_bytes(), 0);
@@ -177,7 +177,7 @@ fn what_is_no_number_is_left_alone() {
 }
 
 #[test]
-fn a_value_grows_to_the_longest_and_no_further() {
+fn append_is_refused_beyond_the_value_size_limit() {
     let mut single = Single::open();
     single.put(0, &vec![7; VALUE_BYTES_MAX - 1], 0);
     let longest = VALUE_BYTES_MAX as u64;
@@ -192,7 +192,7 @@ fn a_value_grows_to_the_longest_and_no_further() {
 }
 
 #[test]
-fn keys_of_updates_have_to_lie_in_the_region() {
+fn updates_outside_the_region_are_refused() {
     let mut single = Single::open();
     let outside = plain(b"z");
     let rows = [

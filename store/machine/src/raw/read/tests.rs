@@ -166,7 +166,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn scans_and_counts_find_what_is_live(values in values(), scan in wanted(), limit in 0_usize..6) {
+    fn scans_and_counts_return_exactly_the_live_keys(values in values(), scan in wanted(), limit in 0_usize..6) {
         let region = region(b"a", b"b\xFF");
         let tree = Tree::new(region.clone(), 50, &values);
         let all = expected(&values, &region, 50, &scan);
@@ -191,7 +191,7 @@ proptest! {
     }
 
     #[test]
-    fn gets_find_what_is_live(values in values(), keys in vec(key(), 0..8)) {
+    fn gets_return_exactly_the_live_values(values in values(), keys in vec(key(), 0..8)) {
         let tree = Tree::new(region(b"", b""), 50, &values);
         let keys: Vec<Bytes> = keys.into_iter().map(Bytes::from).collect();
         let live = |key: &Bytes| {
@@ -211,7 +211,7 @@ proptest! {
 }
 
 #[test]
-fn a_value_that_expired_only_by_our_own_clock_is_not_decided() {
+fn a_read_fails_until_region_time_confirms_an_expiry() {
     let mut values = Values::new();
     values.insert(b"k".to_vec(), (b"v".to_vec(), Some(80)));
     let tree = Tree::new(region(b"", b""), 50, &values);
@@ -226,7 +226,7 @@ fn a_value_that_expired_only_by_our_own_clock_is_not_decided() {
 }
 
 #[test]
-fn a_batch_reads_from_disk_only_what_it_has_just_missed() {
+fn a_batch_get_reads_only_its_cache_misses_from_disk() {
     let tree = Tree::new(region(b"", b""), 0, &Values::new());
     let keys = ["a", "B", "c", "D"].map(Bytes::from);
     let progress = Progress::default();
@@ -281,7 +281,7 @@ fn a_checksum_covers_live_pairs_in_any_order() {
 }
 
 #[test]
-fn keys_alone_leave_the_values_out() {
+fn a_keys_only_scan_omits_values() {
     let mut values = Values::new();
     values.insert(b"k".to_vec(), (b"v".to_vec(), None));
     let tree = Tree::new(region(b"", b""), 0, &values);
@@ -299,7 +299,7 @@ fn keys_alone_leave_the_values_out() {
 }
 
 #[test]
-fn what_others_of_the_store_keep_is_not_seen() {
+fn counts_exclude_internal_records() {
     let tree = Tree::new(region(b"", b""), 0, &Values::new());
     let counted = tree.view(Depth::Disk, |view| view.count(Space::Plain, b"", b""));
     assert_eq!(counted.expect("count").count, 0);

@@ -30,7 +30,7 @@ const HUNT: u64 = 2000;
 
 /// Every history is clean, and the situations that matter all occur.
 #[test]
-fn every_read_and_every_fate_is_true() {
+fn random_histories_have_consistent_reads_and_outcomes() {
     let seeds = std::env::var("TINYKV_SEEDS").ok();
     let seeds = seeds.map_or(SEEDS, |text| text.parse().expect("a number of seeds"));
     let mut occurred = BTreeSet::new();
@@ -49,7 +49,7 @@ fn every_read_and_every_fate_is_true() {
 
 /// The histories find every mistake that is planted.
 #[test]
-fn every_mistake_is_found() {
+fn every_planted_bug_is_detected() {
     let mut missed = Vec::new();
     for mistake in MISTAKES {
         let mut faults = (0..HUNT).map(|seed| (seed, World::run(seed, Some(*mistake)).err()));

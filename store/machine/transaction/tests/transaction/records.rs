@@ -71,7 +71,7 @@ fn past() -> impl Strategy<Value = Past> {
 
 proptest! {
     #[test]
-    fn records_survive_their_encoding(lock in lock(), newest in newest(), past in past()) {
+    fn records_round_trip(lock in lock(), newest in newest(), past in past()) {
         prop_assert_eq!(Lock::decode(&lock.encode()), Ok(lock));
         prop_assert_eq!(Newest::decode(&newest.encode()), Ok(newest));
         prop_assert_eq!(Past::decode(&past.encode()), Ok(past));
@@ -79,7 +79,7 @@ proptest! {
 
     /// Damage is refused, or is another record: nothing is read into bytes that they do not say.
     #[test]
-    fn any_bytes_decode_to_themselves_or_are_refused(kind in any::<u8>(), rest in vec(0_u8..4, 0..80)) {
+    fn arbitrary_bytes_round_trip_or_fail_to_decode(kind in any::<u8>(), rest in vec(0_u8..4, 0..80)) {
         let record = Bytes::from([&[1, kind][..], &rest].concat());
         if let Ok(lock) = Lock::decode(&record) {
             prop_assert_eq!(&lock.encode(), &record);
@@ -96,7 +96,7 @@ proptest! {
     }
 
     #[test]
-    fn a_lock_that_is_cut_short_is_noticed(mut lock in lock()) {
+    fn a_truncated_lock_fails_to_decode(mut lock in lock()) {
         lock.intent = Intent::LockOnly;
         let record = lock.encode();
         for len in 0..record.len() {
@@ -107,7 +107,7 @@ proptest! {
 
 /// Every later release must be able to read the current on-disk formats.
 #[test]
-fn the_formats_stay_as_they_are() {
+fn record_formats_are_stable() {
     let put = |value: &'static [u8]| Change::Put(Value::Inline(Bytes::from_static(value)));
     let lock = Lock {
         intent: Intent::Change(put(b"v")),
@@ -158,7 +158,7 @@ fn the_formats_stay_as_they_are() {
 }
 
 #[test]
-fn newer_formats_and_damage_are_named() {
+fn decode_errors_identify_newer_formats_and_corruption() {
     let decode = |record: &[u8]| Past::decode(&Bytes::copy_from_slice(record));
     let zeros = [0; 16];
     assert_eq!(decode(&[]), Err(RecordError::CutShort));
@@ -179,7 +179,7 @@ fn newer_formats_and_damage_are_named() {
 }
 
 #[test]
-fn long_values_stand_beside_the_records() {
+fn long_values_are_stored_outside_their_records() {
     let split = |len: usize| Value::split(&Bytes::from(vec![b'x'; len]));
     assert!(matches!(split(INLINE_BYTES_MAX), (Value::Inline(_), None)));
     let (value, body) = split(INLINE_BYTES_MAX + 1);

@@ -31,7 +31,7 @@ use tinykv_transaction::record::{Gone, Lock, Newest, Past};
 use tinykv_transaction::{Reader, Seen, Slot, Timestamp, Write, decide, past_range};
 
 #[test]
-fn scripts() {
+fn scripts_match_their_golden_output() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let entries = root.read_dir().expect("the folder is there");
     let mut paths: Vec<_> = entries.map(|it| it.expect("readable").path()).collect();
