@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_stands_for_its_key_until_it_is_forgotten() {
+    fn a_cursor_maps_to_its_key_until_evicted() {
         let mut cursors = Cursors::new(u64::MAX);
         let first = cursors.give(b"a");
         assert!(first < 1 << 53);
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn long_keys_are_counted_in_bytes() {
+    fn the_cursor_cache_is_limited_by_total_key_size() {
         let mut cursors = Cursors::new(0);
         for _ in 0..1000 {
             cursors.give(&[7; 64 << 10]);

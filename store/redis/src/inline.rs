@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn words_stand_between_spaces_or_in_quotes() {
+    fn a_line_splits_at_spaces_outside_quotes() {
         let expected = |words: &[&str]| Some(words.iter().map(|w| (*w).to_owned()).collect());
         assert_eq!(words("  "), expected(&[]));
         assert_eq!(words("get  a\t"), expected(&["get", "a"]));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_are_closed_before_a_space_or_the_end() {
+    fn a_closing_quote_must_end_the_word() {
         for line in [r#"""#, "'", r#"get "a"#, r#"get "a"b"#, "get 'a'b", r#""\"#] {
             assert_eq!(words(line), None, "{line}");
         }

@@ -219,7 +219,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_middle_separates_two_keys(
+        fn the_midpoint_lies_between_two_keys(
             keys in prop::collection::btree_set(prop::collection::vec(prop::sample::select(&[0u8, 1, 255][..]), 0..4), 2),
         ) {
             let keys = Vec::from_iter(keys);

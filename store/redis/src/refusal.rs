@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_fate_is_told_as_such() {
+    fn an_unknown_outcome_is_reported_as_undetermined() {
         assert_eq!(
             text(of(&doubtful())),
             "UNDETERMINED the write may or may not have been applied: no answer within 1000 ms"
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_done_in_part_is_not_to_be_repeated() {
+    fn a_partly_applied_batch_returns_partial_instead_of_tryagain() {
         let key = |key: &'static str| Bytes::from_static(key.as_bytes());
         let mut batch = BatchError {
             applied: vec![key("a")],
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_the_words_of_redis_or_a_sentence() {
+    fn refusals_map_to_redis_errors_or_a_description() {
         for (reason, expected) in [
             (
                 Reason::Conflict(Conflict::NotAnInteger),
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_story_is_one_line() {
+    fn the_attempt_log_is_joined_into_one_line() {
         let mut story = *story();
         for at in [1, 2] {
             let (at, ended) = (Duration::from_millis(at), "no leader".to_owned());
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn long_stories_are_cut() {
+    fn a_long_attempt_log_is_truncated() {
         let message = "ä".repeat(2 * STORY_BYTES_MAX);
         let told = text(of(&refused(Reason::Refused { message })));
         assert!(told.len() < STORY_BYTES_MAX + 20, "{}", told.len());

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_connection_at_a_time_goes_on_and_none_for_ever() {
+    fn the_overdraft_permit_is_exclusive_and_expires() {
         let now = Instant::now();
         let mut turn = Turn::default();
         assert!(turn.take(1, now));

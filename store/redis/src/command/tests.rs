@@ -42,7 +42,7 @@ fn key(name: &str) -> Bytes {
 }
 
 #[test]
-fn errors_have_the_words_of_redis() {
+fn error_messages_match_redis() {
     for (line, expected) in [
         (
             "FOO a b",
@@ -145,7 +145,7 @@ fn errors_have_the_words_of_redis() {
 }
 
 #[test]
-fn options_of_set() {
+fn set_options_are_parsed() {
     let options = |line: &str| match call(line) {
         Call::Set { options, .. } => options,
         other => panic!("{line}: {other:?}"),
@@ -196,7 +196,7 @@ fn options_of_set() {
 }
 
 #[test]
-fn times_that_are_over_remove_the_key() {
+fn an_expiry_in_the_past_removes_the_key() {
     assert_eq!(call("EXPIRE a 0"), Call::Remove(vec![key("a")]));
     assert_eq!(call("PEXPIRE a -5"), Call::Remove(vec![key("a")]));
     assert_eq!(
@@ -209,7 +209,7 @@ fn times_that_are_over_remove_the_key() {
 }
 
 #[test]
-fn scans() {
+fn scan_options_are_parsed() {
     assert_eq!(
         call("SCAN 17 match a* COUNT 99999999 TYPE string"),
         Call::Scan(Page {
@@ -232,7 +232,7 @@ fn scans() {
 }
 
 #[test]
-fn a_session_remembers_what_it_was_told() {
+fn a_session_keeps_its_client_name_and_protocol() {
     let mut session = Session {
         id: 7,
         ..Session::default()
@@ -280,7 +280,7 @@ fn dialogue(lines: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn a_transaction_is_queued_and_spoilt_by_a_mistake() {
+fn multi_queues_commands_and_an_invalid_command_aborts_exec() {
     let aborted = "EXECABORT Transaction discarded because of previous errors.";
     assert_eq!(
         dialogue(&["MULTI", "INCR a", "PING", "SET a", "INCR a", "EXEC", "EXEC"]),
@@ -334,7 +334,7 @@ fn a_transaction_is_queued_and_spoilt_by_a_mistake() {
 }
 
 #[test]
-fn what_is_queued_stays_bounded() {
+fn exceeding_the_queue_limit_aborts_the_transaction() {
     let mut session = Session::default();
     plan(&words("MULTI"), &mut session);
     let mut answers = (0..=1024).map(|_| plan(&words("GET a"), &mut session).1);
@@ -355,7 +355,7 @@ fn what_is_queued_stays_bounded() {
 }
 
 #[test]
-fn a_connection_that_chose_no_database_writes_nothing() {
+fn writes_are_refused_after_selecting_a_nonexistent_database() {
     let lost = "ERR 'set' was not carried out: this connection chose a database that does not \
                 exist; say SELECT 0 first";
     assert_eq!(
@@ -375,7 +375,7 @@ fn a_connection_that_chose_no_database_writes_nothing() {
 }
 
 #[test]
-fn passwords_are_taken_as_by_a_redis_without_any() {
+fn auth_behaves_like_redis_without_a_password() {
     let wrong = "WRONGPASS invalid username-password pair or user is disabled.";
     let answers = dialogue(&["AUTH default x", "AUTH me x", "HELLO 3 AUTH me x", "AUTH x"]);
     assert_eq!(answers[..3], ["OK", wrong, wrong]);
@@ -387,7 +387,7 @@ fn passwords_are_taken_as_by_a_redis_without_any() {
 }
 
 #[test]
-fn a_lock_is_released_by_its_holder_alone() {
+fn only_the_holder_can_release_a_lock() {
     let mut session = Session::default();
     let mut eval = |words: &[&str]| {
         let words: Vec<Bytes> = words.iter().map(|word| key(word)).collect();
@@ -422,14 +422,14 @@ fn a_lock_is_released_by_its_holder_alone() {
 }
 
 #[test]
-fn a_browser_that_was_lured_here_is_dropped() {
+fn an_http_request_closes_the_connection() {
     assert_eq!(act("POST / HTTP/1.1"), Action::Drop);
     assert_eq!(act("Host: localhost"), Action::Drop);
     assert_eq!(act("QUIT"), Action::Quit(Reply::Simple("OK")));
 }
 
 #[test]
-fn commands_are_described() {
+fn command_introspection_describes_the_commands() {
     let Action::Answer(Reply::Array(all)) = act("COMMAND") else {
         panic!("a list");
     };
@@ -460,7 +460,7 @@ fn commands_are_described() {
 }
 
 #[test]
-fn every_command_takes_what_its_arity_says() {
+fn every_command_enforces_its_arity() {
     for spec in legacy::all() {
         assert_eq!(spec.name, spec.name.to_ascii_lowercase());
         let least = usize::try_from(spec.arity.unsigned_abs()).expect("small");
@@ -477,7 +477,7 @@ fn every_command_takes_what_its_arity_says() {
 }
 
 #[test]
-fn what_a_call_touches() {
+fn a_call_reports_the_keys_it_reads_or_writes() {
     for (line, access) in [
         ("GET a", Access::Read(vec![key("a")])),
         ("MGET a b", Access::Read(vec![key("a"), key("b")])),

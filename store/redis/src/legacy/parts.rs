@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_taken_by_key_and_each_key_in_its_order() {
+    fn steps_are_stably_sorted_by_key_unless_they_include_a_copy() {
         let mut steps = ["b", "a", "b", "c", "a"].map(|key| step(key, Change::Read));
         assert_eq!(in_order(&steps), [1, 4, 0, 2, 3]);
         steps[2].change = Change::Copy {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_tells_what_was_done_before() {
+    fn an_error_after_executed_steps_is_reported_as_partial() {
         let refusal = || Reply::error("no");
         assert_eq!(refused(0, refusal()), refusal());
         let Reply::Error(text) = refused(2, refusal()) else {

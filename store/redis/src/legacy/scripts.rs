@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digests_are_those_of_everybody() {
+    fn sha1_matches_the_reference_digests() {
         assert_eq!(sha1(b""), "da39a3ee5e6b4b0d3255bfef95601890afd80709");
         assert_eq!(sha1(b"abc"), "a9993e364706816aba3e25717850c26c9cd0d89d");
         assert_eq!(
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_known_however_it_is_written() {
+    fn a_lock_script_is_recognized_regardless_of_formatting() {
         let scripts = Scripts::default();
         let text = b"-- unlock\nif redis.call(\"GET\",KEYS[1])==ARGV[1] then\n\treturn \
                      redis.call(\"DEL\", KEYS[1]);\nelse return 0 end -- done";
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_more_or_less_is_not_known() {
+    fn a_script_with_different_behavior_is_not_recognized() {
         for text in [
             "",
             "return 1",

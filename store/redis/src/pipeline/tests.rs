@@ -45,7 +45,7 @@ fn answers(pipeline: &mut Pipeline) -> Vec<Reply> {
 }
 
 #[test]
-fn answers_to_reads_are_expected_to_be_like_those_before() {
+fn reply_sizes_are_estimated_from_earlier_reads() {
     let mut pipeline = pipeline(vec![get("a"), get("b"), set("c"), get("d")]);
     assert_eq!(begin_all(&mut pipeline), [0, 1, 2, 3]);
     assert_eq!(pipeline.expected_bytes(), 3 * FIRST_READ_BYTES);
@@ -61,7 +61,7 @@ fn answers_to_reads_are_expected_to_be_like_those_before() {
 }
 
 #[test]
-fn different_keys_run_together_and_are_answered_in_order() {
+fn commands_on_different_keys_run_concurrently_and_reply_in_order() {
     let mut pipeline = pipeline(vec![set("a"), set("b"), get("c")]);
     assert_eq!(begin_all(&mut pipeline), [0, 1, 2]);
     end(&mut pipeline, 2);
@@ -77,7 +77,7 @@ fn different_keys_run_together_and_are_answered_in_order() {
 }
 
 #[test]
-fn a_writer_waits_for_the_readers_before_it_and_holds_up_those_behind() {
+fn a_write_waits_for_earlier_reads_and_blocks_later_reads() {
     let mut pipeline = pipeline(vec![
         get("a"),
         get("a"),
@@ -133,7 +133,7 @@ fn a_key_is_free_once_the_commands_on_it_have_ended() {
 }
 
 #[test]
-fn known_answers_wait_for_their_turn() {
+fn immediate_replies_wait_for_earlier_commands() {
     let mut pipeline = pipeline(vec![set("a")]);
     pipeline.push_answer(Reply::Simple("PONG"), Some(Protocol::Resp3));
     assert_eq!(pipeline.next_answer(), None);
@@ -162,7 +162,7 @@ fn one_command_may_name_a_key_twice() {
 }
 
 #[test]
-fn the_first_may_begin_when_nothing_else_does() {
+fn begin_first_starts_only_the_oldest_unanswered_command() {
     let mut pipeline = pipeline(vec![set("a"), set("b")]);
     assert_eq!(pipeline.begin_first().map(|(number, _)| number.0), Some(0));
     assert_eq!(pipeline.begin_first().map(|(number, _)| number.0), None);
@@ -206,7 +206,7 @@ fn any_call() -> impl Strategy<Value = Call> {
 
 proptest! {
     #[test]
-    fn answers_are_those_of_one_by_one(
+    fn pipelined_replies_match_sequential_execution(
         calls in proptest::collection::vec(any_call(), 1..40),
         picks in proptest::collection::vec(any::<prop::sample::Index>(), 200),
         moments in proptest::collection::vec(any::<bool>(), 200),

@@ -50,7 +50,7 @@ fn encode(command: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-fn arrays_and_lines_may_alternate() {
+fn array_and_inline_requests_may_alternate() {
     let bytes =
         b"*2\r\n$3\r\nGET\r\n$1\r\na\r\nPING\r\n\r\n*0\r\n*-1\r\nget 'a b'\n*1\r\n$0\r\n\r\n";
     let (commands, error) = whole(bytes);
@@ -60,7 +60,7 @@ fn arrays_and_lines_may_alternate() {
 }
 
 #[test]
-fn only_an_equal_name_is_reused() {
+fn a_command_name_buffer_is_reused_only_for_the_same_name() {
     let names = ["GET", "GET", "GETEX", "GET", "GE", "SET", "set"];
     let sent = names.map(|name| vec![name.as_bytes().to_vec(), b"GET".to_vec()]);
     let bytes: Vec<u8> = sent.iter().flat_map(|command| encode(command)).collect();
@@ -71,7 +71,7 @@ fn only_an_equal_name_is_reused() {
 }
 
 #[test]
-fn what_breaks_the_protocol_is_told_in_the_words_of_redis() {
+fn protocol_error_messages_match_redis() {
     for (bytes, text) in [
         (&b"*x\r\n"[..], "invalid multibulk length"),
         (b"*1048577\r\n", "invalid multibulk length"),
@@ -95,7 +95,7 @@ fn what_breaks_the_protocol_is_told_in_the_words_of_redis() {
 }
 
 #[test]
-fn commands_before_the_broken_one_count_and_nothing_behind_it() {
+fn parsing_keeps_earlier_commands_and_stops_at_a_protocol_error() {
     let mut splitter = Splitter::default();
     let mut input = &b"PING\r\n*1\r\nx\r\nPING\r\n"[..];
     assert_eq!(
@@ -108,7 +108,7 @@ fn commands_before_the_broken_one_count_and_nothing_behind_it() {
 }
 
 #[test]
-fn the_announced_bytes_of_a_command_are_added_up_before_they_arrive() {
+fn the_command_size_limit_applies_to_declared_lengths() {
     let mut splitter = Splitter::default();
     let value = vec![b'v'; ARGUMENT_BYTES_MAX];
     let header = format!("${}\r\n", value.len());
@@ -133,7 +133,7 @@ fn the_announced_bytes_of_a_command_are_added_up_before_they_arrive() {
 }
 
 #[test]
-fn an_argument_that_is_too_long_is_passed_over() {
+fn an_oversized_argument_is_skipped() {
     let mut splitter = Splitter::default();
     let length = ARGUMENT_BYTES_MAX + 1;
     let mut bytes = encode(&[b"SET".to_vec(), b"a".to_vec(), vec![b'v'; length]]);
@@ -146,7 +146,7 @@ fn an_argument_that_is_too_long_is_passed_over() {
 }
 
 #[test]
-fn an_announced_length_takes_no_memory() {
+fn a_declared_length_is_not_preallocated() {
     let mut splitter = Splitter::default();
     let mut input = &b"*1048576\r\n$8388608\r\nabc"[..];
     assert_eq!(splitter.next(&mut input), Ok(None));
@@ -189,7 +189,7 @@ fn cut(bytes: &[u8], mut positions: Vec<usize>) -> Vec<&[u8]> {
 
 proptest! {
     #[test]
-    fn any_bytes_cut_anywhere_give_the_same(
+    fn parsing_does_not_depend_on_chunk_boundaries(
         bytes in nearly(),
         positions in proptest::collection::vec(0usize..200, 0..12),
     ) {
@@ -199,7 +199,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_sent_is_what_comes_out(
+    fn encoded_commands_round_trip(
         commands in proptest::collection::vec(
             proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 1..6),
             0..6,

@@ -157,14 +157,14 @@ mod tests {
     }
 
     #[test]
-    fn many_stars_do_not_take_for_ever() {
+    fn many_wildcards_do_not_cause_exponential_backtracking() {
         let pattern = b"*a".repeat(2048);
         assert!(!matches(&pattern, &b"a".repeat(2048 - 1)));
         assert!(matches(&pattern, &b"ab".repeat(4096)[..8191]));
     }
 
     #[test]
-    fn a_prefix_bounds_the_range() {
+    fn a_literal_prefix_bounds_the_key_range() {
         for (pattern, expected) in [
             ("user:*", "user:"),
             (r"a\*b?", "a*b"),

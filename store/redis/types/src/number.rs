@@ -67,7 +67,7 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn only_the_canonical_form_counts() {
+    fn only_canonical_integers_are_parsed() {
         let numbers: [(&[u8], i64); 6] = [
             (b"0", 0),
             (b"7", 7),

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn clocks_that_agree_change_nothing() {
+    fn times_convert_unchanged_if_the_clocks_agree() {
         for unix_ms in [0, NOW + 7, i64::MAX.unsigned_abs()] {
             assert_eq!(
                 times(NOW + 900).to_placement(unix_ms),

@@ -6,7 +6,7 @@ use super::run;
 use crate::id_of;
 
 #[test]
-fn scripts_get_the_replies_of_redis() {
+fn script_replies_match_redis() {
     let (mut count, mut differences) = (0, Vec::new());
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus");
     for entry in std::fs::read_dir(folder).expect("the corpus exists") {

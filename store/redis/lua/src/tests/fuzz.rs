@@ -54,7 +54,7 @@ fn fuzz(body: &str) {
 }
 
 #[test]
-fn codecs_restore_values_and_survive_damage() {
+fn codecs_round_trip_and_tolerate_corrupt_input() {
     fuzz(
         "local v = value(0)
          local json, packed = cjson.encode(v), cmsgpack.pack(v)
@@ -69,7 +69,7 @@ fn codecs_restore_values_and_survive_damage() {
 }
 
 #[test]
-fn escaped_patterns_match_like_plain_text_and_survive_damage() {
+fn escaped_patterns_match_literally_and_corrupt_patterns_do_not_panic() {
     fuzz(
         "local text = bytes(60)
          local part = text:sub(random(30), random(60))

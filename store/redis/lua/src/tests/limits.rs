@@ -18,7 +18,7 @@ const OUT_OF_WORK: Result<Reply, Stop> = Err(Stop::Exceeded(Limit::Work));
 const SHARED_TABLE: &str = "local t = {('x'):rep(99)} for i = 1, 15 do t = {t, t, t, t} end";
 
 #[test]
-fn endless_scripts_run_out_of_work() {
+fn endless_scripts_exhaust_the_work_budget() {
     for text in [
         "while true do end",
         "local function f() return f() end f()",
@@ -43,7 +43,7 @@ fn endless_scripts_run_out_of_work() {
 }
 
 #[test]
-fn work_grows_with_the_input() {
+fn charged_work_grows_with_input_size() {
     let work = |action: &str| {
         let mut host = Mock::new(u64::MAX);
         let text =
@@ -176,7 +176,7 @@ fn memory_is_limited_inside_and_outside_the_heap() {
 }
 
 #[test]
-fn garbage_does_not_count() {
+fn garbage_does_not_count_toward_the_memory_limit() {
     for garbage in [
         "for i = 1, 5e4 do local _ = {i, i, i} end",
         "local s = ('a'):rep(2e5) for i = 1, 200 do local _ = s .. i end",
@@ -188,7 +188,7 @@ fn garbage_does_not_count() {
 }
 
 #[test]
-fn texts_are_limited() {
+fn script_sources_over_the_limits_are_refused() {
     assert_eq!(check(&vec![b'-'; SCRIPT_BYTES_MAX]), Ok(()));
     assert_fails(&"-".repeat(SCRIPT_BYTES_MAX + 1), "at most 1048576 bytes");
     assert_fails(

@@ -21,7 +21,7 @@ fn run_cached(runner: &Runner<'_>, text: &[u8]) -> Result<Reply, Stop> {
 }
 
 #[test]
-fn a_text_is_known_until_it_is_evicted() {
+fn a_script_stays_cached_until_evicted() {
     let scripts = Scripts::default();
     let texts = [Bytes::from("return 1")];
     let unknown = Err(Stop::NeedsScript(id_of(&texts[0])));

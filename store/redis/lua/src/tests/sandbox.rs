@@ -29,7 +29,7 @@ fn bytecode_is_read_as_text() {
 }
 
 #[test]
-fn a_run_leaves_nothing_behind() {
+fn no_state_leaks_between_script_runs() {
     let text = "
         local tables = {_G, string, redis, cjson, KEYS, getmetatable(''), getmetatable(_G),
                         getmetatable('').__index, (select(2, pairs(math)))}
@@ -51,7 +51,7 @@ fn a_run_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_stop_cannot_be_caught() {
+fn a_script_cannot_catch_its_termination() {
     for attempt in [
         "redis.pcall('unavailable')",
         "pcall(pcall, redis.call, 'unavailable')",
@@ -78,7 +78,7 @@ fn a_panic_of_the_host_reaches_the_caller() {
 }
 
 #[test]
-fn the_host_learns_of_flags_and_decides_on_grants() {
+fn the_host_receives_script_flags_and_answers_acl_checks() {
     let scripts = Scripts::default();
     for flag in ["no-writes", "allow-oom", "no-writes"] {
         let mut host = Mock::new(1_000_000);
@@ -89,7 +89,7 @@ fn the_host_learns_of_flags_and_decides_on_grants() {
 }
 
 #[test]
-fn an_error_is_one_line() {
+fn an_error_reply_has_no_line_breaks() {
     assert_fails("error('a\\r\\n+OK')", "a  +OK script:");
     assert_fails("error({})", "ERR unknown error script:");
     assert_fails("return 1 [[a\nb]]", "near '[[a b]]'");
@@ -154,7 +154,7 @@ fn missing_parameters_fit_the_stack() {
 
 /// The collections fall between a call with any number of results and the instruction that uses them.
 #[test]
-fn a_collection_in_the_hook_keeps_all_registers() {
+fn garbage_collection_in_the_hook_keeps_all_registers() {
     let text = format!(
         "for i = 1, 3000 do type(string.char(i % 256, i / 256)) end
          return select('#', {}1)",

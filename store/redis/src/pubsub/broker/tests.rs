@@ -67,7 +67,7 @@ fn answers(broker: &mut Broker) -> Vec<Answer> {
 }
 
 #[test]
-fn requests_behind_a_batch_share_the_next() {
+fn requests_queued_during_a_batch_are_sent_together() {
     let (mut here, mut there, first) = pair();
     for _ in 0..100 {
         here.submit(&publish("more"));
@@ -79,7 +79,7 @@ fn requests_behind_a_batch_share_the_next() {
 }
 
 #[test]
-fn a_silent_store_is_awaited_once_and_only_a_long_pause_is_a_gap() {
+fn a_silent_store_is_skipped_and_loses_messages_only_after_a_long_pause() {
     for (pause, closed) in [(2 * SILENCE_MAX, 0), (SILENCE_MAX + BACKLOG_AGE_MAX, 1)] {
         let (mut here, mut there, first) = pair();
         assert_eq!(
@@ -103,7 +103,7 @@ fn a_silent_store_is_awaited_once_and_only_a_long_pause_is_a_gap() {
 }
 
 #[test]
-fn a_store_without_the_service_costs_nothing_until_it_greets() {
+fn a_store_without_pubsub_is_skipped_until_it_sends_a_greeting() {
     let (mut here, _, first) = pair();
     here.on_link(first.link, Err(LinkError::Unsupported), START);
     here.submit(&publish("second"));

@@ -35,7 +35,7 @@ fn subscriber(all: &mut Subscriptions, kind: Kind, name: impl Into<Bytes>) -> Su
 }
 
 #[test]
-fn confirmations_and_messages_are_those_of_redis() {
+fn confirmations_and_messages_match_redis() {
     let mut all = Subscriptions::new(0);
     let id = all.add();
     for (kind, line) in [
@@ -135,7 +135,7 @@ fn a_command_beyond_a_limit_subscribes_to_nothing() {
 }
 
 #[test]
-fn a_slow_pattern_is_not_matched() {
+fn a_too_expensive_pattern_closes_its_subscriber() {
     let (pattern, channel) = (format!("*{}b", "a".repeat(30_000)), "a".repeat(60_000));
     let mut all = Subscriptions::new(0);
     let slow = subscriber(&mut all, Kind::Pattern, pattern.clone());
@@ -151,7 +151,7 @@ fn a_slow_pattern_is_not_matched() {
 
 proptest! {
     #[test]
-    fn shortcuts_agree_with_the_matcher(pattern in r"[ab]{0,2}[ab*?\[\]\\]{0,3}", name in "[ab*]{0,3}") {
+    fn pattern_fast_paths_agree_with_the_glob_matcher(pattern in r"[ab]{0,2}[ab*?\[\]\\]{0,3}", name in "[ab*]{0,3}") {
         let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
         prop_assert_eq!(matches_within(pattern, name, &mut 100), Some(glob::matches(pattern, name)));
     }

@@ -23,7 +23,7 @@ fn attempts() -> Attempts {
 }
 
 #[test]
-fn a_request_survives_its_encoding_and_damage_is_refused() {
+fn a_request_round_trips_and_corrupt_input_is_refused() {
     let request = Request::Call(attempts().call);
     let encoded = request.encode();
     assert_eq!(Request::decode(&encoded), Ok(request));
@@ -52,7 +52,7 @@ fn the_format_of_receipts_is_stable() {
 }
 
 #[test]
-fn a_call_in_doubt_keeps_its_id() {
+fn a_call_with_an_unknown_outcome_keeps_its_id() {
     let mut attempts = attempts();
     let late = |ms| Response::WrongDeadline(PlacementTime(ms));
     assert_eq!(attempts.on_response(late(100_000)), Next::Send);

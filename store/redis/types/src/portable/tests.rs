@@ -51,7 +51,7 @@ fn filled(command: &str) -> Memory {
 }
 
 #[test]
-fn every_type_comes_back_although_chunks_are_repeated() {
+fn every_type_round_trips_despite_duplicate_chunks() {
     let groups = "XGROUP CREATE k b 0; XGROUP CREATE k a 9; XGROUP CREATECONSUMER k a idle; \
                   XREADGROUP GROUP b c COUNT 600 STREAMS k >; XDEL k 5-1 1100-1";
     for (fill, then, show) in [
@@ -108,7 +108,7 @@ fn a_list_that_changes_between_two_chunks_is_refused() {
 }
 
 #[test]
-fn adding_keeps_what_a_client_wrote() {
+fn add_does_not_overwrite_client_writes() {
     let (chunks, mut memory) = (chunks(&filled("ZADD k # m#")), Memory::default());
     assert_eq!(
         ask(&mut memory, Request::Add, &chunks[0]),
@@ -178,7 +178,7 @@ fn the_encoding_of_backups_is_stable() {
 
 proptest! {
     #[test]
-    fn a_damaged_chunk_is_refused_or_leaves_a_whole_tree(at: usize, byte in prop_oneof![0..10_u8, any::<u8>()]) {
+    fn a_corrupt_chunk_is_refused_or_leaves_a_valid_tree(at: usize, byte in prop_oneof![0..10_u8, any::<u8>()]) {
         let mut memory = Memory::default();
         run(&mut memory, "XADD k 1-1 f v; XADD k 2-1 f v; XGROUP CREATE k g 0; XREADGROUP GROUP g c STREAMS k >");
         let mut encoded = chunks(&memory)[0].encode().to_vec();

@@ -28,7 +28,7 @@ fn records(store: &mut Store, commands: &str) -> (u64, u64) {
 }
 
 #[test]
-fn reads_grow_slowly_with_size() {
+fn record_reads_grow_slowly_with_collection_size() {
     for (add, element, read) in [
         ("ZADD k", "# m#", "ZRANK k m500"),
         ("RPUSH k", "v#", "LINDEX k 500"),
@@ -47,7 +47,7 @@ fn reads_grow_slowly_with_size() {
 }
 
 #[test]
-fn a_queue_does_not_age() {
+fn push_and_pop_costs_do_not_grow_with_queue_turnover() {
     let mut store = Store::new(PAGE_BYTES);
     let turn_over = |store: &mut Store, thousands| {
         for _ in 0..thousands {

@@ -71,7 +71,7 @@ fn mutate(record: &mut Bytes, random: &mut Random) {
 }
 
 #[test]
-fn damage_never_panics_and_verify_finds_what_commands_find() {
+fn corruption_never_panics_and_verify_detects_it_if_commands_do() {
     for (add, uses) in TYPES {
         let (wholes, mut stops) = (
             [64, PAGE_BYTES].map(|page_bytes| filled(add, page_bytes)),
@@ -114,7 +114,7 @@ fn verify_finds_every_missing_page() {
 }
 
 #[test]
-fn extreme_arguments_leave_trees_whole_and_errors_write_nothing() {
+fn extreme_arguments_leave_trees_valid_and_errors_write_nothing() {
     let extremes = [
         "",
         "0",
@@ -157,7 +157,7 @@ fn extreme_arguments_leave_trees_whole_and_errors_write_nothing() {
 }
 
 #[test]
-fn every_command_takes_any_number_of_words() {
+fn no_command_panics_on_any_argument_count() {
     for spec in commands::all() {
         for count in 0..10 {
             let unit = unit(&format!("{}{}", spec.name, " 2".repeat(count)));

@@ -9,7 +9,7 @@ fn distinct(reply: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn expired_fields_are_unseen_and_end_their_key() {
+fn expired_fields_are_hidden_and_a_fully_expired_hash_is_removed() {
     let mut store = Store::new(64);
     store.say("HSET h a 1 b 2 c 3; HPEXPIRE h 10 FIELDS 1 a; HPEXPIRE h 20 FIELDS 1 b");
     store.memory.now.0 += 10;
@@ -37,7 +37,7 @@ fn expired_fields_are_unseen_and_end_their_key() {
 }
 
 #[test]
-fn only_stored_expiries_that_were_seen_limit_validity() {
+fn only_stored_expiries_that_a_unit_reads_limit_its_validity() {
     let mut store = Store::new(64);
     store.say("HSET h a 1 b 2 c 3; HPEXPIRE h 10 FIELDS 1 a; HPEXPIRE h 20 FIELDS 1 b");
     store.memory.now.0 += 15;
@@ -61,7 +61,7 @@ fn only_stored_expiries_that_were_seen_limit_validity() {
 }
 
 #[test]
-fn a_scan_returns_each_lasting_element_once() {
+fn a_scan_returns_each_continuously_present_element_once() {
     for (add, element, scan, remove) in [
         ("SADD k", "m#", "SSCAN", "SREM"),
         ("HSET k", "m# v", "HSCAN", "HDEL"),
@@ -84,7 +84,7 @@ fn a_scan_returns_each_lasting_element_once() {
 }
 
 #[test]
-fn members_with_one_hash_are_distinct_and_share_a_page() {
+fn members_with_colliding_hashes_are_distinct_and_share_a_page() {
     let mut store = Store::new(64);
     assert_eq!(store.say("SADD k 22533359 9517755"), ":2");
     assert_eq!(
@@ -111,7 +111,7 @@ fn random_choices_reach_every_element() {
 }
 
 #[test]
-fn streams_follow_the_clock_and_trim_by_hundreds() {
+fn stream_ids_follow_the_clock_and_approximate_trims_remove_hundreds() {
     let mut store = Store::new(64);
     assert_eq!(
         store.say("TIME; XADD x * f v; XADD x * f v"),

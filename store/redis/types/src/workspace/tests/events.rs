@@ -13,7 +13,7 @@ fn events(units: &[&str]) -> String {
 }
 
 #[test]
-fn the_events_of_several_units_follow_each_other() {
+fn events_of_several_units_are_recorded_in_order() {
     let units = [
         "HSET h f v; HPEXPIRE h 9 FIELDS 1 f",
         "LPUSH h wrong-type",
@@ -23,7 +23,7 @@ fn the_events_of_several_units_follow_each_other() {
 }
 
 #[test]
-fn a_full_list_loses_its_oldest_repeats() {
+fn a_full_event_list_drops_its_oldest_duplicates() {
     let repeats = "RPUSH l x; LPOP l; ".repeat(100) + &"RPUSH l x; ".repeat(100);
     let events = events(&["LPUSH l x; EXPIRE l 9", &repeats, "DEL l"]);
     assert_eq!(

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn digests_are_those_of_the_stored_values() {
+fn watch_digests_match_the_stored_values() {
     for command in ["APPEND k v", "HSET k f v", "LSET list 0 same"] {
         let (mut store, key) = (Store::new(64), unit(command).commands[0][1].clone());
         store.fill("RPUSH list", "same", 50);
@@ -37,7 +37,7 @@ fn digests_are_those_of_the_stored_values() {
 }
 
 #[test]
-fn a_stop_at_any_point_leaves_no_trace() {
+fn a_unit_stopped_at_any_point_is_fully_rolled_back() {
     let mut store = Store::new(64);
     store.fill("RPUSH l", "value-#", 30);
     let (around, stopped) = (
@@ -62,7 +62,7 @@ fn a_stop_at_any_point_leaves_no_trace() {
 }
 
 #[test]
-fn only_a_command_on_its_own_blocks() {
+fn commands_block_only_outside_transactions_and_scripts() {
     let mut store = Store::new(64);
     store.say("XADD x 5 f v; XGROUP CREATE x g $");
     let writes = store.memory.writes;
@@ -154,7 +154,7 @@ fn every_key_and_channel_needs_a_grant() {
 }
 
 #[test]
-fn a_scripts_database_ends_with_it() {
+fn select_in_a_script_does_not_outlast_the_script() {
     let mut store = Store::new(64);
     store.say(&format!("SELECT 2; {SCRIPT} SELECT 3; SET k v"));
     let raw_key = Bytes::from_static(b"\xff\xffredis-db/02/k");
@@ -168,7 +168,7 @@ fn a_scripts_database_ends_with_it() {
 }
 
 #[test]
-fn scripts_know_only_their_own_commands() {
+fn scripts_cannot_call_forbidden_or_unknown_commands() {
     for (command, expected) in [
         ("MULTI", "not allowed from script"),
         (SCRIPT, "not allowed from script"),
