@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_port_that_cannot_be_taken_from_costs_no_core() {
+    async fn a_failing_accept_pauses_instead_of_spinning() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         // SAFETY: the socket is open. After this call `accept` fails immediately, as with `EMFILE`.
         let code = unsafe { libc::shutdown(listener.as_raw_fd(), libc::SHUT_RDWR) };

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_is_raised_to_what_is_granted() {
+    fn the_soft_limit_is_raised_to_the_hard_limit() {
         let raised = raise_limit().expect("tests have enough");
         let limit = limit().expect("readable");
         assert_eq!((raised, limit.rlim_cur), (limit.rlim_max, limit.rlim_max));

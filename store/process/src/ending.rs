@@ -96,7 +96,7 @@ mod tests {
 
     /// Does nothing unless the test below runs it in a child process.
     #[test]
-    fn panics_if_told_to() {
+    fn child_process_panics_on_request() {
         let Ok(place) = std::env::var(TRIAL) else {
             return;
         };
@@ -119,7 +119,11 @@ mod tests {
     fn start(place: &str) -> Child {
         let mut command = Command::new(std::env::current_exe().expect("this program"));
         command
-            .args(["--exact", "ending::tests::panics_if_told_to", "--nocapture"])
+            .args([
+                "--exact",
+                "ending::tests::child_process_panics_on_request",
+                "--nocapture",
+            ])
             .env(TRIAL, place)
             .env_remove("RUST_BACKTRACE")
             .stdout(Stdio::null())
@@ -128,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_ends_the_process_whatever_standard_error_is() {
+    fn a_panic_exits_the_process_even_if_stderr_is_closed_or_blocked() {
         for place in ["task", "thread"] {
             let heard = start(place).wait_with_output().expect("ends");
             let text = String::from_utf8_lossy(&heard.stderr);

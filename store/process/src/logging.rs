@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn libraries_speak_from_warnings_up() {
+    fn dependencies_log_only_warnings_and_errors_except_at_trace_level() {
         let shows = |level, target: &str, event| events_of(level).would_enable(target, &event);
         assert!(shows(LogLevel::Info, "tinykv_store::process", Level::INFO));
         assert!(!shows(
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_file_that_cannot_be_is_refused_in_one_sentence() {
+    fn an_unusable_log_file_is_a_configuration_failure() {
         let dir = tempfile::tempdir().expect("temp dir");
         for path in [dir.path().to_owned(), dir.path().join("no/such")] {
             let refused = start(LogLevel::Info, LogFormat::Text, Some(&path));

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_budget_has_its_shares() {
+    fn budgets_are_divided_into_the_expected_shares() {
         // In MiB: budget; cache, memtable, commands, log queue, RESP, window in KiB.
         let table = [
             (0, [4, 3, 10, 8, 8, 768]),

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_older_format_is_for_clients_that_take_no_other() {
+    fn plain_text_is_served_only_if_openmetrics_is_not_accepted() {
         for (accept, expected) in [
             ("", false),
             ("*/*", false),
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_are_described_by_the_names_of_their_samples() {
+    fn the_plain_format_adds_the_total_suffix_to_counter_metadata() {
         let open_metrics = "# HELP calls Calls so far.\n# TYPE calls counter\ncalls_total{a=\"b\"} 1\n\
                             # HELP size Bytes.\n# TYPE size gauge\n# UNIT size bytes\nsize 2\n# EOF\n";
         let expected = "# HELP calls_total Calls so far.\n# TYPE calls_total counter\n\

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn exit_codes_are_those_that_are_documented() {
+    fn exit_codes_match_the_documentation() {
         let expected = |code: u8| format!("{:?}", ExitCode::from(code));
         assert_eq!(code(&["--log-level", "error"], Ok(())), expected(0));
         assert_eq!(

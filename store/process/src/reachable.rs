@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_address_that_others_reach_is_chosen() {
+    fn the_first_externally_reachable_address_is_chosen() {
         let own = ["127.0.0.1", "169.254.3.4", "10.0.0.5", "172.17.0.1", "::1"];
         assert_eq!(chosen("0.0.0.0:1", &own), "10.0.0.5");
         assert_eq!(chosen("[::]:1", &own), "10.0.0.5");
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_one_host_stays() {
+    fn a_non_wildcard_address_is_advertised_unchanged() {
         let bound = "127.0.0.1:5".parse().expect("an address");
         assert_eq!(reachable_address(bound), bound);
         for address in ["0.0.0.0:5", "[::]:5", "0.0.0.0"] {

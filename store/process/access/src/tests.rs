@@ -77,7 +77,7 @@ proptest! {
 }
 
 #[test]
-fn prefixes_and_keyspaces_do_not_reach_each_other() {
+fn prefix_grants_and_keyspace_grants_never_overlap() {
     for prefix in [&b""[..], b"x", b"x\0\0\0a"] {
         let refused = with_ada(&[on_prefix(Level::Read, prefix)]);
         assert!(matches!(refused, Err(Refusal::Keyspaces(_))), "{refused:?}");
@@ -102,7 +102,7 @@ fn prefixes_and_keyspaces_do_not_reach_each_other() {
 }
 
 #[test]
-fn only_a_higher_level_may_lie_inside_another_grant() {
+fn a_nested_grant_must_have_a_higher_level() {
     let pair = |outer, inner| with_ada(&[on_prefix(outer, b"a/"), on_prefix(inner, b"a/b")]);
     assert!(pair(Level::Read, Level::Write).is_ok());
     assert!(matches!(
@@ -112,7 +112,7 @@ fn only_a_higher_level_may_lie_inside_another_grant() {
 }
 
 #[test]
-fn the_stored_form_stays_readable() {
+fn the_stored_policy_format_stays_readable() {
     let stored = br#"{"revision":2,"is_enabled":false,"users":{"ada":{"secrets":[],"grants":[{"level":"read","scope":{"prefix":[97]}}],"roles":[]}},"roles":{}}"#;
     assert_eq!(
         Policy::decode(stored),
@@ -121,7 +121,7 @@ fn the_stored_form_stays_readable() {
 }
 
 #[test]
-fn a_password_and_a_token_prove_only_their_own_secret() {
+fn a_password_and_a_token_match_only_their_own_secret() {
     let token = Login::token("Zoë.b", &[7; 32]);
     let secrets = [
         Secret::new(token.as_bytes(), [1; 16]),
@@ -139,7 +139,7 @@ fn a_password_and_a_token_prove_only_their_own_secret() {
 }
 
 #[test]
-fn guesses_slow_their_user_and_their_address_but_no_known_pair() {
+fn failed_logins_throttle_the_user_and_address_except_for_known_clients() {
     let [home, guesser, other] = [1, 2, 3].map(|last| IpAddr::from([192, 0, 2, last]));
     let (mut throttle, now, second) = (Throttle::default(), Duration::ZERO, Duration::from_secs(1));
     throttle.on_success("ada", home);

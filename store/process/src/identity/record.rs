@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_directory_takes_the_version_before_its_identity() {
+    fn a_version_adopted_before_the_identity_exists_is_persisted() {
         let temp = tempfile::tempdir().expect("temp dir");
         let mut dir = open(temp.path());
         dir.record().adopt(2).expect("noted");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_keeps_the_starts_since_the_last_that_was_let_in() {
+    fn a_directory_keeps_all_starts_since_its_last_admission() {
         let temp = tempfile::tempdir().expect("temp dir");
         let mut dir = open(temp.path());
         dir.establish(7, 11).expect("established");

@@ -114,7 +114,7 @@ fn the_marker_of_a_failed_sync_is_seen_at_the_next_start() {
 }
 
 #[test]
-fn a_file_system_without_links_or_locks_is_refused_by_name() {
+fn a_file_system_without_links_or_locks_is_refused_with_the_reason() {
     for (call, need) in [
         (&[Call::Link], "with hard links"),
         (&[Call::Lock], "with file locks"),
@@ -129,7 +129,7 @@ fn a_file_system_without_links_or_locks_is_refused_by_name() {
 }
 
 #[test]
-fn a_directory_that_is_a_file_or_read_only_is_refused_in_one_sentence() {
+fn a_file_or_a_read_only_directory_is_refused_with_the_reason() {
     let temp = tempfile::tempdir().expect("temp dir");
     let file = temp.path().join("file");
     fs::write(&file, "").expect("write");

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_appended_to_and_opened_anew() {
+    fn the_log_file_is_appended_to_and_reopened_after_rotation() {
         let dir = tempfile::tempdir().expect("temp dir");
         let (path, old) = (dir.path().join("log"), dir.path().join("log.1"));
         std::fs::write(&path, "before\n").expect("writes");
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_loses_lines_and_nothing_else() {
+    fn lines_lost_to_a_full_disk_are_counted() {
         let lines = file(Path::new("/dev/full"));
         for _ in 0..3 {
             log(&lines, "no space\n");
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_sleeps_holds_nobody_up() {
+    fn a_stalled_reader_does_not_block_logging() {
         let dir = tempfile::tempdir().expect("temp dir");
         let path = dir.path().join("pipe");
         let made = std::process::Command::new("mkfifo").arg(&path).status();

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn the_option_is_the_one_that_is_meant() {
+    fn the_purge_delay_constant_selects_the_right_mimalloc_option() {
         // SAFETY: only reads an option.
         let delay = || unsafe { mi_option_get(PURGE_DELAY) };
         assert_eq!(delay(), 1000, "the default of mimalloc 3");

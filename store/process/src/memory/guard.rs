@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_large_request_at_a_time_goes_on_while_memory_is_short() {
+    async fn large_requests_run_one_at_a_time_while_memory_is_low() {
         let memory = Memory::new(&Shares::of(128 << 20));
         let room = |bytes| memory.room(bytes, Duration::from_millis(20));
         let first = room(None).await.expect("enough");
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_requests_go_on_side_by_side_while_memory_is_short() {
+    async fn small_requests_run_concurrently_while_memory_is_low() {
         let memory = Memory::new(&Shares::of(128 << 20));
         memory.note(120 << 20);
         let room = |bytes| memory.room(Some(bytes), Duration::from_millis(20));
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_process_knows_what_it_takes() {
+    fn the_resident_size_includes_a_large_allocation() {
         // Concurrent tests allocate and free memory too, but far less than this.
         let taken = std::hint::black_box(vec![1u8; 512 << 20]);
         let resident = resident_bytes().expect("Linux tells");

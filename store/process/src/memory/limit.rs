@@ -76,7 +76,7 @@ mod tests {
     type Case = (&'static str, Vec<(&'static str, &'static str)>, u64);
 
     #[test]
-    fn the_least_limit_counts() {
+    fn the_lowest_machine_or_cgroup_limit_sets_the_budget() {
         let machine = ("/proc/meminfo", "MemFree: 1 kB\nMemTotal:   67108864 kB\n");
         let v1 = ("/proc/self/cgroup", "5:cpu:/a\n4:memory,x:/a/b\n0::/\n");
         let v2 = ("/proc/self/cgroup", "0::/a/b\n");

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_runtime_sees_only_later_wakeups_and_yields() {
+    fn wakeups_during_a_poll_are_absorbed_except_for_yields() {
         let (sender, receiver) = oneshot::channel();
         let task = async {
             poll_fn(|it| Poll::Ready(it.waker().clone())).await.wake();

@@ -139,7 +139,7 @@ async fn closed(mut stream: TcpStream) {
 }
 
 #[tokio::test]
-async fn connections_beyond_the_share_are_refused_and_questions_answered() {
+async fn excess_clients_are_refused_but_status_queries_are_served() {
     let shares = Shares {
         tables: 1,
         peers: 1,
@@ -198,7 +198,7 @@ async fn connections_beyond_the_share_are_refused_and_questions_answered() {
 }
 
 #[tokio::test]
-async fn health_checks_are_answered_from_the_start_to_the_stop() {
+async fn health_checks_are_answered_from_startup_to_shutdown() {
     let server = Listener::bind(loopback()).await.expect("bind").start();
     let (address, stop) = (server.address(), Stop::new());
     let code = |path| async move { ask(address, path, "text/plain").await[9..12].to_owned() };

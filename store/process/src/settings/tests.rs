@@ -94,7 +94,7 @@ fn config_file_itself_may_come_from_the_environment() {
 }
 
 #[test]
-fn lists_and_switches_are_spelled_in_every_source() {
+fn lists_and_booleans_parse_from_flags_environment_and_file() {
     let lists = [
         settings(&["--data-dir=d", "--labels", "a=1,b=2", "--eager"], &[], ""),
         settings(
@@ -120,7 +120,7 @@ fn lists_and_switches_are_spelled_in_every_source() {
 }
 
 #[test]
-fn wrong_settings_are_refused_with_one_sentence_that_names_them() {
+fn the_refusal_of_an_invalid_setting_names_it() {
     let cases = [
         (
             refusal(&FILE, &[], "data_dir = \"d\""),
@@ -173,7 +173,7 @@ fn wrong_settings_are_refused_with_one_sentence_that_names_them() {
 }
 
 #[test]
-fn version_and_help_are_printed_whatever_else_is_wrong() {
+fn version_and_help_are_printed_despite_invalid_settings() {
     let Ok(Loaded::Print(version)) = load_trial(&["--version"], &[], "") else {
         panic!("--version prints");
     };

@@ -13,7 +13,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn files_and_manifests_come_back_whole_or_not_at_all(
+    fn files_and_manifests_round_trip_and_detect_corruption(
         pairs in btree_map(vec(any::<u8>(), 1..9), (prop_oneof![0..9_usize, 0..700_000_usize], any::<u64>()), 1..12),
         at: usize,
         flip in 1..=u8::MAX,

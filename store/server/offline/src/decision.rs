@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_log_of_the_newest_term_goes_on() {
+    fn recovery_picks_the_longest_log_of_the_newest_term() {
         assert_eq!(continued(&[view(2, (2, 9), false)]), (0, vec![2], 5));
         let views = [
             view(1, (2, 9), false),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_cannot_be_applied_does_not_go_on() {
+    fn recovery_skips_a_replica_whose_log_cannot_be_applied() {
         let mut views = [view(1, (2, 9), false), view(2, (2, 5), true)];
         views[0].problem = Some("lost".to_owned());
         assert_eq!(continued(&views), (1, vec![2], 5));

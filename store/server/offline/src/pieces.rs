@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_keys_are_told_as_users_know_them() {
+    fn lost_engine_key_ranges_convert_to_user_keys() {
         let keys = |first: &str, last: &str| {
             let keys = user_keys(first.as_bytes(), last.as_bytes())?;
             Some((

@@ -77,7 +77,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn unknown_until_observed_then_carried_on() {
+    fn time_is_unknown_until_observed_and_then_extrapolated() {
         let clock = PlacementClock::default();
         assert_eq!(clock.at(5 * SECOND), PlacementTime(0));
         clock.observe(PlacementTime(0), 5 * SECOND);
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn goes_slower_rather_than_back_or_standing_still() {
+    fn a_fast_clock_slews_without_stopping_or_going_back() {
         let clock = PlacementClock::default();
         clock.observe(PlacementTime(1_000_000), SECOND);
         // Our clock ran ten seconds, placement's eight.

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_past_is_held_while_it_is_read() {
+    fn old_timestamps_stay_protected_while_they_are_read() {
         let reads = LongReads::default();
         let at = Duration::from_secs;
         let read = |ms, now| {

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_takes_exactly_the_waiters_of_its_keys() {
+    fn a_change_selects_exactly_the_waiters_on_its_keys() {
         let letters = [&[][..], &[0], &[1], &[2], &[255]];
         let keys: Vec<Bytes> = letters
             .iter()

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_is_later_than_every_reader_before_it() {
+    fn a_commit_timestamp_exceeds_all_earlier_read_timestamps() {
         let commits = Arc::new(OpenCommits::default());
         commits.raise(Timestamp(5));
         assert_eq!(
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_reader_waits_for_the_commits_of_its_keys_alone() {
+    fn a_later_reader_waits_only_for_commits_on_its_keys() {
         let commits = Arc::new(OpenCommits::default());
         let commit = commits.enter(REGION, keys(&["b", "d"]), Timestamp(10));
         let waits = |version, wanted| commits.read(REGION, Timestamp(version), &wanted).len();

@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_regions_tile_the_space_and_no_id_is_used_twice() {
+    fn initial_regions_cover_the_key_space_with_unique_ids() {
         let plan = Plan::new(100..=99 + u64::from(Plan::ids_needed()));
         let regions = plan.regions(StoreId(1));
         assert!(regions[0].start.is_empty());
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_plan_is_named() {
+    fn a_corrupt_plan_file_is_named_in_the_error() {
         let temp = tempfile::tempdir().expect("temp dir");
         std::fs::write(temp.path().join(PLAN), "{").expect("write");
         let env = OsEnv::shared();

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_loopback() {
+    fn default_addresses_are_loopback() {
         let settings = parse(&[]).expect("defaults");
         assert_eq!(settings.addr.to_string(), "127.0.0.1:20160");
         assert_eq!(settings.advertised(settings.addr), "127.0.0.1:20160");
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn regions_sleep_after_three_seconds_or_as_told() {
+    fn the_hibernation_delay_has_a_default_and_is_configurable() {
         let ticks = |arguments: &[&str]| {
             let settings = parse(arguments).expect("settings");
             settings.hibernate_after_ticks(Duration::from_millis(50))
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_have_units() {
+    fn size_flags_accept_units() {
         let size =
             |text: &str| parse(&["--region-split-size", text]).map(|s| s.region_split_size.0);
         assert_eq!(parse(&[]).map(|s| s.region_split_size.0), Ok(96 << 20));
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn busy_regions_are_split_from_a_load_on() {
+    fn load_split_thresholds_are_configurable() {
         let loads = |arguments: &[&str]| {
             let loads = parse(arguments).expect("settings").load_thresholds();
             (loads.requests_per_s, loads.bytes_per_s)
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_split_and_schemes_are_dropped() {
+    fn list_flags_are_split_and_url_schemes_are_stripped() {
         let settings = parse(&[
             "--placement=a:1,http://b:2/",
             "--labels=zone=z1,host=h",
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_settings_are_named() {
+    fn errors_name_the_invalid_setting() {
         for (argument, words) in [
             ("--addr=nowhere", "--addr"),
             ("--resp-addr=6380", "--resp-addr"),

@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_sorted_and_lie_strictly_inside() {
+    fn split_keys_are_sorted_and_strictly_inside_the_region() {
         assert_eq!(
             sentence(b"b", b"d", &[b"c", b"bb", b"c"]),
             r#"[b"bb", b"c"]"#

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_budget_is_given_back_and_nobody_waits_past_patience() {
+    async fn permits_return_their_budget_and_waiters_time_out() {
         let dir = tempfile::tempdir().expect("temp dir");
         let lsm = Lsm::open(OsEnv::shared(), dir.path(), LsmOptions::default()).expect("open");
         let shares = Shares::of(1 << 30);

@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shorter_of_what_is_told_less_the_way_back() {
+    fn the_timeout_is_the_shorter_client_limit_minus_a_margin() {
         assert_eq!(wait(None, 0), 9_975);
         assert_eq!(wait(Some("2S"), 0), 1_800);
         assert_eq!(wait(Some("100m"), 0), 90);

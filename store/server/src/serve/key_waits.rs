@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_wakes_all_readers_and_the_oldest_popper() {
+    fn a_change_wakes_all_shared_waiters_and_the_oldest_exclusive_waiter() {
         let (waits, keys) = (KeyWaits::default(), vec![Bytes::from("queue")]);
         let since = |ms| Rank::Exclusive(PlacementTime(ms));
         let ranks = [since(2), Rank::Shared, since(1), Rank::Shared];

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_count_what_they_found() {
+    fn read_traffic_counts_the_returned_keys_and_bytes() {
         let traffic = Traffic::default();
         let key = Bytes::from_static(b"key");
         on_get(
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_tell_what_was_asked_for() {
+    fn samples_record_the_key_spans_of_reads_and_writes() {
         let traffic = Traffic::default();
         traffic.watch(Reservoir::new(16, 1));
         on_get(&traffic, Space::Plain, &Bytes::from_static(b"g"), None);

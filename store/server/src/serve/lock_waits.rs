@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_transaction_comes_first_and_wakes_the_next() {
+    fn waiting_transactions_are_woken_oldest_first() {
         let waits = Arc::new(LockWaits::default());
         let turn = |start, key| waits.enter(wait(start, 99, key), Duration::ZERO);
         let [young, old, elsewhere] = [turn(9, "k"), turn(5, "k"), turn(1, "k2")];
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadlock_ends_the_wait_for_the_same_holder_alone() {
+    fn a_deadlock_aborts_a_wait_only_if_the_holder_is_unchanged() {
         let waits = Arc::new(LockWaits::default());
         let now = Duration::from_millis;
         let turn = waits.enter(wait(5, 3, "k"), now(0));

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_passes_within_an_election_is_no_busy_server() {
+    fn leadership_changes_map_to_not_leader_instead_of_busy() {
         let target = Target {
             region: GroupId(7),
             ..Target::default()
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_lacked_a_descriptor_is_asked_again() {
+    fn a_read_that_runs_out_of_file_descriptors_is_retryable() {
         // EMFILE and EIO.
         let unread = |errno| {
             let source = io::Error::from_raw_os_error(errno);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_that_name_something_keep_it() {
+    fn refusals_keep_their_peer_and_region_ids() {
         let target = Target {
             region: GroupId(7),
             peer: PeerId(3),

@@ -227,7 +227,7 @@ mod tests {
 
     /// Each row holds a deviation from a valid request and the expected result.
     #[test]
-    fn the_first_thing_that_is_wrong_is_told() {
+    fn check_leader_reports_the_first_mismatch() {
         type Row = (
             &'static str,
             fn(&mut Target, &mut Here),
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_cannot_be_reached_is_no_hint() {
+    fn an_unreachable_leader_is_omitted_from_the_hint() {
         let named = RegionError::NotLeader {
             region: GroupId(7),
             leader: Some(Peer::voter(PeerId(12), StoreId(2))),
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_region_that_is_not_here() {
+    fn a_missing_region_returns_region_not_found() {
         assert_eq!(
             check_leader(&target(), STORE, None),
             Err(RegionError::RegionNotFound { region: GroupId(7) })

@@ -215,7 +215,7 @@ mod tests {
     use crate::serve::convert::error_to_proto;
 
     #[test]
-    fn a_write_is_retried_until_others_had_the_time_to_take_over() {
+    fn a_full_disk_is_retryable_while_leadership_may_still_move() {
         let told = |peers, lasts| {
             let error = no_space(StoreId(1), peers, lasts);
             let told = error_to_proto(&error, KeyView::Raw);

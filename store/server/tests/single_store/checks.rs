@@ -12,7 +12,7 @@ async fn check(client: &mut CheckClient<Channel>, region_id: u64) -> CheckRegion
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_is_checked_and_what_is_no_region_here_is_refused() {
+async fn a_local_region_is_checked_and_an_unknown_region_is_refused() {
     in_time(async {
         let dir = tempfile::tempdir().expect("temp dir");
         let setting = Setting::new().await;

@@ -73,7 +73,7 @@ impl Running {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keyspaces_end_where_their_regions_do() {
+async fn keyspaces_are_isolated_from_each_other() {
     in_time(async {
         let dir = tempfile::tempdir().expect("temp dir");
         let setting = Setting::new().await;

@@ -54,7 +54,7 @@ impl Running {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_read_and_written_is_told_once() {
+async fn read_and_write_traffic_is_reported_exactly_once() {
     in_time(async {
         let dir = tempfile::tempdir().expect("temp dir");
         let setting = Setting::new().await;
@@ -91,7 +91,7 @@ async fn what_is_read_and_written_is_told_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_busy_region_is_split_where_that_divides_its_load() {
+async fn a_busy_region_is_split_at_a_key_that_divides_its_load() {
     in_time(async {
         let dir = tempfile::tempdir().expect("temp dir");
         let setting = Setting::new().await;

@@ -271,7 +271,7 @@ async fn in_time(test: impl Future<Output = ()>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_written_is_read_in_every_way_and_after_a_restart() {
+async fn writes_are_visible_to_all_read_calls_and_survive_a_restart() {
     in_time(async {
         let dir = tempfile::tempdir().expect("temp dir");
         let setting = Setting::new().await;
@@ -381,7 +381,7 @@ async fn remove(running: &Running) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_swap_happens_only_on_the_value_that_is_there() {
+async fn compare_and_swap_succeeds_only_if_the_value_matches() {
     in_time(async {
         let dir = tempfile::tempdir().expect("temp dir");
         let setting = Setting::new().await;
@@ -477,7 +477,7 @@ async fn a_store_with_the_marker_of_a_failed_sync_reports_its_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_wrong_with_a_request_is_told() {
+async fn misdirected_and_invalid_requests_get_specific_errors() {
     in_time(async {
         let dir = tempfile::tempdir().expect("temp dir");
         let setting = Setting::new().await;

@@ -85,7 +85,7 @@ impl Running {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn several_ranges_are_one_call() {
+async fn one_call_can_read_several_ranges() {
     in_time(async {
         let dir = tempfile::tempdir().expect("temp dir");
         let setting = Setting::new().await;
@@ -175,7 +175,7 @@ async fn checksums(running: &Running) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn times_to_live_of_batches_and_swaps() {
+async fn batch_put_and_compare_and_swap_apply_ttls() {
     in_time(async {
         let dir = tempfile::tempdir().expect("temp dir");
         let setting = Setting::new().await;

@@ -118,7 +118,7 @@ impl Redis {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn point_reads_need_no_call_and_are_counted_like_one() {
+async fn point_reads_are_served_locally_and_counted_as_calls() {
     in_time(async {
         let mut redis = Redis::start().await;
         let timed = "tinykv_store_call_seconds_count";
@@ -244,7 +244,7 @@ async fn a_read_waits_for_the_lock_of_a_committed_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replies_beyond_the_connections_limit_wait_for_their_turn() {
+async fn replies_beyond_the_connection_memory_limit_are_deferred() {
     in_time(async {
         let mut redis = Redis::start().await;
         let value = "v".repeat(600 << 10);
@@ -258,7 +258,7 @@ async fn replies_beyond_the_connections_limit_wait_for_their_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_transactions_and_watches_outlast_the_raise_to_version_6() {
+async fn open_transactions_and_watches_survive_the_upgrade_to_version_6() {
     in_time(async {
         let setting = Setting::new().await;
         setting.placement.0.version.store(5, Ordering::Relaxed);

@@ -159,7 +159,7 @@ pub(super) fn noise(seed: u64, length: usize) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_that_has_grown_is_split_and_its_parts_again() {
+async fn an_oversized_region_is_split_repeatedly() {
     in_time(async {
         let dir = tempfile::tempdir().expect("temp dir");
         let setting = Setting::new().await;

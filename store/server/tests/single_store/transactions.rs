@@ -119,7 +119,7 @@ impl Running {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_are_seen_as_a_whole_and_their_leftovers_resolved() {
+async fn transactions_are_atomic_and_leftover_locks_are_resolved() {
     in_time(async {
         let dir = tempfile::tempdir().expect("temp dir");
         let setting = Setting::new().await;

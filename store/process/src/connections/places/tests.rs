@@ -6,7 +6,7 @@ fn admit(places: &mut Places) -> Option<(u64, CancellationToken)> {
 }
 
 #[test]
-fn paths_tell_who_is_connected() {
+fn the_request_path_classifies_a_connection() {
     for (path, purpose) in [
         ("/tikvpb.Tikv/RawPut", Purpose::Client),
         ("/tinykv.store.Store/RawIncrement", Purpose::Client),
@@ -21,7 +21,7 @@ fn paths_tell_who_is_connected() {
 }
 
 #[test]
-fn silent_connections_make_room_the_oldest_first() {
+fn the_oldest_silent_connection_is_evicted_first() {
     let mut places = Places::new(1, 2);
     let silent: Vec<_> = (0..3).filter_map(|_| admit(&mut places)).collect();
     assert_eq!(silent.len(), 3);
@@ -38,7 +38,7 @@ fn silent_connections_make_room_the_oldest_first() {
 }
 
 #[test]
-fn clients_never_take_the_places_of_peers() {
+fn clients_never_take_the_slots_of_peers() {
     let mut places = Places::new(2, 2);
     let ask = |places: &mut Places, purpose| {
         let (id, _) = admit(places).expect("a place");
@@ -62,7 +62,7 @@ fn clients_never_take_the_places_of_peers() {
 }
 
 #[test]
-fn a_client_that_turns_out_to_be_a_peer_moves() {
+fn a_client_reclassified_as_a_peer_moves_to_a_peer_slot() {
     let mut places = Places::new(1, 1);
     let (id, _) = admit(&mut places).expect("a place");
     let (kind, _) = places.settle(id, Kind::Silent, Purpose::Question);

@@ -42,7 +42,7 @@ fn founded() -> (Placement, Directory) {
 }
 
 #[test]
-fn of_two_copies_the_one_let_in_first_goes_on_for_ever() {
+fn the_first_admitted_copy_permanently_locks_out_the_other_copy() {
     let (mut placement, mut old) = founded();
     let mut copy = old.clone();
     copy.start(2);
@@ -57,7 +57,7 @@ fn of_two_copies_the_one_let_in_first_goes_on_for_ever() {
 }
 
 #[test]
-fn the_rightful_start_is_let_in_whatever_was_lost_before() {
+fn a_legitimate_start_is_admitted_despite_lost_messages() {
     // Bits of a round: placement heard the start; its answer arrived and was written down.
     for rounds in 0..4_u32.pow(5) {
         let (mut placement, mut directory) = founded();
@@ -77,7 +77,7 @@ fn the_rightful_start_is_let_in_whatever_was_lost_before() {
 }
 
 #[test]
-fn a_storm_of_starts_that_nobody_answers_locks_nobody_out() {
+fn many_unconfirmed_starts_do_not_lock_a_directory_out() {
     for heard_at in [1, 63, 64, 65, 300] {
         let (mut placement, mut directory) = founded();
         for start in 1..400 {
@@ -92,7 +92,7 @@ fn a_storm_of_starts_that_nobody_answers_locks_nobody_out() {
 }
 
 #[test]
-fn an_older_memory_than_the_directory_refuses_nobody() {
+fn a_start_is_admitted_if_the_record_in_placement_is_outdated() {
     let (_, mut directory) = founded();
     let before = directory.starts.last();
     directory.start(2);
@@ -104,7 +104,7 @@ fn an_older_memory_than_the_directory_refuses_nobody() {
 }
 
 #[test]
-fn they_travel_whole() {
+fn the_start_history_round_trips_through_protobuf() {
     let (_, mut directory) = founded();
     directory.start(2);
     let told = directory.starts.to_proto();

@@ -10,7 +10,7 @@ fn read(env: &dyn Env, path: &Path) -> Vec<u8> {
 }
 
 #[test]
-fn the_disk_stays_as_it_is() {
+fn the_overlay_never_modifies_the_disk() {
     let dir = tempfile::tempdir().expect("a directory");
     let (old, gone, new) = (
         dir.path().join("old"),

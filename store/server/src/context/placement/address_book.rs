@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_book_is_empty_and_written_anew() {
+    fn a_corrupt_address_book_reads_as_empty_and_is_rewritten() {
         let temp = tempfile::tempdir().expect("temp dir");
         let book = || AddressBook::new(OsEnv::shared(), temp.path());
         for damaged in ["", "{", r#"{"format":2,"stores":{}}"#, r#"{"format":1}"#] {

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn stores_are_found_again_while_placement_is_away() {
+    async fn saved_addresses_are_used_while_placement_is_down() {
         let temp = tempfile::tempdir().expect("temp dir");
         let stores = || without_placement(temp.path());
         let first = stores();

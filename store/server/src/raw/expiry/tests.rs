@@ -103,7 +103,7 @@ fn filled() -> Store {
 }
 
 #[test]
-fn what_expired_by_the_flushed_time_of_its_region_leaves() {
+fn compaction_drops_values_expired_by_the_flushed_region_time() {
     let store = filled();
     store.compact();
     assert_eq!(store.there(&ALL), ALL, "nothing has expired");
@@ -121,7 +121,7 @@ fn what_expired_by_the_flushed_time_of_its_region_leaves() {
 }
 
 #[test]
-fn a_newer_value_stays_whatever_was_before_it() {
+fn compaction_keeps_a_live_value_that_replaced_an_expired_value() {
     let store = filled();
     store.set_time(1, ("", "m"), 200);
     store.put(&[(key("a"), value(Some(201)))]);
@@ -131,7 +131,7 @@ fn a_newer_value_stays_whatever_was_before_it() {
 }
 
 #[test]
-fn what_is_no_raw_value_of_a_region_stays() {
+fn compaction_keeps_internal_records_and_keys_outside_regions() {
     let store = filled();
     store.set_time(1, ("", "b"), 1_000);
     store.set_time(2, ("m", ""), 1_000);
@@ -145,7 +145,7 @@ fn what_is_no_raw_value_of_a_region_stays() {
 }
 
 #[test]
-fn history_below_the_safe_point_leaves() {
+fn compaction_drops_history_below_the_safe_point() {
     use tinykv_keys::engine;
     use tinykv_transaction::Timestamp;
     use tinykv_transaction::record::{Change, Newest, Past, Value, Version};

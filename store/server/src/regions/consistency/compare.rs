@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_unlike_the_majority_is_named() {
+    fn the_replica_that_differs_from_the_majority_is_reported() {
         assert_eq!(odd(&[(1, 5), (2, 5), (3, 5)]), [0; 0]);
         assert_eq!(odd(&[(3, 5), (1, 5), (2, 6)]), [2]);
         assert_eq!(odd(&[(1, 5), (2, 5), (3, 6), (4, 7), (5, 5)]), [3, 4]);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_all_are_suspect() {
+    fn without_a_majority_all_replicas_are_suspect() {
         assert_eq!(odd(&[(1, 5), (2, 6)]), [1, 2]);
         assert_eq!(odd(&[(1, 5), (2, 6), (3, 7)]), [1, 2, 3]);
         let sentence = compared(&[(1, 5), (2, 6)]).sentence();
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn who_tells_nothing_is_no_difference() {
+    fn a_missing_checksum_is_not_a_mismatch() {
         assert_eq!(odd(&[(1, 5), (2, 5), (3, 0)]), [0; 0]);
         assert_eq!(odd(&[(1, 5), (2, 6), (3, 0)]), [1, 2]);
         let silent = compared(&[(1, 5), (2, 0), (3, 0)]);

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn only_lasting_load_is_divided_and_then_there_is_rest() {
+    fn only_sustained_load_causes_a_split_and_a_cooldown_follows() {
         assert_eq!(steps("00000"), ".....");
         assert_eq!(steps("0110"), ".b.e");
         assert_eq!(steps("11110111111"), "b...eb....C");
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_that_has_to_wait_is_not_lost() {
+    fn a_deferred_split_starts_at_the_next_opportunity() {
         let mut watch = Watch::default();
         let at = Duration::from_secs;
         assert_eq!(watch.observe(true, true, at(1)), Step::Begin);
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn either_threshold_is_enough_and_zero_is_none() {
+    fn either_threshold_triggers_a_split_and_zero_disables_it() {
         let rate = Rate {
             requests_per_s: 10,
             bytes_per_s: 1_000,

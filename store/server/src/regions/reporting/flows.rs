@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn only_regions_in_use_are_found_and_all_are_summed() {
+    fn a_poll_returns_only_active_regions_and_totals_all_traffic() {
         let directory = directory(&[1, 2, 3]);
         let flows = Flows::default();
         let group = |id| directory.group(GroupId(id)).expect("is there");
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn flow_is_told_over_whole_seconds_and_none_is_lost() {
+    fn traffic_is_reported_in_whole_seconds_without_loss() {
         let flow = |requests| Flow {
             requests,
             ..Flow::default()

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn several_changes_are_one_action() {
+    fn several_peer_changes_become_one_joint_change() {
         let change = |id: u64, kind: ConfChangeType| pdpb::ChangePeer {
             peer: Some(metapb::Peer {
                 id,
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn splits_name_keys_or_leave_them_to_the_store() {
+    fn split_keys_are_given_by_the_order_or_chosen_by_the_store() {
         let places = |policy: pdpb::CheckPolicy, keys: &[&'static [u8]]| {
             let mut split = pdpb::SplitRegion {
                 keys: keys.iter().map(|key| Bytes::from_static(key)).collect(),
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn no_order_no_action_and_errors_are_told() {
+    fn an_empty_response_has_no_order_and_invalid_responses_are_errors() {
         let silent = pdpb::RegionHeartbeatResponse::default();
         assert!(order(&silent, None, nobody).expect("fine").is_none());
         let refused = pdpb::RegionHeartbeatResponse {
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_merge_is_for_the_target_as_it_is_here() {
+    fn a_merge_order_must_match_the_local_target_region() {
         let merge_into = |version| {
             let epoch = |version| {
                 Some(metapb::RegionEpoch {

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_membership_without_the_peer_makes_it_an_orphan() {
+    fn a_peer_is_an_orphan_only_if_a_later_membership_excludes_it() {
         let went_on = |known| went_on_without(PeerId(1), 5, &known);
         assert!(went_on(known(6, &[2, 3])));
         assert!(!went_on(known(6, &[1, 2, 3])), "a member");
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_higher_version_tells_of_a_merge() {
+    fn only_a_higher_region_version_indicates_a_merge() {
         let at = |version| {
             let mut region = known(1, &[7, 8]);
             if let Some(epoch) = &mut region.region_epoch {

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn regions_at_rest_share_the_seconds_evenly() {
+    fn heartbeats_of_idle_regions_are_spread_evenly() {
         let at_rest = |group, now| Rhythm::AtRest.next(group, now, &Intervals::default());
         let mut shares = [0; 10];
         for group in (0..1000).map(GroupId) {
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_goes_on_is_reported_sooner() {
+    fn busy_or_changing_regions_are_reported_sooner() {
         let now = Duration::from_millis(1_234);
         let next = |rhythm: Rhythm| rhythm.next(GroupId(5), now, &Intervals::default());
         assert_eq!(next(Rhythm::InProgress), Duration::from_millis(1_534));

@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_must_not_go_on_stops() {
+    fn only_fatal_heartbeat_errors_stop_the_store() {
         let refused = |kind| CallError::Refused {
             kind,
             message: String::new(),

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_tombstone_has_its_turn() {
+    fn tombstones_are_reported_round_robin() {
         let all: Vec<(GroupId, PeerId)> = (1..=600).map(|id| (GroupId(id), PeerId(id))).collect();
         let mut turn = Turn::default();
         let mut next = || {

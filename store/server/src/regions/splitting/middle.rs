@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_handful_of_keys_is_cut_by_bytes() {
+    fn a_region_with_few_keys_is_split_by_size() {
         let even = raw(&[("a", 9), ("b", 9), ("c", 9), ("d", 9)]);
         assert_eq!(found(&even, b"", b"").as_deref(), Some("c"));
         let heavy_end = raw(&[("a", 9), ("b", 9), ("c", 9), ("d", 1000)]);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nothing_can_be_cut() {
+    fn a_region_with_fewer_than_two_keys_has_no_split_key() {
         assert_eq!(found(&[], b"", b""), None);
         let one = raw(&[("b", 9)]);
         assert_eq!(found(&one, b"", b""), None);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn many_keys_are_cut_about_in_half() {
+    fn a_region_with_many_keys_is_split_about_in_half() {
         let pairs: Vec<_> = (0..4000_u32)
             .map(|number| (engine::raw(format!("k{number:05}").as_bytes()), 100))
             .collect();
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_keyspaces_are_cut_at_their_encoding() {
+    fn split_keys_in_keyspaces_are_encoded() {
         let keys = [&b"r\0\0\0a"[..], b"r\0\0\0b", b"r\0\0\0c"];
         let pairs: Vec<_> = keys
             .iter()

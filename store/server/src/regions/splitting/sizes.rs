@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changed_is_looked_at() {
+    fn only_changed_regions_are_measured_again() {
         let sizes = Sizes::default();
         let both = [region(1, 1), region(2, 1)];
         assert_eq!(outdated(&sizes, &both, &[]), [1, 2], "new here");

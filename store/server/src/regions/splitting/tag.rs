@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_tag_is_cut_anywhere() {
+    fn a_boundary_without_a_hash_tag_is_not_moved() {
         for boundary in ["a", "{}5", "{a", "a}5", "}{"] {
             assert_eq!(moved("", "", boundary).as_deref(), Some(boundary));
         }

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_recent_and_frequent_units_count() {
+    fn only_recent_and_frequent_units_mark_a_boundary_as_crossed() {
         let (spans, region) = (UnitSpans::default(), GroupId(1));
         spans.note(region, &["b", "d"].map(Bytes::from), INTERVAL);
         let crossed = [b"b", b"c", b"d", b"e"].map(|it| spans.cross(region, it, INTERVAL));

@@ -87,7 +87,7 @@ fn end_us(bucket: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_bucket_ends_at_most_a_quarter_above_its_latencies() {
+    fn a_bucket_overstates_latency_by_at_most_25_percent() {
         for us in (4..5_000).chain((5_000..60_000_000).step_by(997)) {
             assert!(
                 (us..=us + us / 4).contains(&super::end_us(super::bucket(us))),

@@ -50,7 +50,7 @@ fn fields(error: &errorpb::Error) -> Vec<&'static str> {
 }
 
 #[test]
-fn each_error_sets_its_own_field_and_a_sentence() {
+fn each_region_error_sets_its_own_field_and_a_message() {
     let group = GroupId(7);
     let leader = Some(Peer::voter(PeerId(1), StoreId(1)));
     let all = region(Vec::new(), Vec::new());
@@ -122,7 +122,7 @@ fn each_error_sets_its_own_field_and_a_sentence() {
 }
 
 #[test]
-fn a_busy_server_says_when_to_come_back() {
+fn a_busy_error_includes_a_retry_delay() {
     let error = RegionError::Busy {
         reason: "too much",
         wait: Duration::from_millis(30),
@@ -134,7 +134,7 @@ fn a_busy_server_says_when_to_come_back() {
 }
 
 #[test]
-fn bounds_are_shown_as_the_asker_reads_them() {
+fn region_bounds_use_the_clients_key_encoding() {
     let encoded = tinykv_keys::RoutingKey::of_encoded(b"r\0\0\0").into_bytes();
     let split = region(encoded.clone(), b"z".to_vec());
     let shown = |key_view| {
@@ -157,7 +157,7 @@ fn bounds_are_shown_as_the_asker_reads_them() {
 }
 
 #[test]
-fn a_context_left_out_is_meant_for_nobody() {
+fn a_missing_context_gives_the_default_target_and_key_space() {
     assert_eq!(target(None), Target::default());
     assert_eq!(space(None), Ok(Space::Plain));
 }

@@ -124,7 +124,7 @@ fn check_writes(failed: impl Fn() -> Failed, expected: Reaction) {
 }
 
 #[test]
-fn a_refusal_is_an_error_at_once() {
+fn a_refusal_fails_without_a_retry() {
     check_all(|| Refused::AnswerTooLong.into(), Reaction::Error);
 }
 

@@ -62,14 +62,14 @@ fn percent_below(boundary: &str, mut request: impl FnMut(&mut Random) -> u64) ->
 }
 
 #[test]
-fn even_load_is_cut_in_the_middle() {
+fn uniform_load_is_split_in_the_middle() {
     let boundary = chosen(|_, random| point(random.below(10_000))).expect("divided");
     let below = percent_below(&boundary, |random| random.below(10_000));
     assert!((40..=60).contains(&below), "{boundary}: {below} %");
 }
 
 #[test]
-fn load_by_zipf_is_cut_where_it_is_even() {
+fn zipfian_load_is_split_into_equally_busy_parts() {
     // Zipf's law with exponent 1 over 10,000 keys, by inverting the sum of 1/rank.
     let harmonic: Vec<f64> = (1..=10_000_u32)
         .scan(0.0, |sum, rank| {
@@ -109,7 +109,7 @@ fn a_hot_key_cannot_be_divided() {
 }
 
 #[test]
-fn inserts_at_the_end_move_on() {
+fn sequential_inserts_alone_do_not_cause_a_split() {
     assert_eq!(chosen(|number, _| point(number)), Err(NotDivided::Moves));
     let downwards = chosen(|number, _| point(REQUESTS - number));
     assert_eq!(downwards, Err(NotDivided::Moves));
@@ -123,7 +123,7 @@ fn inserts_at_the_end_move_on() {
 }
 
 #[test]
-fn scans_that_reach_over_every_boundary_stay_together() {
+fn scans_that_cross_every_boundary_prevent_a_split() {
     let long = chosen(|_, random| {
         let first = random.below(10);
         Span::range(&key(first), &key(990 + random.below(10)))
@@ -146,7 +146,7 @@ fn scans_that_reach_over_every_boundary_stay_together() {
 }
 
 #[test]
-fn few_requests_tell_nothing_and_borders_are_no_boundaries() {
+fn a_split_needs_enough_samples_and_a_key_inside_the_region() {
     let few = chosen_in(&Bounds::ALL, 99, |_, random| point(random.below(1_000)));
     assert_eq!(few, Err(NotDivided::TooFewSamples(99)));
     // All requests go to the first key of the region: there is nothing below it.
