@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_possible_once_all_know_it() {
+    fn a_version_is_possible_once_all_processes_support_it() {
         let state = with_stores(state());
         let mut readiness = Readiness::default();
         let (new, old) = (Knowledge::told(2, 0), Knowledge::told(0, 0));
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_came_meanwhile_keeps_the_version_as_it_is() {
+    fn a_newly_joined_process_blocks_a_version_raise() {
         let mut state = with_stores(state());
         let raise = |members: &[u64], stores: &[u64]| Command::RaiseClusterVersion {
             version: 2,

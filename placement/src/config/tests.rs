@@ -19,7 +19,7 @@ fn a_member_alone_founds_a_group_of_one() {
 }
 
 #[test]
-fn every_member_counts_the_same_whatever_the_order() {
+fn member_ids_do_not_depend_on_the_list_order() {
     let one = parse("b", "h:2", &["a=http://h:1", "b=http://h:2", "c=h:3"]).expect("good");
     let two = parse(
         "c",
@@ -35,7 +35,7 @@ fn every_member_counts_the_same_whatever_the_order() {
 }
 
 #[test]
-fn a_wrong_list_is_named() {
+fn an_invalid_initial_cluster_is_refused_with_the_reason() {
     let cases: [(&[&str], &str); 8] = [
         (&["a"], "`a` is not NAME=http://HOST:PORT"),
         (&["=http://h:1"], "is not NAME=http://HOST:PORT"),
@@ -76,7 +76,7 @@ fn an_offset_moves_the_port_and_does_not_wrap() {
 }
 
 #[test]
-fn others_are_told_an_address_that_they_can_reach() {
+fn the_advertised_address_is_never_a_wildcard() {
     let own = |flags: &[&str]| {
         let args = Args::parse_from(["p", "--data-dir", "d"].iter().chain(flags));
         args.own_address(args.addr).map_err(|it| it.to_string())

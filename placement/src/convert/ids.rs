@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_id_is_handed_on_once() {
+    fn a_split_assigns_each_id_exactly_once() {
         let ids = split_ids_to_proto(100..108, 2, 3);
         let flat: Vec<u64> = ids
             .iter()

@@ -158,7 +158,7 @@ fn at(keys: &[&'static [u8]]) -> Manual {
 }
 
 #[test]
-fn a_split_is_done_when_all_parts_are_there_in_whatever_order_they_come() {
+fn a_split_succeeds_once_all_parts_are_reported_in_any_order() {
     // The report brings them at once; or the left part is heard first; or the right one.
     for order in [[0, 1], [1, 0]] {
         let mut world = World::new();
@@ -204,7 +204,7 @@ fn a_split_is_done_when_all_parts_are_there_in_whatever_order_they_come() {
 }
 
 #[test]
-fn a_split_elsewhere_or_none_at_all_is_told() {
+fn a_split_operator_fails_on_a_different_split_key_or_a_timeout() {
     let mut world = World::new();
     let parent = world.region();
     world.hear(&parent, STORES[0], 5).expect("heard");
@@ -234,7 +234,7 @@ fn a_split_elsewhere_or_none_at_all_is_told() {
 }
 
 #[test]
-fn a_report_that_a_newer_route_overtook_brings_nothing_back() {
+fn a_late_heartbeat_does_not_restore_a_replaced_region() {
     let mut world = World::new();
     let parent = world.region();
     world.hear(&parent, STORES[0], 5).expect("heard");
@@ -258,7 +258,7 @@ fn a_report_that_a_newer_route_overtook_brings_nothing_back() {
 }
 
 #[test]
-fn a_transfer_by_hand_is_not_undone_within_seconds() {
+fn the_scheduler_skips_a_region_right_after_a_manual_transfer() {
     let mut world = World::new();
     world.pass(Duration::from_secs(5));
     let region = world.region();
@@ -291,7 +291,7 @@ fn a_transfer_by_hand_is_not_undone_within_seconds() {
 }
 
 #[test]
-fn what_is_cancelled_gets_no_further_order() {
+fn a_cancelled_operator_sends_no_more_orders() {
     let mut world = World::new();
     let region = world.region();
     world.hear(&region, STORES[0], 5).expect("heard");
@@ -314,7 +314,7 @@ fn what_is_cancelled_gets_no_further_order() {
 }
 
 #[test]
-fn the_memory_of_operators_is_bounded() {
+fn the_operator_history_is_bounded() {
     let mut world = World::new();
     let region = world.region();
     world.hear(&region, STORES[0], 5).expect("heard");

@@ -21,7 +21,7 @@ fn ms(ms: u64) -> Duration {
 }
 
 #[test]
-fn a_circle_in_one_report_is_a_deadlock_at_once() {
+fn a_cycle_within_one_report_is_detected_immediately() {
     let mut waits = LockWaits::default();
     let report = vec![wait(1, 2), wait(2, 3), wait(3, 1), wait(4, 1), wait(5, 9)];
     let found = waits.on_report(A, report, false, ms(0));
@@ -29,7 +29,7 @@ fn a_circle_in_one_report_is_a_deadlock_at_once() {
 }
 
 #[test]
-fn a_circle_over_two_stores_is_told_where_the_youngest_waits() {
+fn a_cross_store_cycle_is_reported_to_the_store_of_the_youngest_waiter() {
     let mut waits = LockWaits::default();
     let (old, young) = (vec![wait(1, 2)], vec![wait(2, 1)]);
     assert!(waits.on_report(A, old.clone(), false, ms(0)).is_empty());
@@ -44,7 +44,7 @@ fn a_circle_over_two_stores_is_told_where_the_youngest_waits() {
 }
 
 #[test]
-fn waits_that_were_never_there_together_are_no_deadlock() {
+fn waits_that_never_overlap_are_not_a_deadlock() {
     let mut waits = LockWaits::default();
     for round in 0..10 {
         let now = ms(round * 100);
@@ -58,7 +58,7 @@ fn waits_that_were_never_there_together_are_no_deadlock() {
 }
 
 #[test]
-fn a_store_that_says_nothing_more_is_forgotten() {
+fn the_waits_of_a_silent_store_expire() {
     let mut waits = LockWaits::default();
     waits.on_report(A, vec![wait(1, 2)], false, ms(0));
     waits.on_report(A, vec![wait(1, 2)], true, ms(100));
@@ -75,7 +75,7 @@ proptest! {
     /// Waits begin and end at random, and two stores report them. Whatever is called a deadlock was one at some
     /// moment, and one that stays is found.
     #[test]
-    fn deadlocks_are_real_and_found(
+    fn all_deadlocks_are_detected_without_false_positives(
         changes in prop::collection::vec((0..2_usize, 1..5_u64, 1..5_u64, any::<bool>()), 1..60),
     ) {
         let mut waits = LockWaits::default();

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_run_is_used_up_in_order() {
+fn reserved_ids_are_allocated_in_order() {
     let mut run = IdRun::default();
     assert_eq!(run.take(1), None);
     run.refill(1_000..1_010);
@@ -15,7 +15,7 @@ fn a_run_is_used_up_in_order() {
 }
 
 #[test]
-fn a_late_shorter_run_does_not_replace_a_longer_one() {
+fn a_shorter_id_range_does_not_replace_a_longer_one() {
     let mut run = IdRun::default();
     run.refill(2_000..3_000);
     run.refill(1_000..1_010);

@@ -41,7 +41,7 @@ fn step(state: &State, region: &Region, own: u64) -> Option<Step> {
 }
 
 #[test]
-fn a_member_comes_in_when_its_process_has_registered() {
+fn an_invited_member_is_added_after_it_registers() {
     let (mut state, mut region) = founded();
     assert_eq!(step(&state, &region, 1), None);
     apply(&mut state, Command::InviteMember(record(1_000, 0)));
@@ -66,7 +66,7 @@ fn a_member_comes_in_when_its_process_has_registered() {
 }
 
 #[test]
-fn who_leads_hands_over_before_it_leaves() {
+fn a_leader_transfers_leadership_before_its_removal() {
     let (mut state, mut region) = founded();
     apply(&mut state, Command::RemoveMember { member: PeerId(1) });
     assert_eq!(step(&state, &region, 1), Some(Step::HandOver));
@@ -80,7 +80,7 @@ fn who_leads_hands_over_before_it_leaves() {
 }
 
 #[test]
-fn the_only_voter_lets_its_successor_in_before_it_leaves() {
+fn the_only_voter_promotes_its_successor_before_leaving() {
     let (mut state, mut region) = founded();
     region.peers.truncate(1);
     for id in [2, 3] {
@@ -102,7 +102,7 @@ fn the_only_voter_lets_its_successor_in_before_it_leaves() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_by_name() {
+fn invalid_membership_changes_are_refused_with_the_reason() {
     let (mut state, _) = founded();
     let refused = |state: &mut State, command: Command| match apply(state, command) {
         Reply::Refused(refusal) => refusal.to_string(),
@@ -147,7 +147,7 @@ fn what_makes_no_sense_is_refused_by_name() {
 }
 
 #[test]
-fn who_leaves_is_refused_only_when_its_peer_is_gone() {
+fn a_removed_member_is_refused_only_after_its_peer_is_removed() {
     let (mut state, mut region) = founded();
     let check = |state: &State, region: &Region, record: &MemberRecord| {
         check_registration(state, region, None, record)
@@ -177,7 +177,7 @@ fn who_leaves_is_refused_only_when_its_peer_is_gone() {
 }
 
 #[test]
-fn a_member_is_needed_while_too_few_of_the_others_answer() {
+fn a_member_cannot_be_removed_if_the_quorum_needs_it() {
     let (_, region) = founded();
     let needed = |silent: &[(u64, u64)], behind: &[PeerId]| {
         let silent = silent.iter();

@@ -7,7 +7,7 @@ use crate::view::RegionView;
 const STORE: StoreId = StoreId(1);
 
 #[test]
-fn a_thousand_regions_keep_their_sum_and_their_hot_spot() {
+fn bands_preserve_the_total_load_and_the_hottest_region() {
     let (mut view, mut monitor) = (ClusterView::default(), Monitor::default());
     let latencies = [(100, 60), (200, 39), (9_000, 1)]
         .map(|(us, calls)| Bucket {
@@ -52,7 +52,7 @@ fn a_thousand_regions_keep_their_sum_and_their_hot_spot() {
 }
 
 #[test]
-fn the_forecast_of_a_disk_sees_through_compactions() {
+fn the_disk_forecast_ignores_compaction_noise() {
     for (bytes_per_sample, expected_hours) in [(0, None), (-1_000, None), (1_000, Some(10))] {
         let mut monitor = Monitor::default();
         for round in 0..2_000_i64 {

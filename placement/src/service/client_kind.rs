@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_stays_raw_once_it_has_asked_so() {
+    fn a_connection_stays_raw_after_its_first_raw_key() {
         let kinds = ClientKinds::default();
         let encoded = memcomparable::encode(b"k");
         assert_eq!(kinds.guess(connection(1), Some(&encoded)), KeyView::Encoded);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_and_stores_speak_for_themselves() {
+    fn metadata_or_a_store_header_selects_the_key_view() {
         let kinds = ClientKinds::default();
         let mut request = Request::new(());
         let store = pdpb::RequestHeader {
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_is_bounded() {
+    fn the_number_of_tracked_connections_is_bounded() {
         let kinds = ClientKinds::default();
         for address in 0..=u32::try_from(CONNECTIONS_MAX).expect("small") {
             let address = SocketAddr::from((address.to_be_bytes(), 1));

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_safe_point_rises_up_to_what_is_held() {
+    fn the_safe_point_does_not_pass_an_active_hold() {
         let (mut state, mut changes) = (State::default(), Vec::new());
         assert_eq!(safe_point(&state.raise_safe_point(50, 1, &mut changes)), 50);
         assert_eq!(safe_point(&state.raise_safe_point(40, 1, &mut changes)), 50);

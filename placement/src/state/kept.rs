@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_split_moves_to_an_edge_of_what_is_kept() {
+    fn a_split_key_moves_to_the_edge_of_a_kept_prefix() {
         for (start, end, key, expected) in [
             ("", "", "b", Ok("b")),
             ("", "", "a", Ok("a")),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_behind_the_last_prefix() {
+    fn a_prefix_of_only_ff_bytes_has_no_upper_bound() {
         assert_eq!(behind(b"a\xff"), Some(b"b".to_vec()));
         assert_eq!(behind(b"\xff\xff"), None);
     }

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn nothing_is_drawn_without_leadership() {
+fn only_the_leader_allocates_timestamps() {
     let mut oracle = Oracle::default();
     assert_eq!(oracle.draw(1, 5), Draw::NotServing);
     oracle.begin(3, 0, 10, Oracle::first_bound(0, 10));
@@ -15,7 +15,7 @@ fn nothing_is_drawn_without_leadership() {
 }
 
 #[test]
-fn the_largest_of_a_batch_is_returned_and_the_rest_lies_below_it_in_one_millisecond() {
+fn a_batch_fits_one_millisecond_and_returns_its_largest_timestamp() {
     let mut oracle = Oracle::default();
     oracle.begin(1, 0, 100, 3_100);
     let Draw::Drawn { last, .. } = oracle.draw(64, 100) else {
@@ -30,7 +30,7 @@ fn the_largest_of_a_batch_is_returned_and_the_rest_lies_below_it_in_one_millisec
 }
 
 #[test]
-fn a_clock_that_goes_back_is_not_followed() {
+fn timestamps_ignore_a_backward_clock_jump() {
     let mut oracle = Oracle::default();
     oracle.begin(1, 0, 500, 3_500);
     oracle.draw(1, 700);
@@ -41,7 +41,7 @@ fn a_clock_that_goes_back_is_not_followed() {
 }
 
 #[test]
-fn the_bound_is_never_reached() {
+fn timestamps_stay_below_the_persisted_bound() {
     let mut oracle = Oracle::default();
     oracle.begin(7, 0, 100, 1_200);
     assert_eq!(oracle.wanted_bound(1_200), None, "nobody has asked");

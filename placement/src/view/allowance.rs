@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_halved_while_a_store_is_slow_and_comes_back_step_by_step() {
+    fn the_addition_limit_halves_while_a_store_is_slow_and_recovers_gradually() {
         assert_eq!(
             allowed(&[0, 1, 9, 15, 19]),
             [8; 5],
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn it_follows_the_setting() {
+    fn the_addition_limit_scales_with_the_setting() {
         let mut allowance = Allowance::default();
         let mut settings = Settings::default();
         allowance.hear(50, Duration::from_secs(1));

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_steady_flow_is_known_after_some_time_and_forgotten_after_some() {
+    fn the_rate_converges_under_steady_load_and_decays_when_idle() {
         let mut flow = Flow::default();
         let mut now = SECOND;
         for _ in 0..30 {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn one_report_counts_by_its_length() {
+    fn a_report_is_weighted_by_its_interval() {
         let rate = |seconds| {
             let mut flow = Flow::default();
             flow.hear(counted(seconds * 4_000, seconds), SECOND);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_fades_after_a_grace() {
+    fn the_rate_decays_after_a_grace_period_without_reports() {
         let mut flow = Flow::default();
         flow.hear(counted(60_000, 30), SECOND);
         let after = |seconds| flow.at(SECOND + SECOND * seconds).read.bytes;

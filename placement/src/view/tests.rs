@@ -49,7 +49,7 @@ fn view() -> ClusterView {
 }
 
 #[test]
-fn silence_decides_the_state_of_a_store() {
+fn the_store_state_depends_on_the_time_since_the_last_heartbeat() {
     let settings = Settings::default();
     let mut view = view();
     let id = StoreId(1);
@@ -89,7 +89,7 @@ fn silence_decides_the_state_of_a_store() {
 }
 
 #[test]
-fn a_gap_makes_a_store_unsteady_again() {
+fn a_heartbeat_gap_makes_a_store_unsteady() {
     let settings = Settings::default();
     let mut view = view();
     let id = StoreId(1);
@@ -107,7 +107,7 @@ fn a_gap_makes_a_store_unsteady_again() {
 
 /// M8: a stale heartbeat never moves a leader back.
 #[test]
-fn an_earlier_term_is_refused() {
+fn a_heartbeat_from_an_earlier_term_is_refused() {
     let mut view = view();
     view.on_region_heartbeat(report(1, 5), SECOND)
         .expect("the first");
@@ -142,7 +142,7 @@ fn an_older_description_does_not_replace_a_newer_one() {
 }
 
 #[test]
-fn a_lost_stream_leaves_nobody_on_a_stale_leader() {
+fn a_lost_stream_clears_the_leaders_on_its_store() {
     let mut view = view();
     view.on_region_heartbeat(report(1, 5), SECOND)
         .expect("the first");
@@ -166,7 +166,7 @@ fn a_lost_stream_leaves_nobody_on_a_stale_leader() {
 
 /// A store that was killed looks idle: it leads nothing any more. Nothing may be given to it.
 #[test]
-fn a_lost_stream_makes_a_store_suspect_until_it_is_heard() {
+fn a_lost_stream_makes_a_store_suspect_until_its_next_heartbeat() {
     let settings = Settings::default();
     let id = StoreId(1);
     let mut view = view();
@@ -203,7 +203,7 @@ fn a_lost_stream_makes_a_store_suspect_until_it_is_heard() {
 }
 
 #[test]
-fn a_replaced_region_goes() {
+fn a_replaced_region_is_removed_from_the_view() {
     let mut view = view();
     let mut merged = region();
     merged.id = GroupId(2);
@@ -224,7 +224,7 @@ fn a_replaced_region_goes() {
 
 /// A store that died before this leadership of placement began.
 #[test]
-fn a_store_that_is_not_heard_again_is_disconnected_and_then_down() {
+fn a_silent_store_becomes_disconnected_and_then_down() {
     let settings = Settings::default();
     let mut view = view();
     let id = StoreId(3);
@@ -253,7 +253,7 @@ fn a_store_that_is_not_heard_again_is_disconnected_and_then_down() {
 }
 
 #[test]
-fn the_past_is_held_by_readers_of_any_store() {
+fn the_oldest_reader_of_any_store_holds_the_history() {
     let mut view = view();
     let from = |view: &ClusterView, seconds| view.read_from_ms(seconds * SECOND);
     assert_eq!(from(&view, 110), None, "the stores may have readers");

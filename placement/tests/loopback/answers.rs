@@ -11,7 +11,7 @@ use tonic::{Code, Request};
 use super::cluster::{Placement, directory, error};
 
 #[tokio::test]
-async fn members_name_their_leader_byte_for_byte() {
+async fn get_members_returns_the_leader_exactly_as_in_the_member_list() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let mut client = placement.client().await;
@@ -54,7 +54,7 @@ async fn another_clusters_id_is_a_failed_precondition() {
 }
 
 #[tokio::test]
-async fn only_one_store_founds_the_cluster() {
+async fn only_one_store_bootstraps_the_cluster() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let mut client = placement.client().await;
@@ -100,7 +100,7 @@ async fn only_one_store_founds_the_cluster() {
 }
 
 #[tokio::test]
-async fn a_store_that_is_not_who_it_was_is_refused_in_one_sentence() {
+async fn a_store_with_a_mismatched_identity_is_refused_with_the_reason() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (mut store, _) = placement.bootstrap().await;
@@ -143,7 +143,7 @@ async fn a_store_that_is_not_who_it_was_is_refused_in_one_sentence() {
 }
 
 #[tokio::test]
-async fn ids_are_runs_that_never_overlap() {
+async fn allocated_id_ranges_never_overlap() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let mut all = Vec::new();
@@ -158,7 +158,7 @@ async fn ids_are_runs_that_never_overlap() {
 }
 
 #[tokio::test]
-async fn each_asker_sees_bounds_it_can_read() {
+async fn each_client_gets_region_bounds_in_its_own_key_encoding() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (_, regions) = placement.bootstrap().await;
@@ -241,7 +241,7 @@ async fn each_asker_sees_bounds_it_can_read() {
 }
 
 #[tokio::test]
-async fn stores_and_settings_are_told() {
+async fn the_pd_api_serves_stores_and_the_cluster_config() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (mut store, _) = placement.bootstrap().await;
@@ -340,7 +340,7 @@ async fn the_default_keyspace_exists() {
 
 /// One port for both: HTTP/1.1 beside gRPC.
 #[tokio::test]
-async fn tools_find_their_page_on_the_same_port() {
+async fn http_pages_are_served_on_the_grpc_port() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     placement.bootstrap().await;

@@ -36,7 +36,7 @@ async fn assert_refused(store: &mut Store) {
 }
 
 #[tokio::test]
-async fn of_two_copies_of_a_store_the_one_let_in_first_goes_on() {
+async fn only_the_first_admitted_copy_of_a_store_is_accepted() {
     let data = directory();
     let mut placement = Placement::start(data.path()).await;
     let (store, _) = placement.bootstrap().await;
@@ -72,7 +72,7 @@ async fn of_two_copies_of_a_store_the_one_let_in_first_goes_on() {
 }
 
 #[tokio::test]
-async fn a_store_of_an_old_release_is_believed() {
+async fn a_store_of_an_old_release_is_admitted_without_a_start_history() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (store, _) = placement.bootstrap().await;
@@ -116,7 +116,7 @@ async fn come_back(group: &mut Processes, member: usize) {
 }
 
 #[tokio::test]
-async fn of_two_copies_of_a_member_the_one_let_in_first_goes_on() {
+async fn only_the_first_admitted_copy_of_a_member_keeps_running() {
     let mut group = Processes::start().await;
     let (member, spare) = copied(&mut group).await;
     come_back(&mut group, member).await;
@@ -131,7 +131,7 @@ async fn of_two_copies_of_a_member_the_one_let_in_first_goes_on() {
 }
 
 #[tokio::test]
-async fn a_member_ends_when_a_later_copy_of_its_directory_is_let_in() {
+async fn a_member_exits_when_a_later_copy_of_its_directory_is_admitted() {
     let mut group = Processes::start().await;
     let leader = group.leader().await;
     let member = (leader + 1) % 3;

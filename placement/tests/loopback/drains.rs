@@ -76,7 +76,7 @@ async fn stores(placement: &Placement, count: usize) -> Vec<Store> {
 }
 
 #[tokio::test]
-async fn a_store_with_nothing_on_it_leaves_is_forgotten_and_never_returns() {
+async fn an_empty_store_is_drained_and_forgotten_and_cannot_rejoin() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let mut stores = stores(&placement, 4).await;
@@ -113,7 +113,7 @@ async fn a_store_with_nothing_on_it_leaves_is_forgotten_and_never_returns() {
 }
 
 #[tokio::test]
-async fn a_drain_tells_what_blocks_it_and_is_cancelled_or_refused() {
+async fn a_drain_reports_its_blockers_and_can_be_cancelled_or_refused() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (first, regions) = placement.bootstrap().await;
@@ -143,7 +143,7 @@ async fn a_drain_tells_what_blocks_it_and_is_cancelled_or_refused() {
 }
 
 #[tokio::test]
-async fn a_store_is_kept_from_leading_until_that_is_ended() {
+async fn a_leader_eviction_lasts_until_it_is_cancelled() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let stores = stores(&placement, 2).await;
@@ -169,7 +169,7 @@ async fn a_store_is_kept_from_leading_until_that_is_ended() {
 }
 
 #[tokio::test]
-async fn settings_are_shown_changed_and_refused_in_one_sentence() {
+async fn settings_are_listed_changed_validated_and_persisted() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let mut hand = Hand::new(&placement).await;

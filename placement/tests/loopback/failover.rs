@@ -149,7 +149,7 @@ async fn found(group: &Processes, leader: usize) -> (Store, Vec<metapb::Region>)
 }
 
 #[tokio::test]
-async fn leaders_killed_under_load_lose_and_repeat_nothing() {
+async fn failover_under_load_loses_no_state_and_repeats_no_id_or_timestamp() {
     let mut group = Processes::start().await;
     let mut leader = group.leader().await;
     let (mut store, regions) = found(&group, leader).await;
@@ -201,7 +201,7 @@ async fn leaders_killed_under_load_lose_and_repeat_nothing() {
 /// A member that becomes leader again continues above the ids that others allocated in the
 /// meantime, and discards its old range.
 #[tokio::test]
-async fn ids_rise_from_leader_to_leader() {
+async fn ids_increase_across_leader_changes() {
     let mut group = Processes::start().await;
     let mut largest = 0;
     // The fourth leader of three members has led before.

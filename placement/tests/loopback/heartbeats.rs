@@ -216,7 +216,7 @@ impl Obedient {
 }
 
 #[tokio::test]
-async fn six_regions_come_to_three_replicas_and_even_leaders() {
+async fn six_regions_converge_to_three_replicas_and_balanced_leaders() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (first, regions) = placement.bootstrap().await;

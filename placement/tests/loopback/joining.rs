@@ -256,7 +256,7 @@ async fn all_members_are_replaced_one_by_one() {
 /// While a member is away one comes whom it never met, and all that it met go. The two alone are a
 /// majority, so they find each other.
 #[tokio::test]
-async fn a_member_that_slept_through_it_all_is_told_by_whoever_it_never_met() {
+async fn a_restarted_member_catches_up_from_a_member_added_while_it_was_down() {
     let mut group = Group::start().await;
     group.join("b", "a").await;
     group.until_voting(&["a", "b"]).await;
@@ -278,7 +278,7 @@ async fn a_member_that_slept_through_it_all_is_told_by_whoever_it_never_met() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused_in_a_sentence() {
+async fn invalid_membership_changes_are_refused_with_the_reason() {
     let mut group = Group::start().await;
     let own = group.id_of("a").await;
     let said = group.refusal(Change::Remove(own)).await;

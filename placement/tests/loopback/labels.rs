@@ -24,7 +24,7 @@ impl Hand {
 }
 
 #[tokio::test]
-async fn labels_are_set_looked_at_and_refused_and_last() {
+async fn labels_are_set_listed_validated_and_persisted() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (store, _) = placement.bootstrap().await;

@@ -9,7 +9,7 @@ use tonic::Code;
 use crate::cluster::{Placement, directory, error};
 
 #[tokio::test]
-async fn a_query_finds_what_single_look_ups_find() {
+async fn a_batch_query_matches_single_lookups() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let mut client = placement.client().await;
@@ -87,7 +87,7 @@ async fn a_query_finds_what_single_look_ups_find() {
 }
 
 #[tokio::test]
-async fn ranges_are_scanned_together_and_each_region_is_told_once() {
+async fn a_batch_scan_returns_each_region_once() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     placement.bootstrap().await;

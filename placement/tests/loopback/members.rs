@@ -16,7 +16,7 @@ pub(crate) fn free_addresses(count: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn nothing_repeats_when_the_leader_changes() {
+async fn ids_stay_unique_across_leader_changes() {
     let addresses = free_addresses(3);
     let directories = [directory(), directory(), directory()];
     let names = ["a", "b", "c"];

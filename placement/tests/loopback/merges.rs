@@ -41,7 +41,7 @@ fn changed(region: &metapb::Region, changes: u64, conf_changes: u64) -> metapb::
 }
 
 #[tokio::test]
-async fn a_merge_by_hand_is_ordered_and_the_source_is_gone_for_good() {
+async fn a_manual_merge_permanently_removes_the_source_region() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (_store, parts, mut link) = three_parts(&placement).await;
@@ -100,7 +100,7 @@ async fn a_merge_by_hand_is_ordered_and_the_source_is_gone_for_good() {
 }
 
 #[tokio::test]
-async fn merges_that_do_not_fit_are_refused_in_one_sentence() {
+async fn invalid_merges_are_refused_with_the_reason() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (mut store, parts, mut link) = three_parts(&placement).await;
@@ -131,7 +131,7 @@ async fn merges_that_do_not_fit_are_refused_in_one_sentence() {
 }
 
 #[tokio::test]
-async fn small_neighbours_are_merged_once_they_were_not_cut_for_long() {
+async fn small_neighbours_are_merged_after_the_split_merge_interval() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (_store, parts, mut link) = three_parts(&placement).await;

@@ -6,7 +6,7 @@ use super::cluster::{Placement, directory, error};
 use super::timestamps::draw;
 
 #[tokio::test]
-async fn a_restart_keeps_everything() {
+async fn the_cluster_state_survives_a_restart() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (store, regions) = placement.bootstrap().await;

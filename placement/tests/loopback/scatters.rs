@@ -19,7 +19,7 @@ impl Hand {
 }
 
 #[tokio::test]
-async fn regions_are_scattered_looked_at_and_refused() {
+async fn a_scatter_reports_progress_and_refuses_unknown_regions() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (_store, regions) = placement.bootstrap().await;

@@ -124,7 +124,7 @@ async fn a_split_gets_fresh_ids_and_all_its_parts_are_shown_at_once() {
 }
 
 #[tokio::test]
-async fn splits_that_do_not_fit_are_refused_in_one_sentence() {
+async fn invalid_splits_are_refused_with_the_reason() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (store, regions) = placement.bootstrap().await;
@@ -230,7 +230,7 @@ pub(crate) fn at_keys(keys: &[&'static [u8]]) -> Action {
 }
 
 #[tokio::test]
-async fn a_split_by_hand_is_ordered_carried_out_and_told() {
+async fn a_manual_split_is_executed_and_its_outcome_reported() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (mut store, regions) = placement.bootstrap().await;
@@ -296,7 +296,7 @@ async fn a_split_by_hand_is_ordered_carried_out_and_told() {
 }
 
 #[tokio::test]
-async fn a_kept_prefix_is_not_parted() {
+async fn a_split_never_divides_a_kept_prefix() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (mut store, regions) = placement.bootstrap().await;
@@ -341,7 +341,7 @@ async fn a_kept_prefix_is_not_parted() {
 }
 
 #[tokio::test]
-async fn requests_that_do_not_fit_are_refused_in_one_sentence() {
+async fn invalid_operator_requests_are_refused_with_the_reason() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (mut store, regions) = placement.bootstrap().await;

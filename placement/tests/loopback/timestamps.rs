@@ -55,7 +55,7 @@ async fn batches_follow_each_other_without_overlap() {
 }
 
 #[tokio::test]
-async fn streams_side_by_side_never_get_the_same() {
+async fn concurrent_streams_never_get_the_same_timestamp() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let counts = [3; 200];
@@ -73,7 +73,7 @@ async fn streams_side_by_side_never_get_the_same() {
 }
 
 #[tokio::test]
-async fn a_batch_of_nothing_is_refused() {
+async fn an_empty_or_oversized_batch_is_refused() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     for count in [0, 262_145] {

@@ -47,7 +47,7 @@ async fn a_new_cluster_is_at_the_newest_version_and_stays_there() {
 }
 
 #[tokio::test]
-async fn a_store_of_an_older_release_is_refused_and_told_why() {
+async fn a_store_of_an_older_release_is_refused_with_the_reason() {
     let data = directory();
     let placement = Placement::start(data.path()).await;
     let (mut store, _) = placement.bootstrap().await;

@@ -42,7 +42,7 @@ impl World {
 }
 
 #[test]
-fn a_store_is_gone_when_nothing_was_on_it_for_a_while() {
+fn a_drain_completes_after_the_store_stays_empty() {
     let mut world = leaving();
     world.hold(true);
     assert_eq!(world.gone(), []);
@@ -72,7 +72,7 @@ fn a_store_is_gone_when_nothing_was_on_it_for_a_while() {
 }
 
 #[test]
-fn a_store_that_stays_after_all_is_never_gone() {
+fn a_cancelled_drain_never_completes() {
     let mut world = leaving();
     assert_eq!(world.gone(), []);
     let life = StoreLife::Serving;

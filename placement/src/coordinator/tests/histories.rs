@@ -143,7 +143,7 @@ impl Play {
 
 proptest! {
     #[test]
-    fn the_view_comes_to_show_what_the_routes_say(events in prop::collection::vec(event(), 1..60)) {
+    fn the_view_converges_to_the_routes(events in prop::collection::vec(event(), 1..60)) {
         let mut play = Play::new();
         for event in &events {
             play.step(event);

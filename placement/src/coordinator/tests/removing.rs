@@ -27,7 +27,7 @@ fn rules_after_removal(role: PeerRole) -> Vec<Rule> {
 }
 
 #[test]
-fn only_what_was_whole_lacks_a_voter_on_purpose() {
+fn a_manual_removal_delays_repair_only_if_the_region_had_all_voters() {
     assert_eq!(rules_after_removal(PeerRole::Voter), []);
     assert_eq!(
         rules_after_removal(PeerRole::Learner),

@@ -41,7 +41,7 @@ impl World {
 }
 
 #[test]
-fn a_request_ends_when_nothing_is_left_to_be_made_even() {
+fn a_scatter_ends_when_its_regions_are_balanced() {
     let mut world = four_stores();
     let ids = [GroupId(1_003)];
     world.coordinator.scatter(Some(&ids)).expect("known");
@@ -52,7 +52,7 @@ fn a_request_ends_when_nothing_is_left_to_be_made_even() {
 }
 
 #[test]
-fn nothing_is_begun_if_one_of_the_regions_is_not_known() {
+fn a_scatter_with_an_unknown_region_is_refused() {
     let mut world = four_stores();
     let ids = [GroupId(1_003), GroupId(77)];
     let refused = world.coordinator.scatter(Some(&ids)).expect_err("no such");
@@ -64,7 +64,7 @@ fn nothing_is_begun_if_one_of_the_regions_is_not_known() {
 }
 
 #[test]
-fn a_region_that_is_not_well_is_waited_for() {
+fn a_scatter_waits_for_an_unhealthy_region() {
     let mut world = four_stores();
     world.coordinator.scatter(None).expect("all");
     world.coordinator.on_stream_ended(StoreId(1_000));
@@ -79,7 +79,7 @@ fn a_region_that_is_not_well_is_waited_for() {
 }
 
 #[test]
-fn a_region_rests_after_its_share_of_operators() {
+fn a_scatter_ends_when_the_operator_budget_is_spent() {
     let mut world = four_stores();
     world.coordinator.scatter(None).expect("all");
     for share in 0..SCATTERS_MAX {

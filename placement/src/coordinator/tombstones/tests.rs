@@ -77,14 +77,14 @@ fn epoch(conf_ver: u64) -> RegionEpoch {
 }
 
 #[test]
-fn a_tombstone_goes_when_all_stores_have_agreed_for_a_while() {
+fn a_tombstone_is_collected_after_all_stores_report_the_expected_peers() {
     let mut world = World::new();
     assert!(!world.pass(5, &[1, 2, 3]), "a message may be under way");
     assert!(world.pass(3, &[1, 2, 3]));
 }
 
 #[test]
-fn a_member_is_never_forgotten() {
+fn the_tombstone_of_a_current_member_is_never_collected() {
     let mut world = World::new();
     let region = &mut world
         .view
@@ -104,7 +104,7 @@ fn a_member_is_never_forgotten() {
 }
 
 #[test]
-fn who_could_call_the_dead_keeps_the_tombstone() {
+fn a_silent_or_stale_store_blocks_tombstone_collection() {
     let mut world = World::new();
     assert!(!world.pass(30, &[1, 3]), "store 2 is silent");
     for _ in 0..20 {
@@ -126,7 +126,7 @@ fn who_could_call_the_dead_keeps_the_tombstone() {
 }
 
 #[test]
-fn a_store_that_has_left_is_not_waited_for() {
+fn a_removed_store_does_not_block_tombstone_collection() {
     let mut world = World::new();
     world.view.regions.clear();
     let left = world.view.stores.get_mut(&StoreId(2)).expect("there");
@@ -142,7 +142,7 @@ fn a_store_that_has_left_is_not_waited_for() {
 }
 
 #[test]
-fn every_change_of_a_region_begins_the_wait_anew() {
+fn a_region_change_restarts_the_collection_delay() {
     let mut world = World::new();
     assert!(!world.pass(5, &[1, 2, 3]));
     let now = world.now;
@@ -152,7 +152,7 @@ fn every_change_of_a_region_begins_the_wait_anew() {
 }
 
 #[test]
-fn nothing_is_asked_where_nobody_keeps_tombstones() {
+fn peer_reports_are_requested_only_if_a_store_has_tombstones() {
     let mut world = World::new();
     let remains = Remains::default();
     let store = StoreId(1);

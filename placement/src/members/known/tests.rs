@@ -5,7 +5,7 @@ use tinykv_env::OsEnv;
 use super::*;
 
 #[test]
-fn what_is_remembered_survives_a_restart() {
+fn incarnations_and_participation_survive_a_restart() {
     let dir = tempfile::tempdir().expect("a directory");
     let open = || KnownMembers::open(OsEnv::shared(), dir.path()).expect("it opens");
     let first = open();
@@ -41,7 +41,7 @@ fn a_damaged_or_newer_file_is_refused() {
 }
 
 #[test]
-fn the_newest_word_about_a_member_holds_until_the_end_of_the_process() {
+fn the_latest_address_of_a_member_is_kept_only_in_memory() {
     let dir = tempfile::tempdir().expect("a directory");
     let open = || KnownMembers::open(OsEnv::shared(), dir.path()).expect("it opens");
     let known = open();

@@ -48,7 +48,7 @@ fn settle(world: &mut World) -> usize {
 }
 
 #[test]
-fn a_new_store_gets_its_share_and_then_it_rests() {
+fn balancing_fills_a_new_store_and_then_stops() {
     let mut world = World::new(4, 3);
     regions(&mut world, 1, 8, &[1, 2, 3]);
     assert_eq!(moves(&world).len(), 4, "so many at once");
@@ -65,7 +65,7 @@ fn a_new_store_gets_its_share_and_then_it_rests() {
 }
 
 #[test]
-fn a_difference_of_two_is_left_alone() {
+fn a_difference_of_two_regions_is_tolerated() {
     let mut world = World::new(2, 1);
     regions(&mut world, 1, 3, &[1]);
     regions(&mut world, 4, 1, &[2]);
@@ -76,7 +76,7 @@ fn a_difference_of_two_is_left_alone() {
 }
 
 #[test]
-fn with_many_regions_the_tolerance_is_a_share() {
+fn the_tolerance_grows_with_the_region_count() {
     let mut world = World::new(2, 1);
     regions(&mut world, 1, 102, &[1]);
     regions(&mut world, 1_000, 97, &[2]);
@@ -85,7 +85,7 @@ fn with_many_regions_the_tolerance_is_a_share() {
 }
 
 #[test]
-fn rather_a_peer_that_does_not_lead_goes() {
+fn balancing_prefers_to_move_followers() {
     let mut world = World::new(3, 2);
     world.region(1, &[1, 2]);
     world.region(2, &[1, 2]);
@@ -104,7 +104,7 @@ fn rather_a_peer_that_does_not_lead_goes() {
 }
 
 #[test]
-fn nothing_moves_that_is_not_well_or_while_something_is_repaired() {
+fn balancing_waits_for_repairs_and_for_healthy_stores_and_regions() {
     let edits: [fn(&mut World); 10] = [
         |world| world.silent_for(4, 6),
         |world| world.view.on_stream_ended(StoreId(4)),
@@ -140,7 +140,7 @@ fn nothing_moves_that_is_not_well_or_while_something_is_repaired() {
 }
 
 #[test]
-fn what_is_under_way_counts() {
+fn balancing_accounts_for_running_operators() {
     let mut world = World::new(2, 1);
     regions(&mut world, 1, 5, &[1]);
     world.admit();

@@ -20,7 +20,7 @@ fn a_damaged_voter_is_replaced_elsewhere() {
 /// new id. The store's report on the old peer does not immediately apply to the new one. If the
 /// reports continue, the new peer counts as damaged too (`sim --seed 88029`).
 #[test]
-fn a_damaged_voter_makes_room_where_there_is_no_other_store() {
+fn a_damaged_voter_is_rebuilt_in_place_without_a_spare_store() {
     let mut world = World::new(3, 3);
     world.region(1, &[1, 2, 3]);
     world.damage(3, [1]);
@@ -36,7 +36,7 @@ fn a_damaged_voter_makes_room_where_there_is_no_other_store() {
 }
 
 #[test]
-fn no_room_is_made_while_a_store_has_some_or_the_rest_is_not_well() {
+fn a_damaged_voter_stays_if_the_spare_store_is_busy_or_peers_are_unhealthy() {
     let worlds: [fn(&mut World); 4] = [
         // The fourth store takes no more for the moment.
         |world| world.stats(4, |stats| stats.is_busy = true),
@@ -66,7 +66,7 @@ fn no_room_is_made_while_a_store_has_some_or_the_rest_is_not_well() {
 }
 
 #[test]
-fn a_damaged_learner_goes_and_is_not_promoted() {
+fn a_damaged_learner_is_removed_instead_of_promoted() {
     let mut world = World::new(3, 3);
     world.region(1, &[1, 2]);
     world.learner(1, 3);
@@ -107,7 +107,7 @@ fn an_operator_does_not_wait_for_a_damaged_peer() {
 /// A region too small to have a middle is never split, and the order is repeated until the
 /// operator's time is up; a peer that was damaged meanwhile need not wait for that.
 #[test]
-fn a_split_does_not_keep_a_damaged_peer_in_its_place() {
+fn a_split_does_not_delay_replacing_a_damaged_peer() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3]);
     let request = Manual::Split { keys: Vec::new() };

@@ -7,7 +7,7 @@ fn look(world: &World, store: u64) -> Remaining {
 }
 
 #[test]
-fn a_drain_counts_what_is_there_and_what_is_on_its_way() {
+fn a_drain_counts_remaining_and_moving_peers() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3]);
     world.region(2, &[2, 1, 3]);
@@ -22,7 +22,7 @@ fn a_drain_counts_what_is_there_and_what_is_on_its_way() {
 }
 
 #[test]
-fn what_blocks_a_drain_is_said_in_sentences() {
+fn a_blocked_drain_reports_its_reasons() {
     let mut world = World::new(4, 3);
     for id in 1..=3 {
         world.region(id, &[1, 2, 3]);
@@ -44,7 +44,7 @@ fn what_blocks_a_drain_is_said_in_sentences() {
 }
 
 #[test]
-fn a_peer_too_many_that_is_needed_blocks_a_drain() {
+fn a_surplus_voter_needed_for_quorum_blocks_a_drain() {
     let mut world = World::new(4, 3);
     world.region(1, &[2, 1, 3, 4]);
     world.join(1, StoreLife::Leaving);
@@ -62,7 +62,7 @@ fn a_peer_too_many_that_is_needed_blocks_a_drain() {
 }
 
 #[test]
-fn a_store_that_leaves_and_is_silent_is_not_waited_for() {
+fn a_drain_proceeds_while_its_store_is_silent() {
     let mut world = World::new(4, 3);
     world.region(1, &[2, 1, 3]);
     world.join(1, StoreLife::Leaving);
@@ -75,7 +75,7 @@ fn a_store_that_leaves_and_is_silent_is_not_waited_for() {
 }
 
 #[test]
-fn nothing_comes_to_a_store_that_leaves() {
+fn a_draining_store_gets_no_new_peers() {
     let mut world = World::new(4, 3);
     world.region(1, &[2, 3]);
     world.region(2, &[2, 3, 4]);
@@ -95,7 +95,7 @@ fn nothing_comes_to_a_store_that_leaves() {
 }
 
 #[test]
-fn whoever_waits_for_its_turn_is_not_blocked() {
+fn a_move_queued_by_the_addition_limit_is_not_reported_as_blocked() {
     let mut world = World::new(4, 3);
     world.settings.additions_per_store_max = 1;
     for id in 1..=2 {

@@ -74,14 +74,14 @@ fn a_replica_is_added_caught_up_and_promoted() {
 }
 
 #[test]
-fn steps_that_others_have_done_are_passed_over() {
+fn an_operator_skips_completed_steps() {
     let mut world = adding();
     new_peer(&mut world, PeerRole::Voter, false);
     assert_eq!(step(&mut world, NOW), "success");
 }
 
 #[test]
-fn orders_follow_the_leader() {
+fn orders_are_sent_to_the_current_leader() {
     let mut world = adding();
     world.report(1, 2, |_| ());
     assert_eq!(
@@ -94,7 +94,7 @@ fn orders_follow_the_leader() {
 }
 
 #[test]
-fn a_step_has_its_time() {
+fn the_step_timeout_grows_with_the_region_size() {
     let mut world = adding();
     assert_eq!(
         step(&mut world, NOW + Duration::from_secs(60)),
@@ -111,7 +111,7 @@ fn a_step_has_its_time() {
 }
 
 #[test]
-fn the_time_of_a_step_begins_when_the_one_before_is_done() {
+fn the_step_timeout_starts_when_the_previous_step_ends() {
     let mut world = adding();
     new_peer(&mut world, PeerRole::Learner, false);
     assert_eq!(
@@ -126,7 +126,7 @@ fn the_time_of_a_step_begins_when_the_one_before_is_done() {
 }
 
 #[test]
-fn what_does_not_fit_any_more_ends_it() {
+fn a_conflicting_region_change_cancels_the_operator() {
     let mut other_peer = adding();
     other_peer.learner(1, 3);
     assert_eq!(step(&mut other_peer, NOW), "cancelled");
@@ -141,14 +141,14 @@ fn what_does_not_fit_any_more_ends_it() {
 }
 
 #[test]
-fn a_split_meanwhile_does_not_disturb_the_rest() {
+fn a_concurrent_split_does_not_cancel_a_replica_addition() {
     let mut world = adding();
     world.known(1).region.epoch.version += 1;
     assert_eq!(step(&mut world, NOW), "add learner 10001 on 3");
 }
 
 #[test]
-fn a_decision_for_an_older_epoch_becomes_no_operator() {
+fn a_decision_for_an_older_epoch_starts_no_operator() {
     let mut world = World::new(3, 3);
     world.region(1, &[1, 2]);
     let decision = world.plan().remove(0);
@@ -178,7 +178,7 @@ fn a_leader_is_transferred_only_to_a_healthy_voter() {
 }
 
 #[test]
-fn a_leader_too_many_goes_in_two_steps() {
+fn a_surplus_leader_transfers_leadership_and_is_then_removed() {
     let mut world = World::new(2, 1);
     world.region(1, &[1, 2]);
     world.join(1, StoreLife::Leaving);
@@ -196,7 +196,7 @@ fn a_leader_too_many_goes_in_two_steps() {
 /// If the peer to be removed was elected in the meantime, leadership first moves to a healthy
 /// voter.
 #[test]
-fn a_leader_that_is_to_go_hands_over_even_if_it_led_only_later() {
+fn a_peer_elected_during_its_removal_transfers_leadership_first() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3, 4]);
     world.admit();
@@ -211,7 +211,7 @@ fn a_leader_that_is_to_go_hands_over_even_if_it_led_only_later() {
 }
 
 #[test]
-fn a_learner_has_time_as_long_as_its_store_receives_snapshots() {
+fn snapshot_progress_extends_the_learner_timeout() {
     let mut world = adding();
     let store = world.view.stores.get_mut(&StoreId(3)).expect("known");
     store.transferred_at = NOW + Duration::from_secs(50);

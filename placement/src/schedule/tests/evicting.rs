@@ -13,7 +13,7 @@ fn evictions(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn leaders_leave_an_evicted_store_for_those_that_lead_the_fewest() {
+fn evicted_leaders_move_to_the_stores_with_the_fewest_leaders() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3]);
     world.region(2, &[1, 2, 3]);
@@ -36,7 +36,7 @@ fn leaders_leave_an_evicted_store_for_those_that_lead_the_fewest() {
 }
 
 #[test]
-fn so_many_leaders_leave_at_once_and_repairs_come_first() {
+fn evictions_obey_the_transfer_limit_and_yield_to_repairs() {
     let mut world = World::new(4, 3);
     world.settings.transfers_max = 2;
     world.region(1, &[1, 2]);
@@ -52,7 +52,7 @@ fn so_many_leaders_leave_at_once_and_repairs_come_first() {
 }
 
 #[test]
-fn balance_brings_no_leader_back() {
+fn no_leader_is_transferred_to_an_evicted_store() {
     let mut world = World::new(3, 3);
     for id in 1..=6 {
         world.region(id, &[2, 1, 3]);
@@ -74,7 +74,7 @@ fn balance_brings_no_leader_back() {
 }
 
 #[test]
-fn what_keeps_leaders_is_said_in_sentences() {
+fn a_blocked_eviction_reports_its_reasons() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3]);
     world.region(2, &[1, 2, 4]);
@@ -103,7 +103,7 @@ fn what_keeps_leaders_is_said_in_sentences() {
 }
 
 #[test]
-fn leaders_leave_a_store_without_space_for_those_that_have_some() {
+fn leaders_move_from_a_full_store_to_stores_with_space() {
     let mut world = World::new(3, 3);
     world.region(1, &[1, 2, 3]);
     world.region(2, &[3, 1, 2]);

@@ -67,7 +67,7 @@ fn a_move_is_one_joint_change() {
 }
 
 #[test]
-fn a_leader_that_moves_hands_over_first() {
+fn a_moving_leader_transfers_leadership_first() {
     let mut world = moving(3);
     assert_eq!(step(&mut world, NOW), "add learner 10001 on 4");
     roles(&mut world, 3, Some(Voter), Some(Learner));
@@ -95,7 +95,7 @@ fn the_only_voter_is_exchanged_while_it_leads() {
 }
 
 #[test]
-fn a_learner_that_is_not_caught_up_is_waited_for() {
+fn an_exchange_waits_for_the_learner_to_catch_up() {
     let mut world = moving(1);
     roles(&mut world, 1, Some(Voter), Some(Learner));
     assert_eq!(step(&mut world, NOW), "joint: 10001 for 103");
@@ -107,7 +107,7 @@ fn a_learner_that_is_not_caught_up_is_waited_for() {
 
 /// M10: asked when the order is sent, with what is known then.
 #[test]
-fn nothing_is_exchanged_when_the_rest_is_not_well() {
+fn an_exchange_is_cancelled_without_a_healthy_majority() {
     let mut world = moving(1);
     roles(&mut world, 1, Some(Voter), Some(Learner));
     world.silent_for(2, 60);
@@ -121,7 +121,7 @@ fn nothing_is_exchanged_when_the_rest_is_not_well() {
 }
 
 #[test]
-fn what_others_did_meanwhile_is_passed_over() {
+fn an_exchange_adapts_to_concurrent_membership_changes() {
     let mut world = moving(1);
     roles(&mut world, 1, Some(Learner), Some(Learner));
     let mut gone = moving(1);
@@ -146,7 +146,7 @@ fn what_others_did_meanwhile_is_passed_over() {
 /// The operator is gone in the middle: nothing touches the region before its leader has left the
 /// joint state; what is too much goes.
 #[test]
-fn without_its_operator_a_change_is_finished_by_the_leader_and_tidied_up() {
+fn an_exchange_that_loses_its_operator_is_finished_or_rolled_back() {
     let mut early = moving(1);
     roles(&mut early, 1, Some(Voter), Some(Learner));
     early.view.operators = Operators::default();
@@ -160,7 +160,7 @@ fn without_its_operator_a_change_is_finished_by_the_leader_and_tidied_up() {
 }
 
 #[test]
-fn a_region_in_a_joint_state_takes_no_requests() {
+fn a_region_in_a_joint_state_refuses_manual_operators() {
     let mut world = moving(1);
     roles(&mut world, 1, Some(LeavingVoter), Some(IncomingVoter));
     world.view.operators = Operators::default();

@@ -26,7 +26,7 @@ fn lag(world: &mut World, id: u64) {
 }
 
 #[test]
-fn a_passing_lag_or_election_does_not_change_a_forecast() {
+fn a_transient_lag_or_election_does_not_change_a_forecast() {
     assert_eq!(moves(|_, _| ()), 14);
     assert_eq!(moves(lag), 14);
     assert_eq!(moves(|world, id| world.known(id).leader = None), 14);

@@ -36,7 +36,7 @@ fn hot(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn leaders_of_what_is_read_go_to_stores_with_less_load() {
+fn leaders_of_read_hot_regions_move_to_less_loaded_stores() {
     let mut world = spread(3);
     assert_eq!(world.planned(), [""; 0], "nothing is hot, all is even");
     heat(&mut world, 1, 2_000, 0);
@@ -65,7 +65,7 @@ fn leaders_of_what_is_read_go_to_stores_with_less_load() {
 }
 
 #[test]
-fn what_was_moved_is_not_taken_back() {
+fn a_moved_hot_leader_is_not_moved_back() {
     let mut world = spread(3);
     heat(&mut world, 1, 2_000, 0);
     heat(&mut world, 4, 1_700, 0);
@@ -81,7 +81,7 @@ fn what_was_moved_is_not_taken_back() {
 }
 
 #[test]
-fn a_region_that_is_hot_alone_or_like_all_others_stays() {
+fn a_single_hot_region_or_a_uniform_load_causes_no_move() {
     let mut alone = spread(3);
     heat(&mut alone, 1, 50_000, 0);
     assert_eq!(hot(&alone), [""; 0], "elsewhere it would be as hot");
@@ -104,7 +104,7 @@ fn a_region_that_is_hot_alone_or_like_all_others_stays() {
 }
 
 #[test]
-fn peers_of_what_is_written_go_to_stores_with_less_load() {
+fn peers_of_write_hot_regions_move_to_less_loaded_stores() {
     let mut world = spread(4);
     world.settings.additions_per_store_max = 2;
     for id in [1, 2, 3] {
@@ -122,7 +122,7 @@ fn peers_of_what_is_written_go_to_stores_with_less_load() {
 }
 
 #[test]
-fn hot_regions_are_left_out_where_regions_are_counted_and_merged() {
+fn leader_balancing_and_merging_skip_hot_regions() {
     let mut world = World::new(3, 3);
     for id in 1..=4 {
         world.region(id, &[1, 2, 3]);

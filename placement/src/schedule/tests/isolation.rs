@@ -23,7 +23,7 @@ fn world(places: &[&str], wanted: u32) -> World {
 }
 
 #[test]
-fn a_new_replica_goes_as_far_away_as_it_can() {
+fn a_new_replica_is_placed_on_the_most_isolated_store() {
     let mut world = world(&["a/1", "a/1", "a/2", "b/3"], 2);
     world.region(1, &[1]);
     world.region(2, &[4, 1]);
@@ -44,7 +44,7 @@ fn a_new_replica_goes_as_far_away_as_it_can() {
 }
 
 #[test]
-fn what_is_not_labelled_is_the_same_place() {
+fn unlabelled_stores_count_as_colocated() {
     let mut world = world(&["a", "", "b", ""], 2);
     world.region(1, &[1]);
     assert_eq!(world.repairs(), ["1: add on 3 (missing-replica)"]);
@@ -53,7 +53,7 @@ fn what_is_not_labelled_is_the_same_place() {
 }
 
 #[test]
-fn a_replica_that_leaves_is_not_in_the_way_of_its_successor() {
+fn isolation_ignores_the_replica_being_replaced() {
     let mut world = world(&["a", "b", "c", "c", "a"], 3);
     world.region(1, &[1, 2, 3]);
     world.join(3, StoreLife::Leaving);
@@ -62,7 +62,7 @@ fn a_replica_that_leaves_is_not_in_the_way_of_its_successor() {
 }
 
 #[test]
-fn replicas_that_are_too_close_are_moved_apart_and_then_rest() {
+fn colocated_replicas_are_moved_apart_until_isolation_cannot_improve() {
     let mut world = world(&["a/1", "a/1", "a/2", "b/3"], 3);
     world.region(1, &[1, 2, 3]);
     let planned = world.planned();
@@ -86,7 +86,7 @@ fn replicas_that_are_too_close_are_moved_apart_and_then_rest() {
 }
 
 #[test]
-fn the_leader_is_moved_last_of_those_that_are_equally_close() {
+fn isolation_prefers_to_move_followers() {
     for (stores, expected) in [([1, 2, 3], 2), ([2, 1, 3], 1)] {
         let mut world = world(&["a", "a", "b", "c"], 3);
         world.region(1, &stores);
@@ -105,7 +105,7 @@ fn without_labels_nothing_is_moved_apart() {
 }
 
 #[test]
-fn nothing_is_mended_by_hand_undone_or_while_it_is_ill() {
+fn isolation_skips_manually_changed_and_unhealthy_regions() {
     let mut world = world(&["a", "a", "b"], 2);
     world.region(1, &[1, 2]);
     assert_eq!(world.planned().len(), 1);
@@ -117,7 +117,7 @@ fn nothing_is_mended_by_hand_undone_or_while_it_is_ill() {
 }
 
 #[test]
-fn balance_never_brings_replicas_closer() {
+fn balancing_never_reduces_isolation() {
     let mut world = world(&["a", "b", "b"], 2);
     for id in 1..=8 {
         world.region(id, &[1, 2]);
@@ -135,7 +135,7 @@ fn balance_never_brings_replicas_closer() {
 }
 
 #[test]
-fn isolation_rather_leaves_a_replica_out() {
+fn a_replica_is_not_added_if_it_would_violate_the_isolation_level() {
     let mut world = world(&["a", "a", "b", ""], 3);
     world.settings.isolation_level = Level::parse("zone");
     world.region(1, &[1, 3]);
@@ -168,7 +168,7 @@ fn isolation_rather_leaves_a_replica_out() {
 }
 
 #[test]
-fn of_replicas_too_many_the_closest_goes() {
+fn the_least_isolated_surplus_replica_is_removed() {
     let mut world = world(&["a", "b", "b"], 2);
     world.region(1, &[1, 2, 3]);
     assert_eq!(world.repairs(), ["1: remove from 3 (extra-replica)"]);

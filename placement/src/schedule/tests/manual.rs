@@ -58,7 +58,7 @@ fn moved(from: u64, to: u64) -> Manual {
 }
 
 #[test]
-fn requests_that_fit_become_decisions() {
+fn valid_requests_become_decisions() {
     let world = world();
     let keys = vec![key(b"a"), key(b"b")];
     assert_eq!(
@@ -108,7 +108,7 @@ fn requests_that_fit_become_decisions() {
 }
 
 #[test]
-fn split_keys_lie_strictly_inside_in_order_each_once() {
+fn split_keys_must_be_ascending_unique_and_inside_the_region() {
     let world = world();
     let start = key(b"");
     let sentence = refused(&world, split(std::slice::from_ref(&start)));
@@ -156,7 +156,7 @@ impl Manual {
 }
 
 #[test]
-fn stores_that_do_not_fit_are_named_with_what_is_there() {
+fn an_unsuitable_store_is_refused_with_the_reason() {
     let mut world = world();
     assert_eq!(
         refused(&world, to(4)),
@@ -199,7 +199,7 @@ fn stores_that_do_not_fit_are_named_with_what_is_there() {
 }
 
 #[test]
-fn a_voter_that_is_needed_stays() {
+fn removing_a_needed_voter_is_refused() {
     let mut world = world();
     world.silent_for(2, 6);
     let sentence = refused(&world, remove(3));
@@ -225,7 +225,7 @@ fn a_voter_that_is_needed_stays() {
 }
 
 #[test]
-fn a_region_is_asked_one_thing_at_a_time() {
+fn a_busy_or_incomplete_region_refuses_manual_operators() {
     let mut world = World::new(3, 3);
     world.region(1, &[1, 2]);
     world.admit();
@@ -254,7 +254,7 @@ fn a_region_is_asked_one_thing_at_a_time() {
 }
 
 #[test]
-fn what_was_asked_by_hand_is_left_alone_while_it_is_well() {
+fn the_scheduler_skips_a_manually_changed_region_while_it_is_healthy() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3, 4]);
     world.region(2, &[1, 2]);

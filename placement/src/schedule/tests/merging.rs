@@ -63,7 +63,7 @@ fn neighbours_on_the_same_stores_are_merged_at_once() {
 }
 
 #[test]
-fn either_neighbour_can_take_the_other_in() {
+fn either_neighbour_can_be_the_merge_target() {
     let world = neighbours(&[1, 2, 3], &[1, 2, 3]);
     let action = |source, target| request(&world, source, target).map(|decided| decided.action);
     assert_eq!(action(1, 2), Ok(Action::Merge { target: TWO }));
@@ -71,7 +71,7 @@ fn either_neighbour_can_take_the_other_in() {
 }
 
 #[test]
-fn the_source_comes_to_the_stores_of_the_target_first() {
+fn a_merge_first_moves_the_source_to_the_stores_of_the_target() {
     let mut world = merging(&[1, 2, 3], &[3, 4, 5]);
     assert_eq!(
         world.steps(),
@@ -96,7 +96,7 @@ fn the_source_comes_to_the_stores_of_the_target_first() {
 }
 
 #[test]
-fn replicas_stay_apart_on_the_way() {
+fn moves_for_a_merge_preserve_isolation() {
     let mut world = neighbours(&[1, 2, 3], &[4, 5, 3]);
     for (store, zone) in [(1, "a"), (2, "b"), (3, "c"), (4, "b"), (5, "a")] {
         let known = world.view.stores.get_mut(&StoreId(store)).expect("joined");
@@ -116,7 +116,7 @@ fn replicas_stay_apart_on_the_way() {
 }
 
 #[test]
-fn a_merge_holds_both_regions() {
+fn a_merge_blocks_other_operators_on_both_regions() {
     let world = merging(&[1, 2, 3], &[1, 2, 3]);
     let busy = "is busy: operator 10001 (merge, manual) is at work on it; wait for it or cancel it";
     for (source, target, region) in [(1, 2, 1), (2, 1, 2)] {
@@ -141,7 +141,7 @@ fn a_merge_holds_both_regions() {
 }
 
 #[test]
-fn what_comes_first_ends_a_merge() {
+fn damage_or_a_region_change_cancels_a_merge() {
     let mut damaged = merging(&[1, 2, 3], &[1, 2, 3]);
     damaged.damage(2, [2]);
     assert_eq!(step(&mut damaged, NOW), "cancelled");
@@ -163,7 +163,7 @@ fn what_comes_first_ends_a_merge() {
 }
 
 #[test]
-fn a_merge_waits_for_everybody_and_has_its_time() {
+fn a_merge_waits_for_lagging_peers_until_its_timeout() {
     let mut world = merging(&[1, 2, 3], &[1, 2, 3]);
     world.known(2).pending.insert(PeerId(203));
     assert_eq!(step(&mut world, NOW), "wait");
@@ -175,7 +175,7 @@ fn a_merge_waits_for_everybody_and_has_its_time() {
 }
 
 #[test]
-fn each_refusal_says_what_would_be_right() {
+fn each_merge_refusal_suggests_a_remedy() {
     let mut world = neighbours(&[1, 2, 3], &[1, 2, 3]);
     world.region(3, &[1, 2, 3]);
     assert_eq!(
@@ -225,7 +225,7 @@ fn each_refusal_says_what_would_be_right() {
 }
 
 #[test]
-fn edges_of_keyspaces_and_stores_that_take_nothing_stay_in_the_way() {
+fn a_keyspace_edge_or_a_draining_store_prevents_a_merge() {
     let edge = Bytes::from(tinykv_keys::bootstrap_edges()[0].as_bytes().to_vec());
     let mut world = neighbours(&[1, 2, 3], &[3, 4, 5]);
     world.join(4, StoreLife::Leaving);
@@ -279,7 +279,7 @@ fn small_neighbours_are_merged_in_pairs() {
 }
 
 #[test]
-fn the_reason_tells_of_both_neighbours() {
+fn the_merge_reason_lists_both_neighbours() {
     let mut world = small(4);
     world.region(2, &[1, 2, 4]);
     world.known(3).stats.keys = 7;
@@ -306,7 +306,7 @@ fn the_reason_tells_of_both_neighbours() {
 }
 
 #[test]
-fn what_is_large_cut_lately_or_not_well_is_not_merged() {
+fn large_recently_split_or_unhealthy_regions_are_not_merged() {
     type Spoil = fn(&mut World);
     let spoils: [(&str, Spoil); 11] = [
         ("large", |world| world.known(1).stats.size_bytes = 21 << 20),
@@ -368,7 +368,7 @@ fn serve(world: &mut World, id: u64, keys: u64, bytes: u64) {
 }
 
 #[test]
-fn what_stores_would_not_split_is_merged() {
+fn regions_well_below_the_split_thresholds_are_merged() {
     let mut world = small(3);
     for id in [3, 4] {
         world.view.regions.remove(&GroupId(id));
@@ -394,7 +394,7 @@ fn what_stores_would_not_split_is_merged() {
 }
 
 #[test]
-fn merges_are_limited_in_all_and_on_each_store() {
+fn merges_are_limited_per_cluster_and_per_store() {
     let mut world = small(3);
     world.settings.merge_limit = 1;
     assert_eq!(merges(&world).len(), 1);
@@ -406,7 +406,7 @@ fn merges_are_limited_in_all_and_on_each_store() {
 }
 
 #[test]
-fn edges_and_gaps_are_not_merged_over() {
+fn merges_do_not_cross_keyspace_edges_or_gaps() {
     let mut world = small(3);
     let edge = Bytes::from(tinykv_keys::bootstrap_edges()[0].as_bytes().to_vec());
     for id in [3, 4] {
@@ -421,7 +421,7 @@ fn edges_and_gaps_are_not_merged_over() {
 }
 
 #[test]
-fn a_region_that_was_cut_is_known_as_such() {
+fn the_view_records_when_a_region_was_split() {
     let mut world = small(3);
     let cut_at = |world: &World, id| world.view.regions[&GroupId(id)].cut_at;
     assert_eq!(cut_at(&world, 1), Some(Duration::ZERO), "its birth");

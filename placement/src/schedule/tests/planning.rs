@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_region_that_has_what_it_wants_is_left_alone() {
+fn a_fully_replicated_region_needs_no_repair() {
     let mut world = World::new(3, 3);
     world.region(1, &[1, 2, 3]);
     assert_eq!(world.repairs(), [""; 0]);
@@ -27,7 +27,7 @@ fn a_missing_replica_is_added_on_the_store_with_the_fewest_regions() {
 }
 
 #[test]
-fn regions_of_one_plan_see_each_other() {
+fn a_plan_accounts_for_its_earlier_decisions() {
     let mut world = World::new(3, 2);
     for id in 1..=4 {
         world.region(id, &[1]);
@@ -56,7 +56,7 @@ fn regions_of_one_plan_see_each_other() {
 }
 
 #[test]
-fn a_store_that_only_joined_gets_nothing() {
+fn a_store_gets_no_peers_before_its_first_heartbeat() {
     let mut world = World::new(2, 3);
     world.join(3, StoreLife::Serving);
     world.region(1, &[1, 2]);
@@ -66,7 +66,7 @@ fn a_store_that_only_joined_gets_nothing() {
 }
 
 #[test]
-fn stores_that_cannot_take_more_get_nothing() {
+fn busy_or_unavailable_stores_get_no_peers() {
     let edits: [fn(&mut World); 5] = [
         |world| world.silent_for(3, 6),
         |world| world.stats(3, |stats| stats.is_busy = true),
@@ -83,7 +83,7 @@ fn stores_that_cannot_take_more_get_nothing() {
 }
 
 #[test]
-fn nothing_is_done_to_regions_whose_leader_is_unknown_or_that_are_joint_or_busy() {
+fn leaderless_joint_and_busy_regions_are_skipped() {
     let mut world = World::new(3, 3);
     world.region(1, &[1, 2]);
     world.region(2, &[1, 2]);
@@ -96,7 +96,7 @@ fn nothing_is_done_to_regions_whose_leader_is_unknown_or_that_are_joint_or_busy(
 }
 
 #[test]
-fn a_learner_on_a_store_that_leaves_is_removed_even_if_that_is_silent() {
+fn a_learner_is_removed_from_a_draining_store_even_if_it_is_silent() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2]);
     world.learner(1, 3);
@@ -129,7 +129,7 @@ fn a_learner_left_behind_is_promoted_if_a_voter_is_missing_and_removed_if_not() 
 }
 
 #[test]
-fn a_voter_too_many_goes_and_the_least_useful_first() {
+fn the_least_useful_surplus_voter_is_removed() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3, 4]);
     assert_eq!(
@@ -159,7 +159,7 @@ fn a_voter_too_many_goes_and_the_least_useful_first() {
 }
 
 #[test]
-fn a_leader_too_many_hands_over_first() {
+fn removing_a_surplus_leader_includes_a_leader_transfer() {
     let mut world = World::new(2, 1);
     world.region(1, &[1, 2]);
     world.join(1, StoreLife::Leaving);
@@ -244,7 +244,7 @@ fn leaders_of_the_first_regions_spread_evenly() {
 }
 
 #[test]
-fn a_difference_of_one_is_left_alone() {
+fn a_difference_of_one_leader_is_tolerated() {
     let mut world = World::new(2, 2);
     world.region(1, &[1, 2]);
     world.region(2, &[2, 1]);
@@ -257,7 +257,7 @@ fn a_difference_of_one_is_left_alone() {
 }
 
 #[test]
-fn leaders_do_not_move_to_where_they_would_not_be_well() {
+fn leader_balancing_skips_ineligible_targets() {
     let edits: [fn(&mut World); 11] = [
         |world| world.silent_for(2, 6),
         |world| world.silent_for(2, 3),

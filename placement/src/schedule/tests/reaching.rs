@@ -63,7 +63,7 @@ fn a_replica_is_not_built_where_the_leader_cannot_reach_it() {
 }
 
 #[test]
-fn a_learner_stays_where_no_other_store_could_take_one() {
+fn an_unreachable_learner_stays_if_there_is_no_other_store() {
     let mut world = World::new(2, 2);
     world.region(1, &[1]);
     let learner = world.learner(1, 2);
@@ -79,7 +79,7 @@ fn a_learner_stays_where_no_other_store_could_take_one() {
 }
 
 #[test]
-fn a_store_on_which_an_operator_did_not_get_on_comes_last() {
+fn a_store_on_which_an_operator_got_stuck_is_chosen_last() {
     let mut world = World::new(4, 2);
     world.region(1, &[1]);
     world.region(2, &[3, 4]);
@@ -101,7 +101,7 @@ fn a_store_on_which_an_operator_did_not_get_on_comes_last() {
 }
 
 #[test]
-fn a_learner_on_a_store_that_leaves_goes_elsewhere() {
+fn draining_a_store_cancels_its_addition_and_removes_the_learner() {
     let mut world = World::new(3, 2);
     world.region(1, &[1]);
     world.admit();
@@ -118,7 +118,7 @@ fn a_learner_on_a_store_that_leaves_goes_elsewhere() {
 }
 
 #[test]
-fn a_voter_that_its_leader_misses_for_long_is_replaced() {
+fn a_voter_long_unreachable_from_its_leader_is_replaced() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3]);
     let miss = |world: &mut World, seconds| {

@@ -183,7 +183,7 @@ fn execute(world: &mut World, order: Order) {
 
 proptest! {
     #[test]
-    fn no_order_takes_a_voter_that_is_needed_and_all_comes_to_rest(seed in seed()) {
+    fn scheduling_converges_and_never_removes_a_needed_voter(seed in seed()) {
         let mut world = build(&seed);
         ask(&mut world, &seed);
         for _round in 0..40 {

@@ -53,14 +53,14 @@ fn spread(world: &World, ids: impl Iterator<Item = u64>) -> Vec<(u32, u32)> {
 }
 
 #[test]
-fn nothing_is_spread_that_nobody_asked_for() {
+fn regions_are_scattered_only_on_request() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3]);
     assert_eq!(scatters(&world), [""; 0]);
 }
 
 #[test]
-fn peers_and_leaders_of_a_set_end_even_and_others_stay() {
+fn a_scatter_balances_only_the_requested_regions() {
     let mut world = World::new(6, 3);
     for id in 1..=12 {
         world.region(id, &[1, 2, 3]);
@@ -82,7 +82,7 @@ fn peers_and_leaders_of_a_set_end_even_and_others_stay() {
 }
 
 #[test]
-fn every_decision_has_its_reason_and_a_region_one_operator() {
+fn a_scatter_plans_one_operator_per_region_with_a_reason() {
     let mut world = World::new(4, 2);
     for id in 1..=2 {
         world.region(id, &[1, 2]);
@@ -104,7 +104,7 @@ fn every_decision_has_its_reason_and_a_region_one_operator() {
 }
 
 #[test]
-fn so_many_at_once_and_none_of_what_is_not_well() {
+fn a_scatter_obeys_concurrency_limits_and_skips_unhealthy_regions() {
     let mut world = World::new(6, 3);
     for id in 1..=20 {
         world.region(id, &[1, 2, 3]);
@@ -122,7 +122,7 @@ fn so_many_at_once_and_none_of_what_is_not_well() {
 }
 
 #[test]
-fn replicas_do_not_come_closer_for_it() {
+fn a_scatter_never_reduces_isolation() {
     let mut world = World::new(3, 2);
     for (store, zone) in [(1, "a"), (2, "b"), (3, "b")] {
         let known = world.view.stores.get_mut(&StoreId(store)).expect("joined");

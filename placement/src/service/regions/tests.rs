@@ -37,7 +37,7 @@ fn id(region: Option<&Region>) -> Option<u64> {
 }
 
 #[test]
-fn a_raw_key_that_equals_a_bound_lies_before_it() {
+fn a_raw_key_equal_to_an_encoded_bound_belongs_to_the_left_region() {
     let routes = routes();
     let bound = memcomparable::encode(b"k");
     assert_eq!(id(containing(&routes, &bound, KeyView::Encoded)), Some(7));
@@ -55,7 +55,7 @@ fn a_raw_key_that_equals_a_bound_lies_before_it() {
 /// The key from which a client continues after each region leads to the next one, up to the end of
 /// the key space.
 #[test]
-fn each_view_walks_the_whole_space() {
+fn lookups_traverse_all_regions_in_each_key_view() {
     let routes = routes();
     for (key_view, first) in [
         (KeyView::Raw, Vec::new()),
@@ -91,7 +91,7 @@ fn each_view_walks_the_whole_space() {
 }
 
 #[test]
-fn regions_that_are_empty_in_a_view_are_passed_over() {
+fn lookups_skip_regions_that_are_empty_in_the_key_view() {
     let mut routes = routes();
     // Between two plain keys that no encoding lies between.
     let region = |id: u64, start: &[u8], end: &[u8]| Region {

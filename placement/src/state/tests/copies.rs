@@ -45,7 +45,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     /// A process is let in exactly if the last one that was let in ran on its directory before.
     #[test]
-    fn only_copies_are_refused(steps in steps()) {
+    fn only_starts_from_outdated_directory_copies_are_refused(steps in steps()) {
         let mut state = bootstrapped();
         let mut directories = vec![Directory::default()];
         let mut mail: Vec<Sent> = Vec::new();

@@ -73,14 +73,14 @@ fn samples() -> Vec<Command> {
 }
 
 #[test]
-fn every_command_survives_its_encoding() {
+fn every_command_round_trips() {
     for command in samples() {
         assert_eq!(Command::decode(&command.encode()), Ok(command));
     }
 }
 
 #[test]
-fn every_cut_and_every_addition_is_noticed() {
+fn truncated_commands_and_trailing_bytes_are_refused() {
     for command in samples() {
         let bytes = command.encode();
         for length in 0..bytes.len() {
@@ -110,7 +110,7 @@ fn a_later_format_is_refused() {
 }
 
 #[test]
-fn a_false_length_costs_no_memory() {
+fn an_oversized_length_is_refused_without_allocating() {
     let mut bytes = Command::UpdateRegions { regions: vec![] }.encode().to_vec();
     bytes[2..6].copy_from_slice(&u32::MAX.to_le_bytes());
     Command::decode(&bytes).expect_err("four billion regions are not there");

@@ -22,7 +22,7 @@ fn at_version(version: u32) -> State {
 }
 
 #[test]
-fn an_older_cluster_neither_changes_nor_stores_them() {
+fn an_older_cluster_neither_changes_nor_stores_feed_settings() {
     let mut state = at_version(FEEDS_FROM - 1);
     for name in ["watch_keep_ms", "watch_region_mib_max"] {
         let refusal = refused(&mut state, set(name, "500")).to_string();
@@ -41,7 +41,7 @@ fn an_older_cluster_neither_changes_nor_stores_them() {
 }
 
 #[test]
-fn an_upgraded_cluster_checks_and_restores_them() {
+fn an_upgraded_cluster_validates_and_restores_feed_settings() {
     let mut state = at_version(FEEDS_FROM);
     refused(&mut state, set("watch_keep_ms", "99"));
     refused(&mut state, set("watch_region_mib_max", "0"));

@@ -21,7 +21,7 @@ fn change(name: &str, value: &str) -> Command {
 }
 
 #[test]
-fn labels_are_set_replaced_and_taken_away_one_by_one() {
+fn labels_are_set_replaced_and_removed_individually() {
     let mut state = bootstrapped();
     let known = |state: &State| state.stores()[&StoreId(1_000)].labels.clone();
     let reply = apply(&mut state, set(1_000, [("zone", "b"), ("host", "h")]));
@@ -32,7 +32,7 @@ fn labels_are_set_replaced_and_taken_away_one_by_one() {
 }
 
 #[test]
-fn what_a_store_names_at_its_start_joins_what_it_was_given() {
+fn startup_labels_are_merged_with_stored_labels() {
     let mut state = bootstrapped();
     apply(&mut state, set(1_000, [("zone", "b"), ("rack", "r")]));
     let again = StoreRecord {
@@ -46,7 +46,7 @@ fn what_a_store_names_at_its_start_joins_what_it_was_given() {
 }
 
 #[test]
-fn a_label_names_a_level_and_a_plain_value() {
+fn a_label_needs_a_known_level_and_a_valid_value() {
     let mut state = bootstrapped();
     let refusal = refused(&mut state, set(1_000, [("disk", "ssd")])).to_string();
     assert_eq!(
@@ -69,7 +69,7 @@ fn a_label_names_a_level_and_a_plain_value() {
 }
 
 #[test]
-fn a_store_comes_back_with_a_label_that_was_a_level_once() {
+fn a_store_may_restart_with_the_label_of_a_removed_level() {
     let mut state = bootstrapped();
     let zones = labels([("zone", "a")]);
     assert_eq!(state.stores()[&StoreId(1_000)].labels, zones);
@@ -81,7 +81,7 @@ fn a_store_comes_back_with_a_label_that_was_a_level_once() {
 }
 
 #[test]
-fn levels_and_isolation_fit_each_other_and_the_stores() {
+fn location_labels_and_the_isolation_level_are_validated() {
     let mut state = bootstrapped();
     for levels in [
         "",

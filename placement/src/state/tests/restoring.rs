@@ -96,7 +96,7 @@ fn step(state: &mut State, rows: &mut BTreeMap<Bytes, Bytes>, command: Command) 
 
 proptest! {
     #[test]
-    fn restored_rows_are_the_state_and_invariants_hold(
+    fn the_state_round_trips_through_rows_and_keeps_its_invariants(
         commands in prop::collection::vec(command(), 1..60)
     ) {
         let (mut state, mut rows) = prepared();
@@ -134,7 +134,7 @@ proptest! {
 }
 
 #[test]
-fn a_damaged_row_is_named() {
+fn a_damaged_row_fails_the_restore() {
     let row = Row {
         key: Bytes::from_static(b"r12345678"),
         value: Bytes::from_static(&[1, b'r', 0]),

@@ -20,7 +20,7 @@ fn is_stale(region: &Region) -> bool {
 }
 
 #[test]
-fn an_older_epoch_is_stale_in_either_half() {
+fn an_older_version_or_conf_ver_is_stale() {
     assert!(
         !is_stale(&at(region(2, "d", "m", &[1, 2]), 3, 5)),
         "the same again"
@@ -63,7 +63,7 @@ fn a_version_not_above_an_overlapped_region_is_stale() {
 }
 
 #[test]
-fn a_split_replaces_its_parent_whichever_half_is_heard_first() {
+fn a_split_replaces_its_parent_whichever_half_is_reported_first() {
     let left = at(region(3, "m", "t", &[1]), 1, 2);
     let right = at(region(8, "t", "", &[1]), 1, 2);
     for order in [[&left, &right], [&right, &left]] {
@@ -94,7 +94,7 @@ fn a_merge_removes_its_source() {
 }
 
 #[test]
-fn look_ups_meet_the_bounds() {
+fn lookups_respect_region_bounds() {
     let routes = known();
     let id = |found: Option<&Region>| found.map(|region| region.id.0);
     assert_eq!(id(routes.at(b"")), Some(1));
@@ -115,7 +115,7 @@ fn look_ups_meet_the_bounds() {
 }
 
 #[test]
-fn a_hole_is_no_region() {
+fn a_key_in_a_gap_has_no_region() {
     let mut routes = known();
     routes.insert(at(region(8, "t", "", &[1]), 1, 2));
     assert_eq!(

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_first_cluster_id_stays() {
+fn the_cluster_id_is_set_only_once() {
     let mut state = State::default();
     assert_eq!(state.cluster_id(), None);
     for proposed in [5, 6] {
@@ -19,7 +19,7 @@ fn the_first_cluster_id_stays() {
 }
 
 #[test]
-fn runs_of_ids_never_overlap() {
+fn reserved_id_ranges_never_overlap() {
     let mut state = State::default();
     let first = apply(&mut state, Command::ReserveIds { count: 10 });
     let second = apply(&mut state, Command::ReserveIds { count: 1 });
@@ -51,7 +51,7 @@ fn the_timestamp_bound_never_falls() {
 }
 
 #[test]
-fn only_one_store_bootstraps_and_may_ask_again() {
+fn only_one_store_bootstraps_and_may_retry() {
     let mut state = bootstrapped();
     let winner = vec![
         region(1_001, "", "m", &[1_000]),
@@ -127,7 +127,7 @@ fn a_store_joins_after_the_bootstrap_only() {
 
 /// D9: wiped, swapped, foreign and restored directories.
 #[test]
-fn a_store_that_is_not_who_it_was_is_refused() {
+fn a_store_with_a_mismatched_identity_is_refused() {
     let mut state = bootstrapped();
     let change = |edit: fn(&mut StoreRecord)| {
         let mut record = store(1_000);
@@ -187,7 +187,7 @@ fn a_store_that_is_not_who_it_was_is_refused() {
 
 /// D9: a copied directory. That one is refused which was not let in first, however often it is started.
 #[test]
-fn of_two_copies_of_a_directory_one_is_let_in() {
+fn only_one_copy_of_a_store_directory_is_admitted() {
     let mut state = bootstrapped();
     let start = |seen: &[(u64, u64)]| Command::StartStore {
         store: StoreRecord {
@@ -220,7 +220,7 @@ fn of_two_copies_of_a_directory_one_is_let_in() {
 }
 
 #[test]
-fn of_two_copies_of_a_members_directory_one_is_let_in() {
+fn only_one_copy_of_a_member_directory_is_admitted() {
     let mut state = bootstrapped();
     let start = |seen: &[(u64, u64)]| Command::StartMember {
         member: MemberRecord {
@@ -254,7 +254,7 @@ fn with_few_replicas(state: &mut State) {
 }
 
 #[test]
-fn a_store_that_is_needed_does_not_leave() {
+fn a_drain_is_refused_if_too_few_stores_would_remain() {
     let mut state = bootstrapped();
     let leave = |id| Command::SetStoreLife {
         store: StoreId(id),
@@ -284,7 +284,7 @@ fn a_store_that_is_needed_does_not_leave() {
 }
 
 #[test]
-fn a_store_may_move_to_another_address_and_keeps_its_life() {
+fn a_store_keeps_its_lifecycle_state_at_a_new_address() {
     let mut state = bootstrapped();
     with_few_replicas(&mut state);
     let id = StoreId(1_000);
@@ -302,7 +302,7 @@ fn a_store_may_move_to_another_address_and_keeps_its_life() {
 }
 
 #[test]
-fn a_store_ends_only_when_nothing_is_left_on_it_and_never_returns() {
+fn only_an_empty_store_becomes_a_tombstone_and_it_cannot_rejoin() {
     let mut state = bootstrapped();
     with_few_replicas(&mut state);
     let set = |id, life| Command::SetStoreLife {
@@ -333,7 +333,7 @@ fn a_store_ends_only_when_nothing_is_left_on_it_and_never_returns() {
 }
 
 #[test]
-fn a_tombstone_that_is_forgotten_does_not_return_either() {
+fn a_forgotten_tombstone_store_cannot_rejoin() {
     let mut state = bootstrapped();
     with_few_replicas(&mut state);
     let id = StoreId(1_003);
@@ -372,7 +372,7 @@ fn a_tombstone_that_is_forgotten_does_not_return_either() {
 }
 
 #[test]
-fn all_stores_but_one_may_be_kept_from_leading() {
+fn leaders_may_be_evicted_from_all_stores_but_one() {
     let mut state = bootstrapped();
     let evict = |id| Command::EvictLeaders { store: StoreId(id) };
     let admit = |id| Command::AdmitLeaders { store: StoreId(id) };
@@ -393,7 +393,7 @@ fn all_stores_but_one_may_be_kept_from_leading() {
 }
 
 #[test]
-fn a_member_keeps_its_identity() {
+fn a_member_with_a_mismatched_identity_is_refused() {
     let mut state = State::default();
     let member = MemberRecord {
         id: PeerId(2),
@@ -418,7 +418,7 @@ fn a_member_keeps_its_identity() {
 }
 
 #[test]
-fn settings_that_make_no_sense_are_refused_by_name() {
+fn the_refusal_of_an_invalid_setting_names_it() {
     let mut state = State::default();
     type Edit = fn(&mut Settings);
     let cases: [(Edit, &str); 5] = [
@@ -446,7 +446,7 @@ fn settings_that_make_no_sense_are_refused_by_name() {
 }
 
 #[test]
-fn settings_are_changed_one_by_one_or_refused_in_one_sentence() {
+fn settings_are_changed_individually_or_refused_with_the_reason() {
     let mut state = State::default();
     let change = |name: &str, value: &str| Command::ChangeSetting {
         name: name.into(),
@@ -521,7 +521,7 @@ fn settings_are_changed_one_by_one_or_refused_in_one_sentence() {
 }
 
 #[test]
-fn regions_name_known_stores_and_ids_only() {
+fn regions_with_unknown_stores_or_unallocated_ids_are_refused() {
     let mut state = bootstrapped();
     let update = |region| Command::UpdateRegions {
         regions: vec![region],

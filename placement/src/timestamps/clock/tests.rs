@@ -18,7 +18,7 @@ fn leading() -> PhysicalClock {
 }
 
 #[test]
-fn a_jump_by_hours_is_followed_slowly_and_forgotten_when_it_is_mended() {
+fn time_slews_toward_a_wall_clock_jump_and_back_after_its_correction() {
     let mut clock = leading();
     let ahead = TODAY + 8 * HOUR;
     assert_eq!(
@@ -40,7 +40,7 @@ fn a_jump_by_hours_is_followed_slowly_and_forgotten_when_it_is_mended() {
 }
 
 #[test]
-fn a_new_leader_goes_on_with_what_the_old_one_said() {
+fn a_new_leader_continues_from_the_time_of_the_old_leader() {
     let mut clock = PhysicalClock::default();
     clock.hear_leader(TODAY, 100 * SECOND);
     let wrong = TODAY + 8 * HOUR;
@@ -50,7 +50,7 @@ fn a_new_leader_goes_on_with_what_the_old_one_said() {
 }
 
 #[test]
-fn after_a_short_restart_the_wall_clock_is_believed() {
+fn after_a_short_restart_the_wall_clock_is_trusted() {
     for wall in [TODAY - 3 * SECOND, TODAY, TODAY + 9 * SECOND] {
         let mut clock = PhysicalClock::default();
         clock.begin(TODAY, wall, SECOND);
@@ -71,7 +71,7 @@ fn stores() -> impl Iterator<Item = StoreId> {
 }
 
 #[test]
-fn after_a_night_the_new_day_counts_once_no_store_went_on() {
+fn after_a_long_outage_the_wall_clock_is_used_if_no_store_kept_time() {
     let morning = TODAY + 8 * HOUR;
     let mut clock = undecided(morning);
     clock.hear_store(StoreId(1), None, stores(), (morning, 2 * SECOND));
@@ -84,7 +84,7 @@ fn after_a_night_the_new_day_counts_once_no_store_went_on() {
 }
 
 #[test]
-fn a_store_that_went_on_knows_better_than_a_wall_clock() {
+fn the_time_of_a_running_store_overrides_the_wall_clock() {
     for wall in [TODAY + 8 * HOUR, TODAY - 8 * HOUR] {
         let mut clock = undecided(wall);
         clock.hear_store(StoreId(1), None, stores(), (wall, 2 * SECOND));
@@ -106,7 +106,7 @@ fn a_clock_that_was_set_back_does_not_take_time_below_the_bound() {
 proptest! {
     /// Walls jump at any step, by up to ten hours either way.
     #[test]
-    fn time_keeps_its_pace_whatever_wall_clocks_do(
+    fn time_advances_steadily_despite_wall_clock_jumps(
         steps in prop::collection::vec((1..5_000_u64, prop::option::weighted(0.2, -36_000..36_000_i64)), 1..200),
     ) {
         let mut clock = leading();
@@ -134,7 +134,7 @@ proptest! {
 
     /// Members whose wall clocks differ by hours lead in turn; each hears the leader every second.
     #[test]
-    fn leaders_take_over_the_time(turns in prop::collection::vec((0..3_usize, 1..30_u64), 1..40)) {
+    fn time_advances_steadily_across_leader_changes(turns in prop::collection::vec((0..3_usize, 1..30_u64), 1..40)) {
         let mut members = [leading(), PhysicalClock::default(), PhysicalClock::default()];
         let walls = [TODAY, TODAY + 8 * HOUR, TODAY - 8 * HOUR];
         let (mut now, mut time) = (Duration::ZERO, TODAY);

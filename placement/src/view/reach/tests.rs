@@ -44,7 +44,7 @@ fn world() -> ClusterView {
 }
 
 #[test]
-fn a_store_counts_as_out_of_reach_when_most_others_cannot_reach_it() {
+fn a_store_is_unreachable_if_most_stores_cannot_reach_it() {
     let settings = Settings::default();
     let mut view = world();
     let tell = |view: &mut ClusterView, from, at| {
