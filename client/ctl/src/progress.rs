@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_tells_rate_and_time_to_go() {
+    fn a_progress_line_shows_rate_and_remaining_time() {
         assert_eq!(
             line(256 << 20, Some(1 << 30), 1_000, Duration::from_secs(10)),
             "256.0 MiB of 1.0 GiB, 1000 records, 25.6 MiB a second, 30 s to go"
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn both_bars_can_be_made() {
+    fn both_progress_bar_styles_are_valid() {
         for total in [None, Some(7)] {
             let progress = Progress::new(total);
             progress.advance(7, 1);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_is_a_sentence() {
+    fn a_summary_shows_records_size_and_rate() {
         let mut moved = Moved::default();
         moved.add(b"key", b"value");
         assert_eq!(

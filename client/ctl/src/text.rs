@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_can_be_typed() {
+    fn printed_bytes_parse_back_unchanged() {
         let all: Vec<u8> = (0..=255).chain(0..=255).collect();
         for format in [Format::Escaped, Format::Hex] {
             let text = String::from_utf8(format.print(&all)).expect("text");
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn parse_errors_describe_the_invalid_input() {
         assert!(
             Format::Escaped
                 .parse("a\\q")

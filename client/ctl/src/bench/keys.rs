@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn few_keys_are_wanted_often() {
+    fn a_skewed_distribution_favours_few_keys() {
         assert!((9..15).contains(&drawn(Distribution::Uniform).0));
         assert!((60..80).contains(&drawn(Distribution::Zipfian).0));
         let (share, first) = drawn(Distribution::Latest);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn all_keys_lie_behind_the_prefix() {
+    fn all_keys_start_with_the_prefix() {
         for number in [0, 7, 999_999_999_999, u64::MAX] {
             let key = key(number);
             assert!(key.starts_with(PREFIX) && *key < *PREFIX_END);

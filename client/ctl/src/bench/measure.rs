@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn latencies_are_told_to_within_a_hundredth() {
+    fn latencies_are_accurate_to_one_percent() {
         let (mut all, mut more) = (Measured::default(), Measured::default());
         for millis in 1..=1_000 {
             let measured = if millis % 2 == 0 { &mut all } else { &mut more };

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_store_took_meanwhile_counts() {
+    fn store_usage_is_the_difference_between_two_samples() {
         let taken = |id, cpu_seconds| Taken {
             id,
             address: String::new(),
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_found_by_their_whole_name() {
+    fn metrics_are_matched_by_their_full_name() {
         let page = "HTTP/1.0 200 OK\r\n\r\n# HELP a b\na_total{x=\"1\"} 3\na_total 2.5\nab 1\n";
         assert_eq!(value(page, "a_total"), Some(2.5));
         assert_eq!(value(page, "a"), None);

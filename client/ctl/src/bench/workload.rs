@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_mix_is_a_hundred_and_is_drawn_as_it_says() {
+    fn each_mix_sums_to_100_and_is_sampled_by_its_shares() {
         for workload in Workload::value_variants() {
             let mix = workload.mix();
             assert_eq!(mix.iter().map(|(share, _)| share).sum::<u32>(), 100);

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_alias_is_read_as_our_command() {
+    fn each_alias_parses_as_its_native_command() {
         let read = |line: &str| {
             let line = format!("ctl -u host:1 {line} --format=raw")
                 .replace("#r", "7")

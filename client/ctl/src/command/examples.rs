@@ -33,7 +33,7 @@ fn with_examples(command: Command, parents: &str) -> Command {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn each_example_can_be_typed() {
+    fn each_help_example_parses() {
         for line in super::lines() {
             super::command()
                 .no_binary_name(true)

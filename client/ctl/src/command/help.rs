@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn words_of_other_tools_get_a_hint() {
+    fn commands_and_flags_of_other_tools_get_a_hint() {
         for (line, expected) in [
             ("--endpoints=a:1 get k", "-u HOST:PORT"),
             ("get k --endpoints a:1", "-u HOST:PORT"),

@@ -140,7 +140,7 @@ mod tests {
     use super::{frame, quote};
 
     #[test]
-    fn words_are_quoted_for_a_shell_only_when_they_must() {
+    fn shell_words_are_quoted_only_when_necessary() {
         assert_eq!(
             quote("target/release/tinykv-ctl"),
             "target/release/tinykv-ctl"
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn every_line_of_the_box_can_be_pasted_whole() {
+    fn every_banner_line_can_be_pasted_into_a_shell() {
         let text = frame(
             "title",
             &[("a", "one".to_owned()), ("bb", "three".to_owned())],

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn three_stores_and_one_placement_stand_at_the_default_ports() {
+    fn the_default_layout_uses_the_default_ports() {
         let planned = plan(&args(3, 1, 0), Path::new("/d")).expect("a good plan");
         let addresses: Vec<_> = planned
             .iter()
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_cannot_work_are_refused_by_name() {
+    fn invalid_numbers_are_refused_with_the_flag_name() {
         let refused = |args| plan(&args, Path::new("/d")).expect_err("refused");
         assert_eq!(
             refused(args(3, 2, 0)),

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_may_not_return_is_not_started_again() {
+    fn a_restart_is_not_suggested_for_an_unusable_data_directory() {
         // The exit code is in the second byte of a wait status, a signal in the first.
         let next = |raw| what_next(ExitStatus::from_raw(raw), "tinykv-ctl role-store");
         assert!(next(3 << 8).contains("cannot be used any more"));

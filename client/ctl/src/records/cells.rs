@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_are_taken_off() {
+    fn quoted_cells_are_unquoted() {
         assert_eq!(unquoted("a,b"), ["a", "b"]);
         assert_eq!(unquoted("\"a,\"\"b\"\"\n\",c"), ["a,\"b\"\n", "c"]);
         assert_eq!(unquoted("\"a\",\"\""), ["a", ""]);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_goes_on_while_a_quote_is_open() {
+    fn a_row_continues_while_a_quote_is_open() {
         let row = b"a,\"x\ny\"\"\n\",b\n";
         let mut quoting = Quoting::default();
         assert_eq!(quoting.go_on(&row[..5], b','), Ok(true));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn text_behind_a_quoted_cell_is_refused() {
+    fn text_after_a_closing_quote_is_refused() {
         for row in ["\"a\"b,c", "x,\"Ann \\\"Ace\\\" Lee\""] {
             let wrong = Quoting::default().go_on(row.as_bytes(), b',');
             assert!(wrong.is_err(), "{row}");

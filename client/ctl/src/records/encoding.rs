@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn utf16_is_known_by_its_mark_or_its_zeros() {
+    fn utf16_is_detected_by_its_bom_or_zero_bytes() {
         for text in ["fruit\tapple\n", "ключ\tзначение\n", "鍵,値\r\n"] {
             assert_eq!(Mark::of(&utf16(text, false)).encoding, UTF_16LE, "{text}");
             assert_eq!(Mark::of(&utf16(text, true)).encoding, UTF_16BE, "{text}");
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_character_is_told_after_the_text_before_it() {
+    fn a_truncated_character_is_reported_after_the_preceding_text() {
         let mut bytes = utf16("a\tb\n", false);
         bytes.push(b'c');
         let mut input = Utf8::new(&bytes[..], UTF_16LE);

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_are_read_where_nothing_speaks_against_it() {
+    fn backslashes_are_read_as_escapes_by_default() {
         assert_eq!(
             read(&["a\\tb\\\\", "c"]),
             Ok(vec!["a\tb\\".into(), "c".into()])
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_that_can_only_be_a_path_decides_for_the_others() {
+    fn one_cell_with_literal_backslashes_disables_escapes_for_all() {
         let cells = ["C:\\Users\\ann", "C:\\temp\\new", "\\\\nas\\temp"];
         assert_eq!(read(&cells), Ok(cells.map(str::to_owned).to_vec()));
         let json = ["{\"a\":\"x\\ny\"}", "{\"a\":\"\\u00e4\"}"];
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_doubt_names_the_option() {
+    fn ambiguous_backslashes_are_refused_with_the_option_name() {
         for cells in [
             &["C:\\temp\\new"][..],
             &["\\\\nas\\temp"],
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn an_option_decides() {
+    fn the_escapes_option_overrides_detection() {
         let mut escapes = Backslashes::new(Some(Backslash::Escapes));
         assert_eq!(escapes.read(b"C:\\temp"), Ok(Some(b"C:\temp".to_vec())));
         assert!(escapes.read(b"C:\\Users").is_err());

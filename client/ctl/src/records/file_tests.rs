@@ -67,7 +67,7 @@ fn a_json_file_is_one_document() {
 }
 
 #[test]
-fn a_name_that_promises_another_format_is_refused() {
+fn a_file_extension_of_another_format_is_refused() {
     for name in ["a.xlsx", "a.tar.gz", "a.csv.xz", "dump.rdb"] {
         assert!(
             FileFormat::choose(Some(Path::new(name)), None).is_err(),
@@ -113,7 +113,7 @@ fn foreign_formats_are_refused_by_name() {
 }
 
 #[test]
-fn doubtful_files_get_a_warning() {
+fn suspicious_files_get_a_warning() {
     let warnings = |file: &str| import(file.as_bytes()).expect("records").1;
     for (file, warning) in [
         ("article,cost\nA,5.00\nB,6.50\n", "column names"),

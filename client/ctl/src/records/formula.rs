@@ -55,7 +55,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_cell_is_restored(cell in "['= +@a1.-]{0,5}") {
+        fn unguarding_restores_every_cell(cell in "['= +@a1.-]{0,5}") {
             let cell = cell.as_bytes();
             let written = guard(cell).unwrap_or_else(|| cell.to_vec());
             prop_assert_eq!(unguard(&written).unwrap_or(&written), cell);

@@ -145,7 +145,7 @@ proptest! {
     /// Exports of version 0.1 are read back unchanged, or rejected if ambiguous. Cells that start
     /// with a quote are excluded, because they look like a spreadsheet's quoted cells.
     #[test]
-    fn what_was_written_at_first_is_read_or_refused(records in records()) {
+    fn first_version_files_are_read_exactly_or_refused(records in records()) {
         let behind = |bytes: Vec<u8>| [b"/".to_vec(), bytes].concat();
         let records: Pairs = records.into_iter().map(|(k, v)| (behind(k), behind(v))).collect();
         let file = written_at_first(&records);
@@ -156,7 +156,7 @@ proptest! {
 
     /// Any record survives a round trip without options.
     #[test]
-    fn what_is_written_is_read(records in records()) {
+    fn written_records_round_trip(records in records()) {
         for format in FORMATS {
             let Ok(file) = written(format, &records) else {
                 prop_assert_eq!(format, RecordFormat::Csv);
@@ -172,7 +172,7 @@ proptest! {
     /// Records also survive re-encoding, with or without a byte-order mark, and Windows line
     /// endings.
     #[test]
-    fn what_is_saved_again_is_read(records in records(), big in any::<bool>(), mark in any::<bool>()) {
+    fn files_resaved_with_crlf_bom_or_utf16_round_trip(records in records(), big in any::<bool>(), mark in any::<bool>()) {
         for format in [RecordFormat::Tsv, RecordFormat::Jsonl] {
             let file = written(format, &records).expect("both hold everything");
             let text = String::from_utf8(file).expect("text");
@@ -192,7 +192,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_records_or_refused(file in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_are_parsed_or_refused(file in prop::collection::vec(any::<u8>(), 0..200)) {
         read(&file, &Choices::default());
     }
 }
@@ -216,7 +216,7 @@ fn exports_of_the_first_version_are_read() {
 }
 
 #[test]
-fn clean_files_and_their_variants_are_the_same() {
+fn variants_of_a_clean_file_give_the_same_records() {
     let clean = [
         ("fruit".into(), "apple".into()),
         ("näh".into(), "x, y".into()),
@@ -264,7 +264,7 @@ fn cells_of_spreadsheets_and_python_lose_their_quotes() {
 }
 
 #[test]
-fn the_answer_of_etcdctl_is_read() {
+fn etcdctl_output_is_parsed() {
     let file = "{\"header\":{\"revision\":6},\"kvs\":[{\"key\":\"YQ==\",\"create_revision\":6,\
                 \"mod_revision\":6,\"version\":1,\"value\":\"Yg==\"},{\"key\":\"Yw==\",\
                 \"create_revision\":2,\"mod_revision\":2,\"version\":1}],\"count\":2}\n";
@@ -278,7 +278,7 @@ fn the_answer_of_etcdctl_is_read() {
 }
 
 #[test]
-fn columns_make_up_a_record() {
+fn selected_columns_form_the_key_and_value() {
     let file = b"sku,name,price\nA-1,\"Jam, red\",1.50\n";
     let one = pairs(file, &columns("sku", &["name"]));
     assert_eq!(one, [(b"A-1".to_vec(), b"Jam, red".to_vec())]);
@@ -299,7 +299,7 @@ fn columns_make_up_a_record() {
 }
 
 #[test]
-fn what_is_not_known_is_listed_once() {
+fn unknown_fields_are_listed_in_one_error() {
     let json = "{\"db\":0,\"key\":\"a\",\"ttl\":-1,\"value\":\"b\"}\n";
     let told = "unknown fields db, ttl; leave them out with --ignore-fields";
     assert!(refused(json.as_bytes()).contains(told));
@@ -313,7 +313,7 @@ fn what_is_not_known_is_listed_once() {
 }
 
 #[test]
-fn what_is_in_doubt_names_its_option() {
+fn an_ambiguity_error_names_the_option_that_resolves_it() {
     for (file, option) in [
         (&b"path\tC:\\temp\\new\n"[..], "--escapes"),
         (b"a\t\"x \"\"y\"\"\"\nb\t{\"c\":1}\n", "--quotes"),
@@ -329,7 +329,7 @@ fn what_is_in_doubt_names_its_option() {
 }
 
 #[test]
-fn what_is_wrong_is_told_with_its_place() {
+fn errors_are_reported_with_their_position() {
     for (file, told) in [
         (
             &b"a\tb\nalone\n"[..],
@@ -384,7 +384,7 @@ fn what_is_wrong_is_told_with_its_place() {
 }
 
 #[test]
-fn the_moment_of_expiry_travels() {
+fn expiry_times_round_trip_in_every_format() {
     let at = Moment::new(1_797_613_200_123);
     for format in FORMATS {
         let mut file = Vec::new();
@@ -407,7 +407,7 @@ fn the_moment_of_expiry_travels() {
 }
 
 #[test]
-fn the_limits_of_the_store_hold() {
+fn store_size_limits_are_enforced() {
     let key = vec![b'k'; tinykv_keys::KEY_BYTES_MAX + 1];
     let value = vec![b'v'; tinykv_keys::VALUE_BYTES_MAX + 1];
     for format in FORMATS {
@@ -424,7 +424,7 @@ fn the_limits_of_the_store_hold() {
 }
 
 #[test]
-fn the_fields_type_and_redis_db_may_be_the_users() {
+fn fields_named_type_and_redis_db_may_hold_user_data() {
     let file = br#"{"key":"a","value":"b","type":"list","items":["x"],"redis_db":3}"#;
     let mut ignoring = Choices::default();
     ignoring.columns.ignore_others = true;

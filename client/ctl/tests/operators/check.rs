@@ -92,7 +92,7 @@ fn ids(ran: &Ran) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn equal_regions_end_with_zero() {
+async fn check_exits_with_zero_if_replicas_match() {
     let (fake, store) = start().await;
     *store.refusals.lock().expect("no panic") = 2;
     let ran = fake.ctl(&["check"]).await;
@@ -110,7 +110,7 @@ async fn equal_regions_end_with_zero() {
 }
 
 #[tokio::test]
-async fn what_is_asked_for_is_checked() {
+async fn check_covers_only_the_selected_regions() {
     let (fake, _store) = start().await;
     for (arguments, checked) in [
         (&["check", "4", "2"][..], &["4", "2"][..]),
@@ -141,7 +141,7 @@ async fn what_is_asked_for_is_checked() {
 }
 
 #[tokio::test]
-async fn a_difference_names_the_store_and_ends_with_one() {
+async fn check_names_a_diverged_store_and_exits_with_one() {
     let (fake, store) = start().await;
     let plant = |region, sums| store.sums.lock().expect("no panic").insert(region, sums);
     plant(2, [7, 7, 8]);
@@ -169,7 +169,7 @@ async fn a_difference_names_the_store_and_ends_with_one() {
 }
 
 #[tokio::test]
-async fn programs_get_everything() {
+async fn check_prints_each_replica_as_json() {
     let (fake, store) = start().await;
     let sums = [(2, [7, 8, 0])];
     store.sums.lock().expect("no panic").extend(sums);
@@ -190,7 +190,7 @@ async fn programs_get_everything() {
 }
 
 #[tokio::test]
-async fn nobody_listening_ends_with_two() {
+async fn check_exits_with_two_if_the_cluster_is_unreachable() {
     let (mut fake, _store) = start().await;
     fake.servers.clear();
     let ran = fake.ctl(&["check"]).await;

@@ -468,7 +468,7 @@ async fn ctl(member: &str, arguments: &[&str]) -> Ran {
 }
 
 #[tokio::test]
-async fn a_split_that_is_waited_for_shows_steps_and_says_what_is_true() {
+async fn split_with_wait_prints_its_steps_and_result() {
     let fake = Fake::start().await;
     let ran = fake.ctl(&["region", "split", "k", "--wait"]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
@@ -488,7 +488,7 @@ async fn a_split_that_is_waited_for_shows_steps_and_says_what_is_true() {
 }
 
 #[tokio::test]
-async fn each_order_says_what_it_is() {
+async fn each_region_command_sends_its_action_and_prints_the_result() {
     let fake = Fake::start().await;
     let orders: [(&[&str], Action, &str); 6] = [
         (
@@ -540,7 +540,7 @@ async fn each_order_says_what_it_is() {
 }
 
 #[tokio::test]
-async fn hot_regions_are_listed_by_what_is_asked_for() {
+async fn hot_regions_are_sorted_by_the_selected_load() {
     let fake = Fake::start().await;
     {
         let mut world = fake.world();
@@ -567,7 +567,7 @@ async fn hot_regions_are_listed_by_what_is_asked_for() {
 }
 
 #[tokio::test]
-async fn without_waiting_an_order_ends_when_it_is_admitted() {
+async fn without_wait_a_command_returns_once_its_operator_is_admitted() {
     let fake = Fake::start().await;
     let ran = fake.ctl(&["region", "split", "k"]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
@@ -588,7 +588,7 @@ async fn without_waiting_an_order_ends_when_it_is_admitted() {
 }
 
 #[tokio::test]
-async fn what_placement_refuses_is_told_in_its_words() {
+async fn a_placement_refusal_is_printed_verbatim() {
     let fake = Fake::start().await;
     let sentence = "region 2 begins at this key; give one inside it";
     fake.world().refusal = Some(sentence);
@@ -599,7 +599,7 @@ async fn what_placement_refuses_is_told_in_its_words() {
 }
 
 #[tokio::test]
-async fn an_operator_that_does_not_succeed_is_no_success() {
+async fn an_unsuccessful_operator_fails_the_command() {
     let fake = Fake::start().await;
     fake.world().ending = ("timeout", "store 4 does not answer");
     let ran = fake
@@ -614,7 +614,7 @@ async fn an_operator_that_does_not_succeed_is_no_success() {
 }
 
 #[tokio::test]
-async fn what_a_fail_over_forgets_and_what_takes_too_long_is_not_known() {
+async fn an_operator_lost_in_a_failover_has_an_unknown_outcome() {
     let fake = Fake::start().await;
     fake.world().forgets_after = Some(2);
     let arguments = ["region", "add-peer", "2", "--store", "4", "--wait"];
@@ -628,7 +628,7 @@ async fn what_a_fail_over_forgets_and_what_takes_too_long_is_not_known() {
 }
 
 #[tokio::test]
-async fn a_dead_member_is_named_and_nobody_listening_ends_with_two() {
+async fn a_dead_member_is_named_and_an_unreachable_cluster_exits_with_two() {
     let mut fake = Fake::start().await;
     let (first, second) = {
         let world = fake.world();

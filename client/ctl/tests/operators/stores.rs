@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_drain_that_is_waited_for_shows_what_is_left_and_what_blocks_it() {
+async fn drain_with_wait_shows_remaining_work_and_blockers() {
     let fake = Fake::start().await;
     let ran = fake.ctl(&["store", "drain", "9", "--wait"]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
@@ -45,7 +45,7 @@ async fn a_drain_is_begun_cancelled_or_refused() {
 }
 
 #[tokio::test]
-async fn leaders_are_evicted_until_that_is_cancelled_or_refused() {
+async fn a_leader_eviction_is_started_cancelled_or_refused() {
     let fake = Fake::start().await;
     let ran = fake.ctl(&["store", "evict-leader", "9", "--wait"]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
@@ -125,7 +125,7 @@ async fn a_scatter_ends_when_placement_gets_a_new_leader() {
 }
 
 #[tokio::test]
-async fn a_store_is_labelled_looked_at_or_refused() {
+async fn store_labels_are_set_shown_or_refused() {
     let fake = Fake::start().await;
     let set = fake.ctl(&["store", "label", "9", "zone=a,host=h1"]).await;
     assert_eq!(
@@ -144,7 +144,7 @@ async fn a_store_is_labelled_looked_at_or_refused() {
 }
 
 #[tokio::test]
-async fn tombstones_are_forgotten_one_by_one_or_all() {
+async fn tombstones_are_removed_singly_or_all_at_once() {
     let fake = Fake::start().await;
     let one = fake.ctl(&["store", "remove-tombstone", "9"]).await;
     assert_eq!(
@@ -225,7 +225,7 @@ async fn a_member_is_removed_by_name_or_refused() {
 }
 
 #[tokio::test]
-async fn a_wrong_address_of_placement_is_told_at_once() {
+async fn a_wrong_placement_address_is_reported_immediately() {
     for command in [&["get", "k"][..], &["status"], &["region", "list"]] {
         let ran = super::ctl("https://localhost:2379", command).await;
         assert_eq!(ran.code, Some(2), "{ran:?}");

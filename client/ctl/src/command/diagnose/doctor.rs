@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_ailment_raises_its_own_warning() {
+    fn each_problem_raises_its_own_warning() {
         let warnings = |ail: fn(&mut Examined)| {
             let mut both = [Examined::default(), Examined::default()];
             ail(&mut both[1]);

@@ -462,7 +462,7 @@ mod tests {
     use super::prefix_end;
 
     #[test]
-    fn a_prefix_ends_before_the_next_one() {
+    fn a_prefix_range_ends_at_the_next_prefix() {
         assert_eq!(prefix_end(b"ab").as_ref(), b"ac");
         assert_eq!(prefix_end(b"a\xff\xff").as_ref(), b"b");
         assert_eq!(prefix_end(b"\xff").as_ref(), b"");

@@ -417,7 +417,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_account_names_lines_in_runs() {
+    fn undetermined_lines_are_reported_as_ranges() {
         let mut batch = Batch::default();
         let mut fate = Fate::default();
         for line in 1..=60 {

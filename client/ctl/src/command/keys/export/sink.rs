@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_no_file() {
+    fn a_directory_is_refused_as_output() {
         let folder = tempfile::tempdir().expect("a folder");
         assert!(export(folder.path(), true, "text").is_err());
     }

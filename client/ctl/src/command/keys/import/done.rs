@@ -43,7 +43,7 @@ mod tests {
     use super::Done;
 
     #[test]
-    fn what_is_behind_a_gap_waits_for_it() {
+    fn the_written_prefix_does_not_advance_past_a_gap() {
         let mut done = Done::new(10);
         done.add(20, 30);
         assert_eq!(done.records(), 10);

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_undetermined_is_repeated_in_order() {
+    fn only_undetermined_records_are_resent_in_order() {
         let mut fate = Fate::default();
         fate.on_answer(answer(vec![lost(&["a", "c"])]));
         let repeated = fate.to_repeat(&batch()).into_iter();
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_is_not_written_and_ends_it() {
+    fn a_refused_record_is_unwritten_and_stops_resending() {
         let mut fate = Fate::default();
         fate.on_answer(answer(vec![refused(&["b"]), lost(&["a"])]));
         assert_eq!(fate.not_written, BTreeSet::from([Bytes::from("b")]));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_undetermined_and_is_refused_then_stays_undetermined() {
+    fn an_undetermined_record_stays_undetermined_if_its_resend_is_refused() {
         let mut fate = Fate::default();
         fate.on_answer(answer(vec![lost(&["a"])]));
         fate.on_answer(answer(vec![refused(&["a"])]));

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn reading_ends_at_a_problem_or_goes_on() {
+    fn reading_stops_or_continues_at_a_problem_as_configured() {
         let input = "a\tb\nc\td\nno tab\ne\tf\n";
         let expected = "line 3: no tab between key and value; write the key, a tab and the value on one \
                     line";
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_left_out_and_their_bytes_counted() {
+    fn skipped_records_still_count_as_bytes_read() {
         let plan = Plan {
             skip: 2,
             ..TO_THE_END
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_end_is_refused_before_it_fills_the_memory() {
+    fn an_endless_line_is_refused_before_it_exhausts_memory() {
         let plan = Plan {
             to_the_end: false,
             ..TO_THE_END

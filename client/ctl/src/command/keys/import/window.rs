@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_under_way_holds_back_later_batches() {
+    fn a_key_in_flight_blocks_later_batches() {
         let mut window = Window::new(3);
         let (first, second, third) = (batch(&[(1, 7), (2, 7)]), batch(&[(3, 8)]), batch(&[(4, 7)]));
         window.start(&first);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_batches_than_allowed() {
+    fn batches_in_flight_are_limited() {
         let mut window = Window::new(1);
         window.start(&batch(&[(1, 1)]));
         assert!(!window.admits(&batch(&[(2, 2)])));
