@@ -6,7 +6,7 @@ use tinykv_proto::tikvpb::batch_commands_request::{Request, request::Cmd};
 use tinykv_proto::{errorpb, kvrpcpb, metapb, pdpb, tikvpb};
 
 #[test]
-fn raw_get_in_a_batch() {
+fn a_batched_raw_get_has_the_expected_wire_bytes() {
     let batch = tikvpb::BatchCommandsRequest {
         requests: vec![Request {
             cmd: Some(Cmd::RawGet(kvrpcpb::RawGetRequest {
@@ -40,7 +40,7 @@ fn empty_command_has_number_255() {
 }
 
 #[test]
-fn context_numbers() {
+fn context_field_numbers_are_stable() {
     let context = kvrpcpb::Context {
         region_id: 2,
         region_epoch: Some(metapb::RegionEpoch {
@@ -71,7 +71,7 @@ fn fields_of_other_versions_are_skipped() {
 }
 
 #[test]
-fn region_error_numbers() {
+fn region_error_field_numbers_are_stable() {
     let undetermined = errorpb::Error {
         undetermined_result: Some(errorpb::UndeterminedResult {
             message: "?".to_owned(),

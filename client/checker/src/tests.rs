@@ -97,7 +97,7 @@ fn a_lost_write_is_rejected() {
 }
 
 #[test]
-fn a_read_from_nowhere_is_rejected() {
+fn a_read_of_an_unwritten_value_is_rejected() {
     rejects(&[get(0, 1, Some("a"))]);
 }
 
@@ -109,7 +109,7 @@ fn overlapping_operations_may_take_either_order() {
 }
 
 #[test]
-fn reads_may_not_go_back() {
+fn non_monotonic_reads_are_rejected() {
     rejects(&[
         put(0, 1, "x"),
         put(2, 20, "a"),
@@ -243,7 +243,7 @@ fn hundreds_of_concurrent_operations_are_decided() {
 }
 
 #[test]
-fn the_reported_operations_end_with_the_one_that_went_wrong() {
+fn a_violation_report_ends_with_the_offending_operation() {
     let history = [
         put(0, 1, "a"),
         put(2, 3, "b"),
@@ -307,7 +307,7 @@ fn every_good_history_is_accepted() {
 
 /// A list and a counter that five clients work on, one operation in ten without an answer.
 #[test]
-fn long_lists_and_counters_with_open_ends_are_decided() {
+fn long_list_and_counter_histories_with_open_writes_are_decided() {
     let mut history = Vec::new();
     let (mut list, mut sum) = (String::new(), 0);
     for number in 0..600u64 {
@@ -387,7 +387,7 @@ fn two_registers() -> Vec<Operation> {
 }
 
 #[test]
-fn values_that_were_there_at_one_time_are_a_snapshot() {
+fn a_snapshot_of_coexisting_values_is_accepted() {
     for reads in [
         [("x", Some("x1")), ("y", None)],
         [("x", Some("x2")), ("y", None)],
@@ -398,13 +398,13 @@ fn values_that_were_there_at_one_time_are_a_snapshot() {
 }
 
 #[test]
-fn a_snapshot_of_two_times_is_torn() {
+fn a_snapshot_of_values_that_never_coexisted_is_torn() {
     let reads = [("x", Some("x1")), ("y", Some("y1"))];
     is_torn(&scanned(two_registers(), (15, 65), reads));
 }
 
 #[test]
-fn a_snapshot_from_before_it_was_asked_for_is_refused() {
+fn a_stale_snapshot_is_rejected() {
     for (times, reads) in [
         ((45, 65), [("x", Some("x1")), ("y", None)]),
         ((70, 80), [("x", Some("x2")), ("y", None)]),
@@ -415,7 +415,7 @@ fn a_snapshot_from_before_it_was_asked_for_is_refused() {
 }
 
 #[test]
-fn open_writes_leave_a_snapshot_its_freedom() {
+fn a_snapshot_may_include_an_open_write() {
     let mut history = two_registers();
     history.push(of("x", lost_put(25, "x3")));
     let reads = [("x", Some("x3")), ("y", Some("y1"))];
@@ -443,7 +443,7 @@ fn batch(is_known: bool) -> Vec<Operation> {
 }
 
 #[test]
-fn a_batch_is_seen_as_a_whole() {
+fn a_partly_visible_batch_is_rejected() {
     for is_known in [true, false] {
         for reads in [
             [("x", Some("x1")), ("y", Some("y1"))],
@@ -461,7 +461,7 @@ fn a_batch_is_seen_as_a_whole() {
 }
 
 #[test]
-fn a_key_is_of_one_kind() {
+fn a_key_used_as_two_data_types_is_rejected() {
     let add = op(1, 2, 3, Action::Increment(1), Outcome::Sum(1));
     let violation = check(&[put(0, 1, "a"), add]).expect_err("a number after a text");
     assert!(

@@ -6,7 +6,7 @@ use tonic::transport::Uri;
 use super::*;
 
 #[test]
-fn a_host_and_a_port_are_taken_from_what_was_given() {
+fn an_address_is_parsed_into_host_and_port() {
     for (given, bare) in [
         ("a:1", "a:1"),
         ("http://db.example:2379/", "db.example:2379"),
@@ -21,7 +21,7 @@ fn a_host_and_a_port_are_taken_from_what_was_given() {
 }
 
 #[test]
-fn what_is_wrong_is_told_with_what_would_be_right() {
+fn an_invalid_address_is_reported_with_the_expected_form() {
     for (given, words) in [
         (
             "db.example",
@@ -86,7 +86,7 @@ fn a_list_is_refused_for_one_wrong_address() {
 proptest! {
     /// Every accepted address is usable, so a malformed one never surfaces only at the deadline.
     #[test]
-    fn an_address_that_is_taken_names_a_host_and_a_port(
+    fn every_accepted_address_has_a_host_and_a_port(
         text in "(http://)?[a-c0-9.:@%?#\\[\\]_ ,é-]{0,12}(:[0-9]{1,5})?/?"
     ) {
         if let Ok(bare) = parse(&text) {

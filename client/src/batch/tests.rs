@@ -25,7 +25,7 @@ fn a_part_ends_where_the_region_ends() {
 }
 
 #[test]
-fn nothing_is_taken_for_another_region() {
+fn a_part_is_empty_for_an_unrelated_region() {
     assert_eq!(part_len(&keys(&["a", "m"]), &route("m", "")), 0);
     assert_eq!(part_len::<Bytes>(&[], &route("", "")), 0);
 }
@@ -55,7 +55,7 @@ fn a_part_has_limited_keys() {
 }
 
 #[test]
-fn the_last_of_equal_keys_stays() {
+fn the_last_duplicate_of_a_key_wins() {
     let pair = |key, value| (Bytes::from_static(key), Bytes::from_static(value));
     let sorted = sort_and_deduplicate(vec![
         pair(b"b", b"1"),
@@ -68,7 +68,7 @@ fn the_last_of_equal_keys_stays() {
 }
 
 #[test]
-fn parts_follow_each_other_by_the_routes_they_are_sent_by() {
+fn successive_parts_are_bounded_by_their_routes() {
     let items = keys(&["a", "b", "c", "d"]);
     let mut parts = Parts::new(&items[..]);
     assert_eq!(parts.point(), Some(Point::At(Bytes::from("a"))));
@@ -83,7 +83,7 @@ fn parts_follow_each_other_by_the_routes_they_are_sent_by() {
 }
 
 #[test]
-fn what_was_never_sent_ends_as_a_whole() {
+fn unsent_items_are_taken_as_one_part() {
     let items = keys(&["a", "b", "c"]);
     let mut parts = Parts::new(items);
     parts.part(&route("", "b"));

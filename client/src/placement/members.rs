@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn one_caller_asks_for_the_leader_again_after_a_while() {
+    fn only_one_caller_refreshes_an_old_cached_leader() {
         let mut members = Members::new(&["a:1"]);
         let now = Duration::from_secs(100);
         assert_eq!(members.leader(now), None);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_of_another_cluster_is_no_source() {
+    fn a_member_of_another_cluster_is_rejected() {
         let mut members = Members::new(&["a:1", "a:1", "http://b:2/"]);
         assert_eq!(members.given(), "a:1,b:2");
         members.set_cluster_id(7);

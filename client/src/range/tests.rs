@@ -90,7 +90,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
-    fn a_prefix_is_all_that_begins_with_it(
+    fn a_prefix_range_covers_all_keys_with_the_prefix(
         prefix in vec(prop_oneof![0_u8..2, 0xFE_u8..=0xFF], 0..3),
         keys in vec(vec(prop_oneof![0_u8..2, 0xFE_u8..=0xFF], 1..4), 1..30),
     ) {
@@ -103,7 +103,7 @@ proptest! {
 
     /// C4: every pair once, in order, up to the limit.
     #[test]
-    fn a_scan_brings_every_pair_once(
+    fn a_scan_returns_every_pair_once(
         data in data(),
         (lower, upper) in (bound(), bound()),
         reverse in any::<bool>(),

@@ -166,7 +166,7 @@ fn placement_silent() -> Result<Route, LookupFailure> {
 }
 
 #[test]
-fn a_cold_call_asks_where_first() {
+fn a_call_without_a_cached_route_looks_it_up_first() {
     let mut scene = Scene::cold(Access::Write);
     scene.locates(Ok(route(1, Some(2))));
     let Step::FindStore { store, .. } = scene.step() else {
@@ -179,7 +179,7 @@ fn a_cold_call_asks_where_first() {
 }
 
 #[test]
-fn a_warm_call_is_sent_at_once() {
+fn a_call_with_a_cached_route_is_sent_immediately() {
     let mut scene = Scene::warm(Access::Read);
     let Step::Send(target) = scene.step() else {
         panic!("everything is known");
@@ -189,7 +189,7 @@ fn a_warm_call_is_sent_at_once() {
 }
 
 #[test]
-fn a_write_gets_all_the_time_there_is_and_a_read_some_of_it() {
+fn a_write_attempt_gets_the_full_timeout_and_a_read_only_part() {
     let Step::Send(write) = Scene::warm(Access::Write).step() else {
         panic!("sent at once")
     };
@@ -227,7 +227,7 @@ fn a_write_gets_all_the_time_there_is_and_a_read_some_of_it() {
 }
 
 #[test]
-fn a_leader_that_is_told_is_asked_at_once() {
+fn a_leader_hint_is_followed_immediately() {
     let mut scene = Scene::warm(Access::Write);
     assert_eq!(scene.sends(), 1);
     scene.fails(&Failure::NotLeader {
@@ -254,7 +254,7 @@ fn two_peers_that_name_each_other_do_not_spin() {
 }
 
 #[test]
-fn without_a_leader_the_others_are_asked_in_turn() {
+fn without_a_leader_the_other_peers_are_tried_in_turn() {
     let mut scene = Scene::warm(Access::Write);
     let mut asked = Vec::new();
     for _ in 0..4 {
@@ -268,7 +268,7 @@ fn without_a_leader_the_others_are_asked_in_turn() {
 }
 
 #[test]
-fn a_leader_that_placement_tells_is_asked_again_after_it_was_none() {
+fn a_skipped_peer_is_retried_once_placement_reports_it_as_leader() {
     let mut scene = Scene::warm(Access::Write);
     assert_eq!(scene.sends(), 1);
     scene.fails(&no_leader());
@@ -282,7 +282,7 @@ fn a_leader_that_placement_tells_is_asked_again_after_it_was_none() {
 }
 
 #[test]
-fn a_route_without_voters_is_no_route() {
+fn a_route_without_voters_is_unusable() {
     let mut scene = Scene::cold(Access::Write);
     scene.locates(Ok(Route {
         peers: Vec::new(),
@@ -309,7 +309,7 @@ fn a_hint_at_a_dead_leader_is_not_followed() {
 }
 
 #[test]
-fn what_another_call_learnt_saves_the_look_up() {
+fn a_route_cached_by_another_call_saves_the_lookup() {
     let mut scene = Scene::warm(Access::Write);
     assert_eq!(scene.sends(), 1);
     scene.fails(&no_leader());
@@ -319,7 +319,7 @@ fn what_another_call_learnt_saves_the_look_up() {
 }
 
 #[test]
-fn current_regions_are_taken_and_asked_at_once() {
+fn regions_from_an_epoch_error_are_cached_and_used_immediately() {
     let mut scene = Scene::warm(Access::Write);
     assert_eq!(scene.sends(), 1);
     let left = Route {
@@ -377,7 +377,7 @@ fn misrouted_requests_are_looked_up_anew() {
 }
 
 #[test]
-fn a_store_that_is_not_there_is_looked_up_too() {
+fn a_wrong_or_unreachable_store_loses_its_cached_address() {
     for (failure, keeps_route) in [
         (misrouted(Misrouted::StoreMismatch), false),
         (not_sent(), true),
@@ -391,7 +391,7 @@ fn a_store_that_is_not_there_is_looked_up_too() {
 }
 
 #[test]
-fn a_region_that_is_not_ready_is_asked_until_it_is() {
+fn a_region_is_retried_until_it_is_ready() {
     let mut scene = Scene::warm(Access::Write);
     for _ in 0..6 {
         scene.sends();
@@ -402,7 +402,7 @@ fn a_region_that_is_not_ready_is_asked_until_it_is() {
 }
 
 #[test]
-fn a_busy_store_is_left_alone_as_long_as_it_says() {
+fn a_busy_store_is_retried_after_its_requested_backoff() {
     let mut scene = Scene::warm(Access::Write);
     assert_eq!(scene.sends(), 1);
     scene.fails(&busy(ms(300)));
@@ -471,7 +471,7 @@ fn k2_a_write_in_doubt_is_never_sent_again() {
 }
 
 #[test]
-fn k2_each_doubt_says_where_it_comes_from() {
+fn k2_an_undetermined_error_reports_its_cause() {
     let [lost, timed_out, told, _] = doubtful().map(|failure| {
         let mut scene = Scene::warm(Access::Write);
         scene.sends();
@@ -497,7 +497,7 @@ fn k2_each_doubt_says_where_it_comes_from() {
 }
 
 #[test]
-fn k3_a_read_goes_on_after_any_of_these() {
+fn k3_a_read_is_retried_after_any_ambiguous_failure() {
     for failure in doubtful() {
         let mut scene = Scene::warm(Access::Read);
         assert_eq!(scene.sends(), 1);
@@ -509,7 +509,7 @@ fn k3_a_read_goes_on_after_any_of_these() {
 }
 
 #[test]
-fn known_routes_are_used_while_placement_is_away() {
+fn cached_routes_are_used_while_placement_is_down() {
     let mut scene = Scene::warm(Access::Write);
     assert_eq!(scene.sends(), 1);
     scene.fails(&no_leader());
@@ -547,7 +547,7 @@ fn without_placement_a_cold_call_fails_at_its_deadline() {
 }
 
 #[test]
-fn no_time_left_is_no_attempt() {
+fn no_attempt_starts_after_the_deadline() {
     let mut scene = Scene::warm(Access::Write);
     scene.now += LIMIT;
     let error = scene.gives_up();
@@ -561,7 +561,7 @@ fn no_time_left_is_no_attempt() {
 }
 
 #[test]
-fn success_teaches_who_leads() {
+fn a_successful_attempt_caches_the_leader() {
     let mut scene = Scene::warm(Access::Write);
     scene.routes.set_leader(RegionId(1), None);
     assert_eq!(scene.sends(), 1);
@@ -570,7 +570,7 @@ fn success_teaches_who_leads() {
 }
 
 #[test]
-fn the_story_tells_each_attempt() {
+fn the_attempt_log_lists_each_attempt() {
     let mut scene = Scene::warm(Access::Write);
     scene.sends();
     scene.now += ms(3);
@@ -594,7 +594,7 @@ fn the_story_tells_each_attempt() {
 }
 
 #[test]
-fn a_long_story_is_told_in_few_lines() {
+fn a_long_attempt_log_is_abbreviated() {
     let mut log = AttemptLog::new(ms(100), ms(5_000));
     let add = |log: &mut AttemptLog, at: u64, ended: &str| {
         log.add(ms(at), ms(at + 1), Tried::Locate, ended.to_owned());
@@ -624,7 +624,7 @@ fn a_long_story_is_told_in_few_lines() {
 }
 
 #[test]
-fn waits_double_up_to_a_limit_and_differ() {
+fn backoff_doubles_up_to_a_limit_with_jitter() {
     let waits = |seed| {
         let mut backoff = Backoff::new(Random::new(seed));
         (0..10).map(|_| backoff.next_wait()).collect::<Vec<_>>()
@@ -731,7 +731,7 @@ proptest! {
     /// K1 and K2 for any course of events: a write is sent again only after proof that it was not
     /// applied, its error says what was proved, a call ends by its deadline, and never spins.
     #[test]
-    fn any_course_of_events(
+    fn retry_invariants_hold_for_any_sequence_of_failures(
         writes in any::<bool>(),
         failures in vec(any_failure(), 1..40),
         answers in vec(any_answer(), 1..40),

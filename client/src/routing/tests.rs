@@ -49,7 +49,7 @@ fn keys_are_found_in_their_region() {
 }
 
 #[test]
-fn gaps_are_not_found() {
+fn a_key_in_a_gap_has_no_route() {
     let mut routes = Routes::new();
     routes.insert(route(1, 1, "b", "d"));
     assert_eq!(found(&routes, &at("a")), None);
@@ -75,7 +75,7 @@ fn a_split_replaces_the_parent() {
 }
 
 #[test]
-fn an_older_picture_does_not_replace_a_newer_one() {
+fn an_older_route_does_not_replace_a_newer_one() {
     let mut routes = Routes::new();
     routes.insert(route(2, 2, "", "m"));
     routes.insert(route(1, 2, "m", ""));
@@ -85,7 +85,7 @@ fn an_older_picture_does_not_replace_a_newer_one() {
 }
 
 #[test]
-fn a_region_that_moved_its_bounds_leaves_nothing_behind() {
+fn changed_region_bounds_leave_no_stale_route() {
     let mut routes = Routes::new();
     routes.insert(route(1, 1, "a", "c"));
     routes.insert(route(1, 2, "x", "z"));
@@ -95,7 +95,7 @@ fn a_region_that_moved_its_bounds_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_leader_that_is_no_peer_spoils_the_route() {
+fn a_leader_outside_the_peer_list_invalidates_the_route() {
     let mut routes = Routes::new();
     routes.insert(route(1, 1, "", ""));
     routes.set_leader(RegionId(1), Some(PeerId(12)));

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_sees_what_was_committed_by_its_time() {
+    fn a_reader_sees_commits_up_to_its_timestamp() {
         let reader = Requester::Reader(NOW);
         let earlier = Fate::Committed(NOW.before(Duration::from_millis(1)));
         let later = Fate::Committed(NOW.next());
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_dead_clients_left_is_cleaned_up_by_readers_too() {
+    fn readers_also_resolve_the_locks_of_dead_clients() {
         let reader = Requester::Reader(NOW);
         let commit = NOW.before(Duration::from_millis(500));
         let decide = |fate| reader.decide(&lock(1_001), fate, NOW, SHORT);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_writers_the_younger_gives_way() {
+    fn the_younger_of_two_writers_aborts() {
         let older = lock(10);
         let younger = lock(0);
         let open = Fate::Open { is_later: false };

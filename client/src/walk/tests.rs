@@ -40,7 +40,7 @@ proptest! {
     /// C4: every key is visited once and in order, although region boundaries change before every
     /// page and pages end early.
     #[test]
-    fn every_key_once_whatever_is_split_and_merged(
+    fn a_walk_visits_every_key_once_across_splits_and_merges(
         data in btree_set(key(), 0..30),
         lower in bound(),
         upper in bound(),

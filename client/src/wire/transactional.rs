@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bounds_are_plain_on_this_side() {
+    fn region_bounds_in_errors_are_decoded() {
         let encoded = |key: &str| Bytes::from(memcomparable::encode(key.as_bytes()));
         let region = metapb::Region {
             start_key: encoded("a key of more than eight bytes"),
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_reader_knows_stays_in_the_context() {
+    fn set_context_preserves_resolved_locks() {
         let mut request = kvrpcpb::GetRequest {
             context: Some(kvrpcpb::Context {
                 resolved_locks: vec![7],

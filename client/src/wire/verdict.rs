@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn doubt_is_no_refusal_although_it_comes_with_a_text() {
+    fn an_undetermined_result_with_an_error_text_is_not_a_refusal() {
         let doubt = errorpb::Error {
             message: "perhaps".to_owned(),
             undetermined_result: Some(errorpb::UndeterminedResult {
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_refuses_unless_the_region_error_has_a_name() {
+    fn an_error_text_is_a_refusal_unless_the_region_error_is_typed() {
         let refused = Some(Failure::Refused {
             message: "too long".to_owned(),
         });

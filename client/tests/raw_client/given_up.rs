@@ -14,7 +14,7 @@ async fn a_call_that_was_never_polled_has_sent_nothing() {
 }
 
 #[tokio::test]
-async fn a_write_that_is_given_up_may_be_applied_once() {
+async fn a_cancelled_write_may_be_applied_once() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     fake.world().inject(1, [Fault::Hang]);

@@ -60,7 +60,7 @@ async fn headers(fake: &Fake, client: &RawClient) -> Vec<bool> {
 }
 
 #[tokio::test]
-async fn the_service_of_the_own_store_is_called_without_a_connection() {
+async fn the_local_store_service_is_called_without_a_connection() {
     let mut fake = Fake::start().await;
     let client = inside(&mut fake, None).await;
     assert_eq!(headers(&fake, &client).await, [true; 3]);

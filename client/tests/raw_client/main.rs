@@ -56,7 +56,7 @@ async fn four_regions() -> Fake {
 }
 
 #[tokio::test]
-async fn what_is_put_is_got_until_it_is_deleted() {
+async fn a_value_is_readable_until_it_is_deleted() {
     let fake = four_regions().await;
     let client = RawClient::connect(&fake.placement_addresses(), Options { deadline: LONG })
         .await
@@ -77,7 +77,7 @@ async fn what_is_put_is_got_until_it_is_deleted() {
 }
 
 #[tokio::test]
-async fn a_swap_tells_what_was_there() {
+async fn compare_and_swap_returns_the_previous_value() {
     let fake = Fake::start().await;
     let client = fake.client(LONG);
     let swap = client
@@ -116,7 +116,7 @@ async fn a_swap_tells_what_was_there() {
 }
 
 #[tokio::test]
-async fn batches_are_cut_by_region() {
+async fn batches_are_partitioned_by_region() {
     let fake = four_regions().await;
     let client = fake.client(LONG);
     let all = pairs(0, 30);
@@ -133,7 +133,7 @@ async fn batches_are_cut_by_region() {
 }
 
 #[tokio::test]
-async fn a_batch_that_partly_fails_says_which_part() {
+async fn a_partly_failed_batch_reports_the_failed_part() {
     let fake = four_regions().await;
     let client = fake.client(LONG);
     client
@@ -172,7 +172,7 @@ async fn a_batch_that_partly_fails_says_which_part() {
 }
 
 #[tokio::test]
-async fn a_batch_is_cut_again_when_its_region_was_split() {
+async fn a_batch_is_repartitioned_after_a_region_split() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     fake.world().split("k00010");
@@ -187,7 +187,7 @@ async fn a_batch_is_cut_again_when_its_region_was_split() {
 }
 
 #[tokio::test]
-async fn a_batch_that_runs_out_of_time_says_what_was_never_sent() {
+async fn a_timed_out_batch_reports_its_unsent_keys() {
     let fake = Fake::start().await;
     let client = fake.warm_client(SHORT).await;
     fake.world().split("k00010");
@@ -215,7 +215,7 @@ async fn a_batch_that_runs_out_of_time_says_what_was_never_sent() {
 }
 
 #[tokio::test]
-async fn scans_go_both_ways_over_pages_and_regions() {
+async fn forward_and_reverse_scans_cross_pages_and_regions() {
     let fake = four_regions().await;
     let client = fake.client(LONG);
     let all = pairs(0, 3_000);
@@ -236,7 +236,7 @@ async fn scans_go_both_ways_over_pages_and_regions() {
 }
 
 #[tokio::test]
-async fn scans_keep_to_bounds_and_limit_and_leave_out_values() {
+async fn scans_respect_bounds_limit_and_keys_only() {
     let fake = four_regions().await;
     let client = fake.client(LONG);
     fake.world().data = pairs(0, 100).into_iter().collect();
@@ -267,7 +267,7 @@ async fn scans_keep_to_bounds_and_limit_and_leave_out_values() {
 }
 
 #[tokio::test]
-async fn a_page_cut_by_bytes_is_gone_on_with() {
+async fn a_scan_continues_after_a_page_truncated_by_size() {
     let fake = four_regions().await;
     let client = fake.client(LONG);
     let large = Bytes::from(vec![7; 900 << 10]);
@@ -337,7 +337,7 @@ async fn ranges_are_counted_and_removed_over_regions() {
 }
 
 #[tokio::test]
-async fn a_removal_that_fails_says_how_far_it_got() {
+async fn a_failed_range_delete_reports_its_progress() {
     let fake = four_regions().await;
     let client = fake.client(LONG);
     fake.world().data = pairs(0, 40).into_iter().collect();
@@ -365,7 +365,7 @@ async fn a_moved_leader_is_followed() {
 }
 
 #[tokio::test]
-async fn a_wrong_hint_costs_an_attempt_and_no_more() {
+async fn a_wrong_leader_hint_costs_only_one_attempt() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     fake.world()
@@ -376,7 +376,7 @@ async fn a_wrong_hint_costs_an_attempt_and_no_more() {
 }
 
 #[tokio::test]
-async fn an_election_is_outlasted() {
+async fn a_call_outlasts_an_election() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     fake.world().lead_from(0);
@@ -390,7 +390,7 @@ async fn an_election_is_outlasted() {
 }
 
 #[tokio::test]
-async fn a_busy_store_is_asked_again_later() {
+async fn a_busy_store_is_retried_later() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     fake.world().inject(1, [Fault::Busy(100), Fault::Busy(50)]);
@@ -404,7 +404,7 @@ async fn a_busy_store_is_asked_again_later() {
 }
 
 #[tokio::test]
-async fn a_store_that_stays_busy_is_told_as_such() {
+async fn a_persistently_busy_store_gives_a_busy_error() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     // The last wait ends after the deadline.
@@ -458,7 +458,7 @@ async fn refusals_are_final_in_every_form() {
 }
 
 #[tokio::test]
-async fn k2_a_write_that_the_store_doubts_is_not_resent() {
+async fn k2_a_write_reported_as_undetermined_is_not_resent() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     for fault in [Fault::Undetermined, Fault::Status(tonic::Code::Unavailable)] {
@@ -512,7 +512,7 @@ async fn k3_a_read_whose_connection_breaks_is_repeated() {
 }
 
 #[tokio::test]
-async fn k2_a_write_into_silence_ends_at_its_deadline() {
+async fn k2_an_unanswered_write_ends_at_its_deadline() {
     let fake = Fake::start().await;
     let client = fake.warm_client(SHORT).await;
     fake.stores[&1].silence();
@@ -528,7 +528,7 @@ async fn k2_a_write_into_silence_ends_at_its_deadline() {
 }
 
 #[tokio::test]
-async fn k3_a_read_goes_round_a_silent_leader() {
+async fn k3_a_read_bypasses_an_unresponsive_leader() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     fake.world().data.insert(bytes("k"), bytes("1"));
@@ -552,7 +552,7 @@ async fn kill_store_1(fake: &mut Fake, client: &RawClient) {
 }
 
 #[tokio::test]
-async fn a_killed_leader_is_left_without_doubt() {
+async fn a_write_after_the_leader_is_killed_succeeds_at_the_new_leader() {
     let mut fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     kill_store_1(&mut fake, &client).await;
@@ -602,7 +602,7 @@ async fn k5_the_deadline_travels_with_the_request() {
 }
 
 #[tokio::test]
-async fn placement_is_told_what_kind_of_asker_this_is() {
+async fn region_lookups_declare_the_raw_key_view() {
     let fake = four_regions().await;
     let client = fake.client(LONG);
     let reverse = Scan {
@@ -693,7 +693,7 @@ impl RouteFallback for Known {
 }
 
 #[tokio::test]
-async fn who_knows_regions_by_itself_goes_on_without_placement() {
+async fn a_client_with_fallback_routes_works_without_placement() {
     let mut fake = four_regions().await;
     for placement in &mut fake.placements {
         placement.close().await;
@@ -726,7 +726,7 @@ async fn who_knows_regions_by_itself_goes_on_without_placement() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_told_as_such() {
+async fn an_unreachable_cluster_is_reported_as_unreachable() {
     let mut fake = Fake::start().await;
     for placement in &mut fake.placements {
         placement.close().await;
@@ -749,7 +749,7 @@ async fn nobody_there_is_told_as_such() {
 }
 
 #[tokio::test]
-async fn what_no_request_may_carry_is_refused_before_sending() {
+async fn invalid_requests_are_refused_before_sending() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     let long_key = vec![0; (64 << 10) + 1];
@@ -785,7 +785,7 @@ async fn what_no_request_may_carry_is_refused_before_sending() {
 }
 
 #[tokio::test]
-async fn the_longest_key_can_be_gone_on_from() {
+async fn a_scan_continues_after_a_key_of_maximum_length() {
     let fake = Fake::start().await;
     let client = fake.client(LONG);
     let longest = |it: u32| {

@@ -24,7 +24,7 @@ async fn the_leader_is_found_from_any_members() {
 }
 
 #[tokio::test]
-async fn dead_members_cost_little_and_one_that_lives_is_enough() {
+async fn one_live_member_is_enough_and_dead_members_add_little_delay() {
     let mut fake = Fake::start().await;
     fake.world().placement_leader = Some(2);
     fake.placements[0].close().await;
@@ -34,7 +34,7 @@ async fn dead_members_cost_little_and_one_that_lives_is_enough() {
 }
 
 #[tokio::test]
-async fn a_leader_that_dies_is_left_and_the_election_waited_out() {
+async fn a_call_waits_for_the_election_after_the_leader_dies() {
     let mut fake = Fake::start().await;
     let client = fake.warm_client(3 * LONG).await;
     fake.placements[0].close().await;
@@ -83,7 +83,7 @@ async fn a_leader_that_falls_silent_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn wrong_hints_are_survived() {
+async fn wrong_leader_hints_are_tolerated() {
     let mut fake = Fake::start().await;
     fake.world().placement_leader = Some(2);
     // One that lives and does not lead, and one that is gone.
@@ -97,7 +97,7 @@ async fn wrong_hints_are_survived() {
 }
 
 #[tokio::test]
-async fn without_a_leader_a_call_says_so_at_its_deadline() {
+async fn a_call_reports_a_missing_leader_at_its_deadline() {
     let fake = Fake::start().await;
     fake.world().placement_leader = None;
     let client = fake.client(SHORT);
@@ -110,7 +110,7 @@ async fn without_a_leader_a_call_says_so_at_its_deadline() {
 }
 
 #[tokio::test]
-async fn an_address_that_cannot_be_a_members_is_refused_before_anything_is_sent() {
+async fn an_invalid_member_address_is_refused_before_sending() {
     let fake = Fake::start().await;
     for wrong in ["localhost", "https://localhost:2379"] {
         let client = RawClient::new(&[wrong.to_owned()], Options { deadline: LONG });
@@ -134,7 +134,7 @@ async fn an_address_that_cannot_be_a_members_is_refused_before_anything_is_sent(
 }
 
 #[tokio::test]
-async fn a_store_is_no_placement_member() {
+async fn a_store_address_is_rejected_as_a_placement_member() {
     let fake = Fake::start().await;
     let store = fake.store_addresses()[0].clone();
     let options = || Options { deadline: LONG };

@@ -12,7 +12,7 @@ use super::{Fake, Fault, LONG, bytes, first_steps, outcomes};
 const PAGE: &str = include_str!("../../../docs/client.md");
 
 #[test]
-fn its_programs_are_the_examples() {
+fn documented_programs_match_the_examples() {
     for program in [
         include_str!("../../examples/first_steps.rs"),
         include_str!("../../examples/waiting.rs"),
@@ -25,7 +25,7 @@ fn its_programs_are_the_examples() {
 }
 
 #[test]
-fn its_figures_are_the_clients() {
+fn documented_numbers_match_the_client_constants() {
     let seconds = Options::default().deadline.as_secs();
     let (first, longest) = (BACKOFF_FIRST.as_millis(), BACKOFF_MAX.as_millis());
     let (pairs, page) = (PAGE_PAIRS / 1_000, PAGE_BYTES >> 20);
@@ -48,7 +48,7 @@ fn its_figures_are_the_clients() {
 }
 
 #[tokio::test]
-async fn its_programs_work() {
+async fn documented_programs_run_successfully() {
     let fake = Fake::start().await;
     let client = fake.client(LONG);
     first_steps::first_steps(&client)

@@ -25,7 +25,7 @@ impl Write for Lines {
 }
 
 #[tokio::test]
-async fn a_call_is_a_span_that_tells_how_it_ended() {
+async fn each_call_has_a_span_that_records_its_outcome() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     let lines = Lines::default();

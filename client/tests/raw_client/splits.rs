@@ -31,7 +31,7 @@ async fn a_split_costs_one_round_trip_and_no_look_up() {
 }
 
 #[tokio::test]
-async fn a_part_that_another_store_leads_costs_one_more() {
+async fn a_split_region_led_by_another_store_costs_an_extra_round_trip() {
     let (fake, client) = split_behind_its_back().await;
     fake.world().region_at("k00015").leader = 2;
     client.put("k00015", "1").await.expect("all is well");
@@ -44,7 +44,7 @@ async fn a_part_that_another_store_leads_costs_one_more() {
 }
 
 #[tokio::test]
-async fn batches_are_cut_anew_without_a_look_up() {
+async fn batches_are_repartitioned_without_a_lookup() {
     let (fake, client) = split_behind_its_back().await;
     client.batch_put(pairs(0, 30)).await.expect("all is well");
     let keys: Vec<_> = pairs(0, 30).into_iter().map(|it| it.0).collect();
@@ -57,7 +57,7 @@ async fn batches_are_cut_anew_without_a_look_up() {
 }
 
 #[tokio::test]
-async fn what_knows_less_than_the_client_is_waited_for() {
+async fn a_call_waits_for_a_leader_that_has_not_applied_a_split() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     let before = fake.world().regions.clone();
@@ -75,7 +75,7 @@ async fn what_knows_less_than_the_client_is_waited_for() {
 }
 
 #[tokio::test]
-async fn c4_scans_and_batches_see_every_key_once_while_regions_are_split_and_led_elsewhere() {
+async fn c4_scans_and_batches_see_each_key_once_across_splits_and_transfers() {
     let fake = Fake::start().await;
     let client = fake.client(3 * LONG);
     let all = pairs(0, 4_000);

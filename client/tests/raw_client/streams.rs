@@ -38,7 +38,7 @@ async fn streaming() -> (Fake, RawClient) {
 }
 
 #[tokio::test]
-async fn calls_at_the_same_time_travel_together() {
+async fn concurrent_calls_are_batched_on_a_stream() {
     let (fake, client) = streaming().await;
     let before = fake.world().messages;
     let puts = pairs(0, 200)
@@ -60,7 +60,7 @@ async fn calls_at_the_same_time_travel_together() {
 }
 
 #[tokio::test]
-async fn every_kind_of_call_works_by_stream_or_on_its_own() {
+async fn every_kind_of_call_works_streamed_or_unary() {
     let fake = four_regions().await;
     fake.world().knows_streams = true;
     let client = fake.client(LONG);
@@ -101,7 +101,7 @@ async fn every_kind_of_call_works_by_stream_or_on_its_own() {
 }
 
 #[tokio::test]
-async fn a_store_without_streams_is_asked_for_one_once() {
+async fn a_store_without_stream_support_is_probed_only_once() {
     let fake = Fake::start().await;
     let client = fake.client(LONG);
     for _ in 0..50 {
@@ -116,7 +116,7 @@ async fn a_store_without_streams_is_asked_for_one_once() {
 }
 
 #[tokio::test]
-async fn k2_writes_on_a_stream_that_breaks_are_not_resent_and_reads_are() {
+async fn k2_a_broken_stream_retries_reads_but_not_writes() {
     let (fake, client) = streaming().await;
     fake.world().data.insert(bytes("read"), bytes("1"));
     fake.world().inject(1, vec![Fault::Hang; 3]);
@@ -149,7 +149,7 @@ async fn k2_writes_on_a_stream_that_breaks_are_not_resent_and_reads_are() {
 }
 
 #[tokio::test]
-async fn k2_a_stream_that_the_store_ends_leaves_writes_in_doubt_and_is_opened_anew() {
+async fn k2_a_closed_stream_leaves_writes_undetermined_and_is_reopened() {
     let (fake, client) = streaming().await;
     for code in [Code::Unimplemented, Code::Unavailable] {
         fake.world().seen.clear();
@@ -189,7 +189,7 @@ async fn each_call_on_a_stream_has_its_own_deadline() {
 }
 
 #[tokio::test]
-async fn a_split_a_busy_store_and_a_moved_leader_are_the_same_on_a_stream() {
+async fn streamed_calls_handle_splits_busy_stores_and_leader_changes() {
     let (fake, client) = streaming().await;
     fake.world().split("k00010");
     fake.world().region_at("k00015").leader = 2;
@@ -203,7 +203,7 @@ async fn a_split_a_busy_store_and_a_moved_leader_are_the_same_on_a_stream() {
 }
 
 #[tokio::test]
-async fn calls_that_are_given_up_leave_nothing_behind() {
+async fn cancelled_calls_leave_the_stream_usable() {
     let (fake, client) = streaming().await;
     for _ in 0..20 {
         fake.world().inject(1, [Fault::Hang]);

@@ -18,7 +18,7 @@ fn if_present() -> PutOptions {
 }
 
 #[tokio::test]
-async fn numbers_are_added_to_and_texts_appended_to() {
+async fn increment_and_append_update_the_stored_value() {
     let fake = Fake::start().await;
     let client = fake.client(LONG);
     assert_eq!(client.increment("n", 5).await.expect("all is well"), 5);
@@ -36,7 +36,7 @@ async fn numbers_are_added_to_and_texts_appended_to() {
 }
 
 #[tokio::test]
-async fn what_is_stored_can_forbid_an_update_and_nothing_changes() {
+async fn an_update_of_an_incompatible_value_fails_without_effect() {
     let fake = Fake::start().await;
     let client = fake.client(LONG);
     client.put("t", "text").await.expect("all is well");
@@ -71,7 +71,7 @@ async fn what_is_stored_can_forbid_an_update_and_nothing_changes() {
 }
 
 #[tokio::test]
-async fn puts_keep_to_their_condition() {
+async fn conditional_puts_respect_their_condition() {
     let fake = Fake::start().await;
     let client = fake.client(LONG);
     let put_if = |value: &'static str, options| client.put_if("k", value, options);
@@ -91,7 +91,7 @@ async fn puts_keep_to_their_condition() {
 }
 
 #[tokio::test]
-async fn expiry_is_set_kept_asked_for_and_removed() {
+async fn expiry_is_set_kept_queried_and_removed() {
     let fake = Fake::start().await;
     let client = fake.client(LONG);
     let ms = Duration::from_millis;
@@ -133,7 +133,7 @@ async fn expiry_is_set_kept_asked_for_and_removed() {
 }
 
 #[tokio::test]
-async fn times_to_live_that_make_no_sense_are_refused_before_sending() {
+async fn invalid_ttls_are_refused_before_sending() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     let refused = |error: Error| match error {
@@ -179,7 +179,7 @@ async fn removed_keys_are_counted_over_regions() {
 }
 
 #[tokio::test]
-async fn k2_no_update_is_sent_again_once_its_fate_is_unknown() {
+async fn k2_an_undetermined_update_is_never_resent() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     let doubt = |error: &Error, call: &str| {
@@ -211,7 +211,7 @@ async fn k2_no_update_is_sent_again_once_its_fate_is_unknown() {
 }
 
 #[tokio::test]
-async fn updates_follow_the_leader_as_they_were_provably_not_applied() {
+async fn provably_unapplied_updates_are_retried_at_the_new_leader() {
     let fake = Fake::start().await;
     let client = fake.warm_client(LONG).await;
     fake.world().lead_from(3);
@@ -225,7 +225,7 @@ async fn updates_follow_the_leader_as_they_were_provably_not_applied() {
 }
 
 #[tokio::test]
-async fn a_checksum_is_the_same_however_regions_are_cut() {
+async fn a_checksum_is_independent_of_region_boundaries() {
     let fake = Fake::start().await;
     let client = fake.client(LONG);
     let all = pairs(0, 40);

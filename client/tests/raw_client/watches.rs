@@ -28,7 +28,7 @@ async fn next_keys(watcher: &mut Watcher) -> Vec<Bytes> {
 }
 
 #[tokio::test]
-async fn watchers_that_are_not_polled_block_no_other_and_lose_nothing() {
+async fn unpolled_watchers_block_no_other_watcher_and_lose_no_change() {
     let fake = Fake::start().await;
     let client = fake.client(LONG);
     let mut watchers = Vec::new();

@@ -83,7 +83,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn encoding_is_the_documented_one(key in dense_bytes()) {
+    fn encoding_matches_the_reference_implementation(key in dense_bytes()) {
         let encoding = memcomparable::encode(&key);
         prop_assert_eq!(&encoding, &slow_encode(&key));
         prop_assert_eq!(encoding.len(), memcomparable::encoded_len(key.len()));
@@ -107,7 +107,7 @@ proptest! {
     }
 
     #[test]
-    fn only_encodings_decode(bytes in point()) {
+    fn only_valid_encodings_decode(bytes in point()) {
         match memcomparable::decode(&bytes) {
             Some(key) => prop_assert_eq!(slow_encode(&key), bytes),
             None => prop_assert!(!memcomparable::is_encoding(&bytes)),
@@ -115,7 +115,7 @@ proptest! {
     }
 
     #[test]
-    fn up_is_an_encoding_at_or_above(bytes in point()) {
+    fn the_ceiling_is_an_encoding_at_or_above_its_input(bytes in point()) {
         let above = up(&bytes);
         prop_assert!(memcomparable::is_encoding(&above));
         prop_assert!(above >= bytes);
@@ -123,14 +123,14 @@ proptest! {
     }
 
     #[test]
-    fn up_is_the_nearest(bytes in point(), other in point()) {
+    fn the_ceiling_is_the_smallest_encoding_at_or_above_its_input(bytes in point(), other in point()) {
         let other = up(&other);
         prop_assert!(other < bytes || other >= up(&bytes));
     }
 
     /// The candidates next below up(x) are tried one by one: up(x) with a smaller last group.
     #[test]
-    fn nothing_between_x_and_up(bytes in point()) {
+    fn no_encoding_lies_between_an_input_and_its_ceiling(bytes in point()) {
         let key = memcomparable::decode(&up(&bytes)).expect("up is an encoding");
         if let Some(shorter) = key.strip_suffix(&[0]) {
             prop_assert!(memcomparable::encode(shorter) < bytes);
@@ -143,7 +143,7 @@ proptest! {
     }
 
     #[test]
-    fn up_keeps_the_set_of_encoded_keys(range in bounds(), key in point()) {
+    fn the_encoded_view_of_a_range_contains_the_same_encoded_keys(range in bounds(), key in point()) {
         let key = up(&key);
         let stored = range.as_bounds().contains(&key);
         let seen = range.as_bounds().seen_by(KeyView::Encoded);
@@ -151,7 +151,7 @@ proptest! {
     }
 
     #[test]
-    fn bounds_shown_to_decoders_decode(range in bounds()) {
+    fn bounds_in_the_encoded_view_are_valid_encodings(range in bounds()) {
         if let Some(seen) = range.as_bounds().seen_by(KeyView::Encoded) {
             for bound in [&seen.start, &seen.end] {
                 prop_assert!(bound.is_empty() || memcomparable::is_encoding(bound));
@@ -160,7 +160,7 @@ proptest! {
     }
 
     #[test]
-    fn bounds_shown_to_raw_askers_are_no_encodings(range in bounds()) {
+    fn bounds_in_the_raw_view_are_never_valid_encodings(range in bounds()) {
         if let Some(seen) = range.as_bounds().seen_by(KeyView::Raw) {
             prop_assert!(!memcomparable::is_encoding(&seen.start));
             prop_assert!(!memcomparable::is_encoding(&seen.end));
@@ -178,7 +178,7 @@ proptest! {
     }
 
     #[test]
-    fn raw_keys_lie_where_the_rule_says(range in bounds(), key in point()) {
+    fn contains_raw_agrees_with_the_raw_view(range in bounds(), key in point()) {
         let (start, end) = (raw(&range.start), raw(&range.end));
         let expected = start <= key && (end.is_empty() || key < end);
         prop_assert_eq!(range.as_bounds().contains_raw(&key), expected);
@@ -188,7 +188,7 @@ proptest! {
 
     /// However the space is cut, each view of the pieces tiles it: every key is in exactly one.
     #[test]
-    fn every_view_tiles_the_space(mut cuts in vec(point(), 0..6), key in point()) {
+    fn regions_partition_the_key_space_in_every_view(mut cuts in vec(point(), 0..6), key in point()) {
         cuts.retain(|cut| !cut.is_empty());
         cuts.sort();
         cuts.dedup();
@@ -258,7 +258,7 @@ proptest! {
 
     /// A split before a key of either kind puts exactly the keys from it on to the right.
     #[test]
-    fn a_cut_separates_at_its_key(key in point(), other in point()) {
+    fn a_split_boundary_divides_keys_at_the_split_key(key in point(), other in point()) {
         let cut = RoutingKey::of_encoded(&key);
         let right = Bounds::new(cut.as_bytes(), &[]);
         prop_assert_eq!(right.contains_encoded(&other), other >= key);
@@ -270,7 +270,7 @@ proptest! {
     }
 
     #[test]
-    fn a_boundary_before_an_engine_key_leaves_the_key_above(key in dense_bytes(), below in dense_bytes()) {
+    fn a_boundary_before_an_engine_key_puts_the_key_in_the_right_half(key in dense_bytes(), below in dense_bytes()) {
         prop_assume!(!key.is_empty());
         let boundary = |at: &[u8]| engine::boundary_before(at).expect("data").into_bytes();
         let raw = boundary(&engine::raw(&key));
@@ -296,7 +296,7 @@ proptest! {
     }
 
     #[test]
-    fn transactions_of_a_key_come_back_youngest_first(key in dense_bytes(), old in any::<u64>(), new in any::<u64>()) {
+    fn versions_of_a_key_sort_newest_first(key in dense_bytes(), old in any::<u64>(), new in any::<u64>()) {
         let at = engine::past(&key, old);
         prop_assert_eq!(engine::user_key_and_start(&at), Some((key.clone(), old)));
         prop_assert_eq!(engine::past(&key, new).cmp(&at), old.cmp(&new));
@@ -307,7 +307,7 @@ proptest! {
 
     /// Decoders of engine keys take any bytes.
     #[test]
-    fn foreign_engine_keys_are_told(bytes in point()) {
+    fn parsing_arbitrary_engine_keys_never_panics(bytes in point()) {
         if let Some((region, what)) = engine::parse_region_meta(&bytes) {
             prop_assert_eq!(&engine::region_meta(region, what)[..], &bytes[..]);
         }
@@ -315,7 +315,7 @@ proptest! {
     }
 
     #[test]
-    fn sets_of_bounds(one in bounds(), two in bounds(), key in point()) {
+    fn intersection_overlap_and_enclosure_of_bounds_are_consistent(one in bounds(), two in bounds(), key in point()) {
         let (one, two) = (one.as_bounds(), two.as_bounds());
         let both = one.contains(&key) && two.contains(&key);
         prop_assert_eq!(one.intersection(&two).contains(&key), both);

@@ -8,7 +8,7 @@ use tinykv_keys::{
 };
 
 #[test]
-fn known_encodings() {
+fn encodings_match_known_vectors() {
     assert_eq!(memcomparable::encode(b""), b"\0\0\0\0\0\0\0\0\xf7");
     assert_eq!(memcomparable::encode(b"k1"), b"k1\0\0\0\0\0\0\xf9");
     assert_eq!(
@@ -18,7 +18,7 @@ fn known_encodings() {
 }
 
 #[test]
-fn known_ceilings() {
+fn ceilings_match_known_vectors() {
     let up = memcomparable::ceiling;
     assert_eq!(up(b""), memcomparable::encode(b""));
     assert_eq!(up(b"k"), memcomparable::encode(b"k"));
@@ -30,7 +30,7 @@ fn known_ceilings() {
 }
 
 #[test]
-fn keyspace_keys() {
+fn keyspace_keys_start_with_the_mode_and_a_three_byte_id() {
     assert_eq!(
         prefixed_key(KeyspaceMode::Raw, 0, b"k1").as_deref(),
         Some(&b"r\0\0\0k1"[..])
@@ -65,7 +65,7 @@ fn bootstrap_regions_tile_the_space_at_the_edges() {
 
 /// All six initial regions are non-empty in every view.
 #[test]
-fn bootstrap_regions_are_seen_by_everybody() {
+fn bootstrap_regions_are_visible_in_every_key_view() {
     for region in bootstrap_regions() {
         for key_view in [KeyView::Stored, KeyView::Encoded, KeyView::Raw] {
             assert!(region.as_bounds().seen_by(key_view).is_some());
@@ -74,7 +74,7 @@ fn bootstrap_regions_are_seen_by_everybody() {
 }
 
 #[test]
-fn a_region_without_any_encoding_is_empty_for_decoders() {
+fn a_region_without_any_encoding_is_empty_in_the_encoded_view() {
     let bounds = Bounds::new(b"", b"\0");
     assert_eq!(bounds.seen_by(KeyView::Encoded), None);
     let between = Bounds::new(b"k1", b"k1\0");
@@ -88,14 +88,14 @@ fn a_region_without_any_encoding_is_empty_for_decoders() {
 }
 
 #[test]
-fn a_region_between_an_encoding_and_its_successor_is_empty_for_raw_askers() {
+fn a_region_between_an_encoding_and_its_successor_is_empty_in_the_raw_view() {
     let start = memcomparable::encode(b"k");
     let end = [&start[..], &[0]].concat();
     assert_eq!(Bounds::new(&start, &end).seen_by(KeyView::Raw), None);
 }
 
 #[test]
-fn splits_lie_strictly_inside() {
+fn a_split_key_must_lie_strictly_inside_the_bounds() {
     let bounds = Bounds::new(b"b", b"d");
     let at = |key: &[u8]| bounds.can_split_at(&RoutingKey::cut_before_raw(key));
     assert!(at(b"c"));
@@ -107,7 +107,7 @@ fn splits_lie_strictly_inside() {
 }
 
 #[test]
-fn engine_keys_of_regions_and_data() {
+fn engine_keys_of_regions_and_data_have_a_fixed_layout() {
     assert_eq!(engine::raw(b"key"), b"rkey");
     assert_eq!(engine::keyspace_raw(b"r\0\0\0key"), b"kr\0\0\0key");
     assert_eq!(
@@ -129,7 +129,7 @@ fn engine_keys_of_regions_and_data() {
 }
 
 #[test]
-fn limits_name_the_length() {
+fn size_limit_errors_report_the_length() {
     assert_eq!(check_key(b""), Err(LimitError::EmptyKey));
     assert_eq!(check_key(&vec![0; KEY_BYTES_MAX]), Ok(()));
     let bytes = KEY_BYTES_MAX + 1;

@@ -23,21 +23,21 @@ fn locked() -> Commit {
 }
 
 #[test]
-fn the_primary_key_decides() {
+fn committing_the_primary_key_commits_the_transaction() {
     let mut commit = locked();
     commit.on_answer(Ok(timestamp(9)));
     assert!(matches!(commit.step(), Step::Committed(at) if at == timestamp(9)));
 }
 
 #[test]
-fn a_reader_may_ask_for_a_later_commit() {
+fn a_reader_may_push_the_commit_timestamp() {
     let mut commit = locked();
     commit.on_answer(Err(Refusal::TooEarly));
     assert!(matches!(commit.step(), Step::Draw));
 }
 
 #[test]
-fn a_conflict_ends_it_before_anything_is_committed() {
+fn a_conflict_aborts_before_anything_is_committed() {
     let mut commit = Commit::default();
     commit.on_locked(vec![Refusal::Conflict(Bytes::from("key"))]);
     let Step::Failed(error) = commit.step() else {
@@ -47,7 +47,7 @@ fn a_conflict_ends_it_before_anything_is_committed() {
 }
 
 #[test]
-fn a_lost_answer_is_asked_about() {
+fn a_lost_commit_response_triggers_a_status_check() {
     let doubtful = || {
         let mut commit = locked();
         commit.on_failure(lost());
@@ -75,7 +75,7 @@ fn a_lost_answer_is_asked_about() {
 }
 
 #[test]
-fn a_lock_that_was_lost_is_asked_about() {
+fn a_lost_lock_triggers_a_status_check() {
     let mut commit = locked();
     commit.on_answer(Err(Refusal::Other("no lock".to_owned())));
     assert!(matches!(commit.step(), Step::Ask));
@@ -87,7 +87,7 @@ fn a_lock_that_was_lost_is_asked_about() {
 }
 
 #[test]
-fn keys_that_may_have_been_committed_at_once_are_asked_about() {
+fn a_lost_prewrite_that_may_have_committed_triggers_a_status_check() {
     let mut commit = Commit::default();
     commit.on_failure(lost());
     assert!(
@@ -103,7 +103,7 @@ fn keys_that_may_have_been_committed_at_once_are_asked_about() {
 }
 
 #[test]
-fn a_commit_that_gives_way_to_a_lock_is_ended_before_it_runs_again() {
+fn a_commit_that_yields_to_a_lock_is_ended_before_a_retry() {
     let key = Bytes::from("key");
     let lock = Lock {
         key: key.clone(),

@@ -15,7 +15,7 @@ fn after(writes: impl FnOnce(&mut Writes)) -> Result<Vec<Write>, TransactionErro
 }
 
 #[test]
-fn the_last_write_of_a_key_counts_and_checks_stay() {
+fn the_last_write_of_a_key_wins_and_keeps_existence_checks() {
     let (key, value) = (bytes("key"), bytes("value"));
     let put = |it: &mut Writes| it.put(key.clone(), value.clone());
     let insert = |it: &mut Writes| it.insert(key.clone(), value.clone());
@@ -42,7 +42,7 @@ fn the_last_write_of_a_key_counts_and_checks_stay() {
 }
 
 #[test]
-fn a_write_that_no_store_takes_is_told_by_the_end() {
+fn an_invalid_write_is_reported_at_commit() {
     let refused = after(|writes| {
         writes.put(Bytes::new(), bytes("value"));
         writes.put(bytes("key"), bytes("value"));
@@ -51,7 +51,7 @@ fn a_write_that_no_store_takes_is_told_by_the_end() {
 }
 
 #[test]
-fn a_checked_key_decides_only_if_there_is_no_other() {
+fn a_checked_key_is_primary_only_if_there_is_no_other_key() {
     let mutation = |key, write| Mutation {
         key: bytes(key),
         write,

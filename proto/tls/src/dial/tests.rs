@@ -53,7 +53,7 @@ async fn known_addresses_are_used_while_look_ups_hang_or_fail() {
 }
 
 #[tokio::test]
-async fn silent_and_refusing_addresses_are_passed_over() {
+async fn silent_and_refusing_addresses_are_skipped() {
     let (host, answers) = scripted();
     let ports = (silent().await, bound(), listening(8));
     answers
@@ -80,7 +80,7 @@ async fn attempts_begin_with_different_addresses() {
 }
 
 #[tokio::test]
-async fn each_step_has_a_limit_that_doubles_twice() {
+async fn each_step_has_a_timeout_that_doubles_at_most_twice() {
     let (host, millisecond) = (scripted().0, Duration::from_millis(1));
     let timeouts = Timeouts::new(millisecond, millisecond);
     for (step, first) in [(Step::Lookup, 10), (Step::Connect, 1), (Step::Handshake, 3)] {

@@ -336,7 +336,7 @@ fn history(seed: u64) -> Seen {
 }
 
 #[test]
-fn the_sum_stays_whatever_gets_lost() {
+fn the_total_balance_survives_any_message_loss() {
     let mut all = Seen::default();
     for seed in 0..3_000 {
         let seen = history(seed);
