@@ -68,7 +68,7 @@ impl Site {
 }
 
 #[test]
-fn loads_are_measured_and_leave_nothing() {
+fn bench_measures_workloads_and_removes_its_keys() {
     let site = Site::start();
     site.done(&["put", "tinykv-ctl/mine", "stays"]);
     for workload in [
@@ -120,7 +120,7 @@ fn loads_are_measured_and_leave_nothing() {
 }
 
 #[test]
-fn files_go_in_and_come_out() {
+fn files_round_trip_through_import_and_export() {
     let site = Site::start();
 
     // Invalid input is detected before the first write, and a dry run writes nothing.

@@ -79,7 +79,7 @@ fn site() -> Site {
 }
 
 #[test]
-fn of_two_copies_the_one_that_is_started_first_goes_on() {
+fn only_the_first_started_copy_of_a_store_keeps_running() {
     let mut site = site();
     site.0.kill(Node::Store(0)).expect("killed");
     site.copy(0, 3);
@@ -102,7 +102,7 @@ fn of_two_copies_the_one_that_is_started_first_goes_on() {
 }
 
 #[test]
-fn a_store_ends_when_a_later_copy_of_its_directory_is_let_in() {
+fn a_store_exits_when_a_later_copy_of_its_directory_is_admitted() {
     let mut site = site();
     // A copy of a running store would lack what the store acknowledges afterwards.
     site.0

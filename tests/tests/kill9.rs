@@ -20,7 +20,7 @@ fn no_acknowledged_record_is_lost_while_stores_die_in_turn() {
 }
 
 #[test]
-fn writes_go_on_after_a_leader_store_dies() {
+fn writes_resume_after_a_leader_store_dies() {
     let times = within_limit(scenario::failover(binary(), 3, 4));
     // The scenario fails unless every region accepts a write; `lab kill9 failover` bounds the time.
     assert!(!times.lost_leader.is_empty(), "no leader was killed");
@@ -45,7 +45,7 @@ fn no_call_fails_and_no_read_is_stale_while_regions_split_and_move() {
 }
 
 #[test]
-fn nothing_repeats_and_no_call_fails_while_placement_leaders_die() {
+fn no_id_or_timestamp_repeats_and_no_call_fails_in_placement_failovers() {
     let report = within_limit(scenario::placement(
         binary(),
         2,
@@ -59,7 +59,7 @@ fn nothing_repeats_and_no_call_fails_while_placement_leaders_die() {
 }
 
 #[test]
-fn the_store_that_differs_is_named_and_nobody_else() {
+fn check_names_only_the_diverged_store() {
     let report = within_limit(scenario::difference(binary()));
     println!("{report:?}");
     assert!(report.regions > 0 && report.planted_on > 0, "{report:?}");

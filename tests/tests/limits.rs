@@ -45,7 +45,7 @@ fn refused(limit: u64, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn what_a_store_cannot_do_without_is_named_at_the_start() {
+fn a_store_names_missing_resources_at_startup() {
     let sentence = refused(100, &[]);
     assert!(sentence.contains("at least 160 are needed"), "{sentence}");
     let sentence = refused(1_000, &["--log-file", "/tmp"]);
@@ -74,7 +74,7 @@ impl Drop for Playground {
 }
 
 #[test]
-fn a_playground_goes_on_without_its_terminal() {
+fn a_playground_keeps_running_without_its_terminal() {
     let offset = playground_offset();
     let mut command = Command::new(binary());
     command.args(["playground", "--stores", "1", "--port-offset"]);

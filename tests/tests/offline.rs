@@ -107,7 +107,7 @@ fn a_stopped_store_is_exported_without_being_changed() {
 }
 
 #[test]
-fn one_store_of_three_goes_on_when_the_others_are_lost() {
+fn one_surviving_store_of_three_recovers_the_cluster() {
     let mut site = Site::start();
     let records = site.fill();
     for store in 0..3 {

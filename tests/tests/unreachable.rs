@@ -49,7 +49,7 @@ fn is_drained(mut cluster: Cluster, lost: Node, another: Node) {
 }
 
 #[test]
-fn one_that_moved_to_where_nobody_looks_is_drained() {
+fn a_store_at_an_unreachable_address_is_drained() {
     let mut cluster = started(5);
     let (before, lost) = (Node::Store(0), Node::Store(3));
     cluster.kill(before).expect("killed");
@@ -59,7 +59,7 @@ fn one_that_moved_to_where_nobody_looks_is_drained() {
 }
 
 #[test]
-fn one_that_stayed_and_tells_a_wrong_address_is_drained() {
+fn a_store_that_advertises_a_wrong_address_is_drained() {
     let mut cluster = started(4);
     cluster.kill(Node::Store(0)).expect("killed");
     is_drained(cluster, Node::Store(0), Node::Store(3));

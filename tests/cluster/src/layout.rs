@@ -182,7 +182,7 @@ mod tests {
     use super::{CELLS, refine};
 
     #[test]
-    fn a_finer_layout_keeps_the_earlier_borders() {
+    fn a_finer_layout_keeps_the_earlier_boundaries() {
         assert_eq!(refine(&[0], 3), [0, 333, 666]);
         for steps in [&[3, 64, 1_000][..], &[3, 60], &[9, 180], &[3, 3, 1_000]] {
             let mut starts = vec![0];

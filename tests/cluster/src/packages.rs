@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_record_of_a_name_counts() {
+    fn the_last_record_of_a_package_wins() {
         let list = "Package: b\nVersion: 1\n\nPackage: a\nX: \\\t\n\n\nPackage: b\nVersion: 2\n";
         let packages = Packages {
             stanzas: stanzas(list).collect(),

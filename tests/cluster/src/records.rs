@@ -33,7 +33,7 @@ mod tests {
     use super::{VALUE_LEN, key, value};
 
     #[test]
-    fn records_differ() {
+    fn generated_records_are_distinct() {
         let keys: BTreeSet<_> = (0..10_000).map(key).collect();
         let values: BTreeSet<_> = (0..10_000).map(value).collect();
         assert_eq!((keys.len(), values.len()), (10_000, 10_000));

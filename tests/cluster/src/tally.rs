@@ -142,7 +142,7 @@ mod tests {
     use super::{Counts, percentile};
 
     #[test]
-    fn percentiles_are_of_the_values() {
+    fn percentiles_use_the_nearest_rank() {
         let values: Vec<u32> = (1..=200).collect();
         assert_eq!(percentile(&values, 50), 100);
         assert_eq!(percentile(&values, 99), 198);
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_without_calls_is_seen() {
+    fn a_second_without_calls_is_counted() {
         let mut counts = Counts::new();
         for second in [0, 1, 3, 4, 5] {
             let at = Duration::from_millis(second * 1_000 + 10);

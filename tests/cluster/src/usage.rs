@@ -61,7 +61,7 @@ mod tests {
     use super::{Usage, bytes, cpu};
 
     #[test]
-    fn fields_are_found_behind_any_name() {
+    fn proc_fields_are_parsed_after_any_process_name() {
         let stat = "7 (a b) c) S 1 7 7 0 -1 4194560 100 0 0 0 250 50 3 4 20 0 1 0 5 6 7";
         assert_eq!(cpu(stat), Some(Duration::from_secs(3)));
         assert_eq!(cpu("7 (x) S 1"), None);

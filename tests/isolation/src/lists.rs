@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_commit_is_noticed() {
+    fn a_partly_visible_commit_is_detected() {
         let half = [
             transaction(1, &[("a", &[]), ("b", &[])], &["a", "b"]),
             transaction(2, &[("a", &[1]), ("b", &[])], &[]),

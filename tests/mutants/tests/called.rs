@@ -36,7 +36,7 @@ fn every_mutant_is_in_the_list_and_in_the_table() {
 }
 
 #[test]
-fn nothing_is_planted_in_an_ordinary_build() {
+fn no_mutant_is_active_in_an_ordinary_build() {
     for mutant in Mutant::ALL {
         assert!(!planted(*mutant), "{mutant:?}");
     }

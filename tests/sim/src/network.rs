@@ -296,7 +296,7 @@ mod tests {
     use tinykv_env::Prng;
 
     #[test]
-    fn a_cut_link_carries_nothing_and_the_other_way_does() {
+    fn a_cut_link_drops_messages_in_one_direction_only() {
         let (mut network, mut random) = (Network::new(Weather::FAIR), Prng::new(1));
         network.cut(1, 2);
         assert!(network.send(1, 2, &mut random).is_empty());
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_weather_occurs_over_seeds() {
+    fn every_network_condition_occurs_across_seeds() {
         let draws: Vec<_> = (0..50)
             .map(|seed| Weather::draw(&mut Prng::new(seed)))
             .collect();
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_always_separates_somebody() {
+    fn a_partition_cuts_at_least_one_link() {
         let addresses = [1, 2, 3, 4, 5];
         for cut in Cut::ALL {
             for seed in 0..20 {
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_ring_everybody_reaches_two_others() {
+    fn each_node_in_a_ring_reaches_two_neighbours() {
         let (mut network, mut random) = (Network::new(Weather::FAIR), Prng::new(1));
         let addresses = [1, 2, 3, 4, 5];
         network.partition(Cut::Ring, &addresses, &mut random);

@@ -65,7 +65,7 @@ fn a_cluster_gives_the_same_trace_for_the_same_seed() {
 }
 
 #[test]
-fn a_few_seeds_are_clean() {
+fn sample_seeds_run_without_violations() {
     let mut total = Report::default();
     for seed in 1_000..1_025 {
         let outcome = run(seed, Profile::Quick, false);
@@ -79,6 +79,6 @@ fn a_few_seeds_are_clean() {
 }
 
 #[test]
-fn a_batch_that_did_nothing_is_refused() {
+fn a_seed_batch_without_coverage_is_rejected() {
     assert!(judge_batch(&Report::default(), Profile::Quick).is_err());
 }

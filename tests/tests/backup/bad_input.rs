@@ -7,7 +7,7 @@ use tinykv_cluster::resp::Connection;
 use super::{cluster, files, fill};
 
 #[tokio::test]
-async fn wrong_places_and_damaged_backups_are_refused() {
+async fn invalid_locations_and_damaged_backups_are_refused() {
     let (cluster, other) = (cluster(1).await, cluster(1).await);
     fill(&cluster, 1).await;
     cluster.refused("backup create .", "which is no backup");

@@ -7,7 +7,7 @@ use tinykv_client::placement::Link;
 use super::{PATIENCE, cluster, fill};
 
 #[tokio::test]
-async fn values_that_appear_before_the_writing_pass_stay() {
+async fn restore_keeps_values_written_before_its_write_pass() {
     let cluster = cluster(1).await;
     fill(&cluster, 1).await;
     cluster.done(&["txn", "put", "t1", "old", "t2", "old"]);

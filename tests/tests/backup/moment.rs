@@ -75,7 +75,7 @@ async fn assert_one_moment(placements: &[String], prefix: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_backup_of_one_moment() {
+async fn a_backup_is_a_consistent_snapshot() {
     let cluster = cluster(3).await;
     let _writers = write(&cluster).await;
     for round in 0..12 {
@@ -87,7 +87,7 @@ async fn a_backup_of_one_moment() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_clone_begins_at_one_moment_and_goes_its_own_way() {
+async fn a_clone_starts_from_a_consistent_snapshot_and_is_independent() {
     let cluster = cluster(3).await;
     fill(&cluster, 1).await;
     let mut writers = write(&cluster).await;

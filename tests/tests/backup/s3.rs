@@ -16,7 +16,7 @@ const URL: &str = "s3://bucket/nightly";
 const SECRET: &str = "a-secret-for-this-test";
 
 #[tokio::test]
-async fn a_bucket_that_refuses_goes_away_and_comes_back() {
+async fn backups_handle_s3_refusals_and_outages() {
     let Ok(program) = std::env::var("TINYKV_TEST_MINIO") else {
         return tinykv_cluster::skip("backups to S3", "TINYKV_TEST_MINIO is not set");
     };

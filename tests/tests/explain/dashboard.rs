@@ -22,7 +22,7 @@ use super::{PATIENCE, client, ctl, planned, size};
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_page_answers_an_operators_questions() {
+async fn the_dashboard_shows_the_cluster_state() {
     let planned = planned(3, 3).with_store_arguments(&["--region-split-qps", "0"]);
     let mut cluster = scenario::start(planned).await.expect("it starts");
     cluster.json("member leader transfer placement-2");

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::{PATIENCE, client, items, number, planned, size, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn keys_load_a_store_joins_and_another_is_drained() {
+async fn scheduling_is_explained_through_a_load_a_join_and_a_drain() {
     let keys = size("TINYKV_TEST_KEYS", 30_000);
     let mut cluster = planned(1, 4).with_store_arguments(&[
         "--region-split-qps",

@@ -23,7 +23,7 @@ use super::{ctl, planned, until};
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/explain/transcript.txt");
 
 #[tokio::test]
-async fn each_command_prints_what_the_transcript_says() {
+async fn command_output_matches_the_transcript() {
     let mut cluster = planned(1, 2);
     for node in cluster.nodes() {
         let files = [
@@ -117,7 +117,7 @@ fn signal_stores(cluster: &mut tinykv_cluster::Cluster, pauses: bool) {
 }
 
 #[test]
-fn each_command_is_there_as_a_table_as_json_and_refused() {
+fn the_transcript_has_table_json_and_error_output_for_each_command() {
     let recorded = std::fs::read_to_string(FILE).expect("the transcript");
     let cases: Vec<_> = recorded
         .lines()

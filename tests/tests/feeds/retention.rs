@@ -12,7 +12,7 @@ const JOURNALS: &str = "tinykv_feed_regions";
 const JOURNAL_BYTES: &str = "tinykv_feed_journal_bytes";
 
 #[test]
-fn a_watcher_is_told_when_its_history_is_gone_or_feeds_are_forbidden() {
+fn a_watcher_gets_an_error_if_its_history_is_gone_or_feeds_are_disabled() {
     with_site(1, async |site| {
         let recent = size_limit(site).await?;
 

@@ -322,7 +322,7 @@ fn relative(number: i64) -> i64 {
 }
 
 #[test]
-fn random_commands_are_answered_as_by_redis() {
+fn replies_to_random_commands_match_redis() {
     let Some(mut oracle) = Oracle::start() else {
         return;
     };

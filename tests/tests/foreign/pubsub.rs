@@ -75,7 +75,7 @@ fn check_messages_of_units(cluster: &Cluster, subscriber: &mut Connection) {
 }
 
 #[test]
-fn a_paused_store_is_passed_over_and_a_gap_closes_its_subscribers() {
+fn a_paused_store_is_skipped_and_a_gap_closes_its_subscribers() {
     let mut cluster = three_stores();
     let [mut running, mut paused] =
         [1, 2].map(|store| subscribe(&cluster, store, "subscribe news"));
@@ -162,7 +162,7 @@ fn stores_join_and_restart_also_while_placement_is_down() {
 }
 
 #[test]
-fn a_subscriber_that_never_reads_is_closed_alone() {
+fn only_the_subscriber_that_never_reads_is_disconnected() {
     let cluster = three_stores();
     let [mut reading, mut stuck] = [1, 1].map(|store| subscribe(&cluster, store, "subscribe news"));
     let (mut publisher, payload) = (connect(&cluster, 0), "x".repeat(512 << 10));

@@ -9,7 +9,7 @@ use super::{assert_success, cluster, skip};
 const MODULES: &str = "TINYKV_TEST_NODE_MODULES";
 
 #[test]
-fn the_clients_of_node_work() {
+fn nodejs_redis_clients_work() {
     let modules = std::env::var(MODULES).unwrap_or_default();
     let node = |arguments: &[&str]| {
         let mut command = Command::new("node");

@@ -5,7 +5,7 @@ use std::process::Command;
 use super::{PYTHON, assert_success, cluster, skip};
 
 #[test]
-fn its_transactions_and_locks_work() {
+fn redis_py_transactions_and_locks_work() {
     let python = std::env::var(PYTHON).unwrap_or_else(|_| "python3".to_owned());
     let probe = Command::new(&python)
         .args(["-c", "import redis, django"])

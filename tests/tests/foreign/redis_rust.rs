@@ -9,7 +9,7 @@ use super::{assert_success, cluster, skip};
 const PROGRAM: &str = "TINYKV_TEST_REDIS_RUST";
 
 #[test]
-fn the_pool_and_its_connections_work() {
+fn a_rust_redis_connection_pool_works() {
     let Some(program) = std::env::var_os(PROGRAM) else {
         let how = format!(
             "cargo build --manifest-path tests/tests/foreign/redis_rust/Cargo.toml --target-dir DIR, \

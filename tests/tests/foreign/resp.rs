@@ -406,7 +406,7 @@ fn refusals(open: impl Fn() -> Connection) -> io::Result<()> {
 /// Kills a store while another store's server is in use. Every reply must state its command's
 /// outcome, replies must stay in order, and the connection must stay open (K7).
 #[test]
-fn a_server_tells_what_it_does_not_know_and_stays_open() {
+fn an_undetermined_write_is_reported_and_the_connection_stays_open() {
     let mut cluster = cluster();
     let mut server = Connection::open(&cluster.resp()[0]).expect("a server");
     let (mut told, mut undetermined) = (BTreeSet::new(), 0);

@@ -11,14 +11,14 @@ use super::{binary, within_limit};
 const CONNECTION_BYTES_MAX: f64 = (300 << 20) as f64 / 10_000.0;
 
 #[test]
-fn a_silent_connection_costs_little() {
+fn an_idle_connection_costs_little() {
     let report = within_limit(connections(binary(), 1_000));
     let each = report.added_mebibytes * f64::from(1 << 20) / report.connections as f64;
     assert!(each < CONNECTION_BYTES_MAX, "{report:?}");
 }
 
 #[test]
-fn clients_that_do_not_read_their_answers_block_no_others() {
+fn slow_readers_do_not_block_other_clients() {
     let report = within_limit(slow_readers(binary(), 8, 1, Duration::from_secs(2)));
     // The scenario checks every answer; `lab redis slow-readers` bounds their latency.
     assert!(report.beside[0].calls > 0, "{report:?}");

@@ -17,7 +17,7 @@ use super::{cluster, key, within_limit};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[test]
-fn refusals_are_errors_and_scans_are_whole() {
+fn refusals_are_errors_and_scans_are_complete() {
     let cluster = cluster();
     within_limit(async {
         let (raw, client) = connect(&cluster, PATIENCE).await;

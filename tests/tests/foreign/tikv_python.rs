@@ -6,12 +6,12 @@ use std::process::Command;
 use super::{PYTHON, assert_success, cluster, skip};
 
 #[test]
-fn its_calls_work_over_many_regions() {
+fn python_client_calls_work_across_regions() {
     run("tikv_python==0.1.1", "tikv", "tikv_python.py");
 }
 
 #[test]
-fn transactions_of_the_wheel_work_over_many_regions() {
+fn python_client_transactions_work_across_regions() {
     run("tikv-client==0.0.4", "tikv_client", "tikv_wheel.py");
 }
 

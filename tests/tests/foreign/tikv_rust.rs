@@ -9,7 +9,7 @@ use super::{cluster, key, within_limit};
 const KEYS: u32 = 200;
 
 #[test]
-fn its_raw_calls_work_over_many_regions() {
+fn tikv_client_raw_calls_work_across_regions() {
     let cluster = cluster();
     within_limit(async {
         // The client's default timeout is two seconds, which one fsync can take on a loaded

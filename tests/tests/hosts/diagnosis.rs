@@ -14,7 +14,7 @@ pub(super) fn until_printed(cluster: &Cluster, command: &str, sentence: &str) ->
 }
 
 #[test]
-fn stores_that_placement_cannot_hear_are_not_called_lost() {
+fn stores_cut_off_from_placement_are_not_reported_as_lost() {
     on_hosts(3, |cluster, network| {
         let mut separate = |member| {
             for store in 0..3 {

@@ -23,7 +23,7 @@ fn a_store_that_is_cut_off_is_live_but_not_ready() {
 }
 
 #[test]
-fn a_store_is_ready_only_once_it_has_received_what_it_missed() {
+fn a_store_is_ready_only_after_catching_up() {
     on_hosts(1, |cluster, network| {
         let third = Node::Store(2);
         within_limit(scenario::stop(cluster, third));

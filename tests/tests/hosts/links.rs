@@ -60,7 +60,7 @@ fn a_store_serves_around_a_broken_link_and_doctor_names_it() {
 }
 
 #[test]
-fn a_large_value_on_thin_links_causes_no_election() {
+fn a_large_value_on_slow_links_causes_no_election() {
     on_hosts(1, |cluster, network| {
         let elections = || [0, 1, 2].map(|it| metric(cluster, it, "tinykv_elections_total"));
         set_random(cluster, "key", 1);
@@ -74,7 +74,7 @@ fn a_large_value_on_thin_links_causes_no_election() {
 }
 
 #[test]
-fn snapshots_cross_a_thin_link_once() {
+fn snapshots_cross_a_slow_link_once() {
     const BYTES: usize = 1_500_000;
     network::within("hosts", |network| {
         let mut cluster = network.cluster(binary(), Host::Own, 1, 2).expect("a plan");

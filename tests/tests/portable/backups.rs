@@ -25,7 +25,7 @@ fn create(cluster: &Cluster) -> char {
 }
 
 #[test]
-fn collections_come_back_from_a_backup_and_a_clone() {
+fn collections_round_trip_through_a_backup_and_a_clone() {
     let (cluster, mut redis) = start(3);
     run(&mut redis, "SET k:plain text");
     assert_eq!(create(&cluster), '1');
@@ -123,7 +123,7 @@ fn a_collection_may_fill_several_files_and_dumps() {
 }
 
 #[test]
-fn a_backup_of_one_moment_has_each_moved_element_once() {
+fn a_consistent_backup_has_each_moved_element_once() {
     let (cluster, mut redis) = start(1);
     cluster.done(&["region", "split", "k:b", "--wait"]);
     let mut items: Vec<String> = (0..300).map(|it| format!("{it:0300}")).collect();

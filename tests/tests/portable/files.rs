@@ -20,7 +20,7 @@ pub(super) fn spawn(cluster: &Cluster, line: &str) -> Child {
 }
 
 #[test]
-fn collections_come_back_from_an_export() {
+fn collections_round_trip_through_an_export() {
     let (mut cluster, mut redis) = start(1);
     fill(&mut redis);
     run(&mut redis, "HPEXPIREAT k:hash 4102444800000 FIELDS 1 f7");

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use super::Secured;
 
 #[tokio::test]
-async fn each_mistake_is_named() {
+async fn each_security_misconfiguration_has_a_specific_error() {
     let secured = Secured::running().await;
     secured.expired().await;
     secured.foreign().await;

@@ -6,7 +6,7 @@ use tokio::process::Command;
 use super::{PASSWORD, Secured, repository};
 
 #[tokio::test]
-async fn other_clients_reach_their_own_keys_only() {
+async fn third_party_clients_access_only_granted_keys() {
     let secured = Secured::running().await;
     secured.done("put a/1 one").await;
 

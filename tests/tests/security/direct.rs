@@ -25,7 +25,7 @@ async fn answer(credentials: &Credentials, address: &str) -> String {
 }
 
 #[tokio::test]
-async fn only_a_process_reaches_the_transport() {
+async fn only_cluster_processes_reach_the_transport() {
     let secured = Secured::running().await;
     for node in [Node::Placement(0), Node::Store(0)] {
         let address = secured.cluster.address(node);
@@ -55,7 +55,7 @@ async fn relays(credentials: &Credentials, relay: &str, target: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_relay_connects_only_a_process_and_only_to_a_peer() {
+async fn a_relay_connects_only_cluster_processes_and_only_to_peers() {
     let mut secured = Secured::planned(1, 2).await;
     for node in secured.cluster.nodes() {
         secured.set_tls(node, "required");

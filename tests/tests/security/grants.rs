@@ -12,7 +12,7 @@ use super::callers::exchange;
 use super::{PASSWORD, PATIENCE, Secured};
 
 #[tokio::test]
-async fn changes_reach_open_connections_and_outlast_placement() {
+async fn policy_changes_reach_open_connections_and_outlast_placement() {
     let mut secured = Secured::running().await;
     let other = secured.client(secured.password("other"));
     secured.done("role add lead admin --prefix a/").await;

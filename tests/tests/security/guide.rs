@@ -6,7 +6,7 @@ use std::process::Command;
 use super::{PROGRAM, repository};
 
 #[test]
-fn ten_commands_lead_to_two_applications_that_cannot_see_each_other() {
+fn the_guide_commands_set_up_two_isolated_applications() {
     // The namespaces ensure that the network, mounts and processes are removed when the script
     // exits.
     let isolated = || {

@@ -45,7 +45,7 @@ fn rows() -> impl Iterator<Item = (Rank, &'static str)> {
 /// Uses the list in `docs/redis-commands.md`, which a test in `tinykv-redis` keeps in sync with the
 /// command table.
 #[test]
-fn every_command_has_a_row() {
+fn every_command_is_in_the_access_table() {
     let page = std::fs::read_to_string(repository("docs/redis-commands.md")).expect("the page");
     let table = page.lines().skip_while(|line| !line.starts_with("| `"));
     let names: Vec<&str> = table

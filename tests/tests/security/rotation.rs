@@ -10,7 +10,7 @@ use super::Secured;
 use super::callers::page;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_call_fails_on_the_way_to_tls_and_through_rotations() {
+async fn no_call_fails_while_enabling_tls_or_rotating_certificates() {
     let mut secured = Secured::planned(3, 3).await;
     secured.cluster.start_all().expect("they start");
     secured.until_healthy().await;

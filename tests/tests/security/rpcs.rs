@@ -190,7 +190,7 @@ fn table() -> Vec<Row> {
 }
 
 #[test]
-fn every_rpc_has_a_row() {
+fn every_rpc_is_in_the_access_table() {
     let rows: BTreeSet<String> = table()
         .into_iter()
         .map(|row| row.0)

@@ -11,7 +11,7 @@ use super::Secured;
 use super::callers::{exchange, page};
 
 #[tokio::test]
-async fn strangers_are_closed_slowed_limited_and_counted() {
+async fn unauthenticated_clients_are_closed_throttled_limited_and_counted() {
     let mut secured = Secured::running().await;
     let (store, redis) = (
         secured.cluster.stores().remove(0),

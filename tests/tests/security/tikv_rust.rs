@@ -5,7 +5,7 @@ use tikv_client::{Config, RawClient, TransactionClient};
 use super::{PATIENCE, Secured};
 
 #[tokio::test]
-async fn it_reaches_its_own_keys_only() {
+async fn tikv_client_accesses_only_granted_keys() {
     let secured = Secured::running().await;
     Box::pin(use_keys(&secured))
         .await

@@ -17,7 +17,7 @@ use super::{PATIENCE, Secured};
 const HOME: Bytes = Bytes::from_static(b"a/1");
 
 #[tokio::test]
-async fn a_client_gets_its_own_grants_and_none_of_the_requests_of_stores() {
+async fn a_client_is_held_to_its_grants_and_cannot_send_store_requests() {
     let secured = Secured::running().await;
     let everything = Grants {
         user: "admin".to_owned(),

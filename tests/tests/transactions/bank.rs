@@ -100,7 +100,7 @@ fn number(account: u32) -> String {
 }
 
 #[test]
-fn of_two_that_write_the_same_key_one_fails() {
+fn one_of_two_conflicting_transactions_fails() {
     with_cluster(async |_, client| {
         let (first, second) = (client.begin().await?, client.begin().await?);
         first.put("k050", "first");
@@ -126,7 +126,7 @@ fn of_two_that_write_the_same_key_one_fails() {
 }
 
 #[test]
-fn a_counter_under_contention_counts_every_step() {
+fn a_contended_counter_loses_no_increment() {
     with_cluster(async |_, client| {
         let mut tasks = JoinSet::new();
         for _ in 0..8 {
@@ -152,7 +152,7 @@ fn a_counter_under_contention_counts_every_step() {
 }
 
 #[test]
-fn the_program_on_the_page_works() {
+fn the_documented_example_works() {
     with_cluster(async |_, client| {
         let opening = client.begin().await?;
         opening.put("account/alice", "100");

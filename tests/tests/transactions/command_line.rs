@@ -11,7 +11,7 @@ use tinykv_proto::pdpb::{GetMembersRequest, RequestHeader, UpdateGcSafePointRequ
 use super::{await_age, crash, with_cluster};
 
 #[test]
-fn transactions_by_hand() {
+fn txn_commands_read_and_write_keys() {
     with_cluster(async |cluster, client| {
         let run = |arguments: &[&str]| txn(cluster, arguments);
         assert_eq!(run(&["put", "k050", "one", "k150", "two"]), "OK\n");
@@ -39,7 +39,7 @@ fn transactions_by_hand() {
 }
 
 #[test]
-fn a_hold_keeps_the_safe_point_back_and_the_future_is_refused() {
+fn a_hold_pins_the_safe_point_and_future_timestamps_are_refused() {
     with_cluster(async |cluster, client| {
         let run = |arguments: &[&str]| txn(cluster, arguments);
         let placement = PdClient::connect(format!("http://{}", cluster.placements()[0])).await;

@@ -103,7 +103,7 @@ fn a_prewrite_repeated_after_a_destroyed_range_is_rolled_back() {
 }
 
 #[test]
-fn a_commit_that_is_given_up_leaves_no_locks() {
+fn a_cancelled_commit_leaves_no_locks() {
     with_cluster(async |_, client| {
         let mut given_up = 0;
         for round in 0..60_u64 {
@@ -132,7 +132,7 @@ fn a_commit_that_is_given_up_leaves_no_locks() {
 }
 
 #[test]
-fn operators_see_locks_and_remove_those_of_the_dead() {
+fn ctl_lists_locks_and_resolves_the_locks_of_dead_clients() {
     with_cluster(async |cluster, client| {
         let start = client.now().await?;
         for key in [PRIMARY, SECONDARY] {
@@ -150,7 +150,7 @@ fn operators_see_locks_and_remove_those_of_the_dead() {
 }
 
 #[test]
-fn operators_do_not_remove_locks_that_have_not_expired() {
+fn ctl_does_not_resolve_unexpired_locks() {
     with_cluster(async |cluster, client| {
         let start = client.now().await?;
         for key in [PRIMARY, SECONDARY] {

@@ -10,7 +10,7 @@ use tinykv_command::locking::{Answer, Decision, Status};
 use super::{PATIENCE, key, with_cluster};
 
 #[test]
-fn batches_are_whole_and_dead_coordinators_leave_nothing() {
+fn batches_are_atomic_and_dead_coordinators_leave_no_locks() {
     with_cluster(async |cluster, _| {
         let client = RawClient::new(&cluster.placements(), Options { deadline: PATIENCE });
         let keys: Vec<Bytes> = (0..10).map(|it| key(it * 19).into()).collect();

@@ -12,7 +12,7 @@ use super::{connect, key, with_cluster};
 const KEYS: u32 = 190;
 
 #[test]
-fn the_past_stays_as_it_was() {
+fn a_past_snapshot_is_unaffected_by_later_writes() {
     with_cluster(async |_, client| {
         let first = client.begin().await?;
         first.put("k050", "old");

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn new_threads_count_from_zero_and_exited_ones_not_at_all() {
+    fn new_threads_count_from_zero_and_exited_threads_are_ignored() {
         let start = Instant::now();
         let before = [(1, 1, "log\n", "500000000 7 10\n"), (1, 2, "old", "9 9 9")];
         let after = [
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn the_busiest_share_is_that_of_the_least_even_process() {
+    fn the_busiest_share_comes_from_the_least_balanced_process() {
         let after = [
             (1, 1, "shard-0", "500 0 0"),
             (1, 2, "shard-1", "500 0 0"),

@@ -222,7 +222,7 @@ mod tests {
     use super::is_even;
 
     #[test]
-    fn even_is_within_a_tenth() {
+    fn values_within_ten_percent_of_the_mean_are_balanced() {
         assert!(is_even([100.0, 91.0, 109.0].into_iter()));
         assert!(!is_even([100.0, 80.0, 120.0].into_iter()));
         // Integers cannot be distributed more evenly than this.

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_read_as_they_are_written() {
+    fn seed_result_lines_round_trip() {
         assert_eq!(Said::parse("clean 7"), Some(Said::Clean(7)));
         let failed = Said::Failed(3, "R1: two leaders".to_owned());
         assert_eq!(Said::parse("failed 3 R1: two leaders"), Some(failed));

@@ -49,7 +49,7 @@ fn written(wanted: &Wanted) -> Vec<(String, Action)> {
 }
 
 #[test]
-fn each_value_is_used_once_and_each_key_as_what_it_is() {
+fn values_are_unique_and_operations_match_their_key_type() {
     for seed in 0..20 {
         for (keys, mut workload) in generators(seed) {
             let mut used = BTreeSet::new();
@@ -73,7 +73,7 @@ fn each_value_is_used_once_and_each_key_as_what_it_is() {
 }
 
 #[test]
-fn over_seeds_everything_is_wanted() {
+fn every_operation_kind_is_generated_across_seeds() {
     let kind = |wanted: &Wanted| match wanted {
         Wanted::One { action, .. } => match action {
             Action::Get => "get",

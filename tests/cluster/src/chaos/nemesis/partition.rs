@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn shapes_cut_what_they_say() {
+    fn each_partition_shape_cuts_the_expected_links() {
         let mut random = Prng::new(1);
         for _ in 0..50 {
             let ring = cut(Shape::Ring, &[4], &mut random);

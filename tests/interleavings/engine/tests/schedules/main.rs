@@ -140,21 +140,21 @@ fn groups(background_threads: usize) {
 }
 
 #[test]
-fn groups_commit_in_order_and_all() {
+fn group_commit_applies_all_writes_in_order() {
     let count = schedules(1000);
     explore("groups", count, || groups(0));
-    note("groups_commit_in_order_and_all", count);
+    note("group_commit_applies_all_writes_in_order", count);
 }
 
 #[test]
-fn groups_commit_beside_a_background_thread() {
+fn group_commit_works_with_a_background_thread() {
     let count = schedules(500);
     explore("groups and a thread", count, || groups(1));
-    note("groups_commit_beside_a_background_thread", count);
+    note("group_commit_works_with_a_background_thread", count);
 }
 
 #[test]
-fn a_leader_that_wakes_nobody_is_found() {
+fn a_lost_wakeup_by_the_commit_leader_is_detected() {
     let fault = Fault::WakesAreLost;
     assert!(explore_with(fault, "planted", 200, || groups(0)));
 }
@@ -171,9 +171,9 @@ fn closed_under_writers(background_threads: usize) {
 }
 
 #[test]
-fn a_store_closed_under_its_writers_keeps_its_word() {
+fn closing_during_writes_keeps_acknowledged_writes() {
     let count = schedules(500);
     explore("close", count, || closed_under_writers(0));
     explore("close with a thread", count, || closed_under_writers(1));
-    note("a_store_closed_under_its_writers_keeps_its_word", 2 * count);
+    note("closing_during_writes_keeps_acknowledged_writes", 2 * count);
 }

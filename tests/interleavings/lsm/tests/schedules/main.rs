@@ -231,7 +231,7 @@ fn rotation_flush_and_compaction_lose_nothing() {
 }
 
 #[test]
-fn a_version_swap_without_its_lock_is_found() {
+fn a_version_swap_without_its_lock_is_detected() {
     let fault = Fault::EmptyLocksExcludeNobody;
     assert!(explore_with(fault, "planted", 300, everything_moves));
 }
@@ -250,10 +250,10 @@ fn ingest_beside_writers() {
 }
 
 #[test]
-fn an_ingest_beside_writers_is_whole() {
+fn an_ingest_is_atomic_with_concurrent_writers() {
     let count = schedules(1000);
     explore("ingest", count, ingest_beside_writers);
-    note("an_ingest_beside_writers_is_whole", count);
+    note("an_ingest_is_atomic_with_concurrent_writers", count);
 }
 
 /// A caller of `flush` waits for another thread's flush.
@@ -281,7 +281,7 @@ fn flushes_wait_for_each_other() {
 }
 
 #[test]
-fn a_flush_that_wakes_nobody_is_found() {
+fn a_lost_wakeup_after_a_flush_is_detected() {
     assert!(explore_with(
         Fault::WakesAreLost,
         "planted",
@@ -337,10 +337,10 @@ fn parts_of_one_compaction() {
 }
 
 #[test]
-fn a_compaction_in_parts_ends_once() {
+fn a_parallel_compaction_finishes_exactly_once() {
     let count = schedules(500);
     explore("parts", count, parts_of_one_compaction);
-    note("a_compaction_in_parts_ends_once", count);
+    note("a_parallel_compaction_finishes_exactly_once", count);
 }
 
 /// A single table is moved to the next level while other threads plan jobs. Planning locks the jobs
@@ -377,8 +377,8 @@ fn moves_beside_plans() {
 }
 
 #[test]
-fn a_move_waits_for_nobody_who_plans() {
+fn a_trivial_move_does_not_deadlock_with_planning() {
     let count = schedules(1000);
     explore("moves", count, moves_beside_plans);
-    note("a_move_waits_for_nobody_who_plans", count);
+    note("a_trivial_move_does_not_deadlock_with_planning", count);
 }

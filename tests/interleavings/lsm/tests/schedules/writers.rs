@@ -90,10 +90,10 @@ fn neighbours() {
 }
 
 #[test]
-fn writers_of_neighbouring_keys_insert_at_once() {
+fn writers_of_neighbouring_keys_insert_concurrently() {
     let count = schedules(1500);
     explore("neighbours", count, neighbours);
-    note("writers_of_neighbouring_keys_insert_at_once", count);
+    note("writers_of_neighbouring_keys_insert_concurrently", count);
 }
 
 /// Only two writers share a key, so that a single race decides the order of its versions.
@@ -107,7 +107,7 @@ fn the_later_of_two_writers_of_a_key_wins() {
 }
 
 #[test]
-fn a_write_that_wakes_no_later_one_is_found() {
+fn a_lost_wakeup_between_writers_is_detected() {
     assert!(explore_with(
         Fault::WakesAreLost,
         "planted",

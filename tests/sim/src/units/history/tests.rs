@@ -18,7 +18,7 @@ fn has_order(operations: &[(u64, u64, &str, &str)]) -> bool {
 }
 
 #[test]
-fn only_concurrent_calls_may_change_places() {
+fn only_concurrent_calls_may_be_reordered() {
     let push = (0, 2, "RPUSH a x", "1");
     assert!(has_order(&[push, (1, 3, "LPOP a", "nil")]));
     assert!(!has_order(&[push, (2, 3, "LPOP a", "nil")]));
@@ -26,7 +26,7 @@ fn only_concurrent_calls_may_change_places() {
 }
 
 #[test]
-fn a_unit_is_seen_whole() {
+fn a_unit_is_observed_atomically() {
     let write = (0, 9, "INCR a; INCR b", "1; 1");
     assert!(has_order(&[
         write,
@@ -41,7 +41,7 @@ fn a_unit_is_seen_whole() {
 }
 
 #[test]
-fn an_unknown_unit_runs_at_most_once() {
+fn a_unit_with_an_unknown_outcome_runs_at_most_once() {
     let ends_at = |it| {
         has_order(&[
             (0, 1, "INCR a", "?"),
