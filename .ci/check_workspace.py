@@ -36,7 +36,7 @@ EDGES = {
 }
 BELOW_NODE = {"node"} | EDGES["tinykv-node"]
 EDGES["tinykv-redis"] = {"client", "command", "keys", "process", "env", "tls", "access", "types", "lua"}
-EDGES["tinykv-machine"] = {"types", "command", "transaction", "replica", "lsm", "raft", "keys", "env"}
+EDGES["tinykv-machine"] = {"command", "transaction", "replica", "lsm", "raft", "keys", "env"}
 EDGES["tinykv-offline"] = BELOW_NODE | {"machine", "command", "transaction", "keys", "types"}
 EDGES["tinykv-store"] = BELOW_NODE | {"machine", "keys", "client", "command", "transaction", "backup"}
 EDGES["tinykv-store"] |= {"redis", "types", "lua"}

@@ -27,6 +27,7 @@
 //!
 //! The crate has no dependencies and allocates only what it returns.
 
+pub mod cluster_version;
 pub mod memcomparable;
 
 mod routing;

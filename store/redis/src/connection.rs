@@ -7,6 +7,9 @@
 //! ahead](read_ahead). An idle connection holds no buffer.
 
 mod commands;
+mod memory;
+mod overdraft;
+mod pipeline;
 mod read_ahead;
 mod subscriptions;
 
@@ -26,42 +29,44 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tinykv_process::process::Stop;
 use tinykv_process::security::{self, Accepted, Denial, STRANGER_TIME_MAX};
 use tinykv_tls::Stream;
+use tinykv_types::reply::{Protocol, Reply};
 use tinykv_types::unit::Grants;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::RespServer;
-use super::command::{Call, Job, Session, Work};
-use super::jobs::{Link, Runner};
-use super::limits::{
+use crate::cluster::units::Attachments;
+use crate::execute::Executor;
+use crate::execute::jobs::{ConnectionState, Runner};
+use crate::limits::{
     CALLS_PER_CONNECTION_MAX, COMMANDS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX,
-    CONNECTION_BYTES_MIN, LAST_BYTES_MAX, LAST_BYTES_TIME_MAX, READ_AHEAD_BYTES_MAX,
-    ROOM_LOOK_INTERVAL, ROOM_WAIT_MAX,
+    CONNECTION_BYTES_MIN, DRAIN_BYTES_MAX, DRAIN_TIME_MAX, MEMORY_POLL_INTERVAL, MEMORY_WAIT_MAX,
+    READ_AHEAD_BYTES_MAX,
 };
-use super::pipeline::{Number, Pipeline};
-use super::pubsub::Subscriber;
-use super::reply::{Protocol, Reply};
-use super::splitter::Splitter;
-use super::units::Attachments;
-use commands::Deferred;
-use read_ahead::{Input, ReadAhead};
+use crate::plan::{Call, Job, Session};
+use crate::protocol::parser::RequestParser;
+use crate::pubsub::Subscriber;
+use commands::DeferredCommand;
+use pipeline::{Pipeline, SequenceNumber};
+use read_ahead::{InputMode, ReadAhead};
+
+pub(crate) use memory::MemoryBudget;
 
 /// Size of the read buffer.
-const READ_BYTES: usize = 16 << 10;
+const READ_BUFFER_BYTES: usize = 16 << 10;
 
 /// Maximum number of bytes reserved in advance for the replies of one write.
-const WRITE_BYTES_AT_FIRST: usize = 4 << 10;
+const WRITE_RESERVE_BYTES_MAX: usize = 4 << 10;
 
 /// Number of reads answered at once that cost one unit of the task's budget. They never wait, so a
 /// long pipeline would otherwise keep other tasks from running.
 const READS_PER_BUDGET_UNIT: usize = 4;
 
 /// The calls of a connection that are in flight.
-type Calls<'a> = FuturesUnordered<BoxFuture<'a, (Number, Finished)>>;
+type Calls<'a> = FuturesUnordered<BoxFuture<'a, (SequenceNumber, Completion)>>;
 
 /// The result of a call.
-enum Finished {
+enum Completion {
     Call(Reply),
     /// See [`Runner::run`].
     Jobs(Vec<Reply>),
@@ -69,15 +74,16 @@ enum Finished {
 
 /// Serves a connection until either side closes it.
 pub(super) async fn serve(
-    server: Arc<RespServer>,
+    executor: &Executor,
+    memory: &MemoryBudget,
     accepted: Accepted,
     address: SocketAddr,
     stop: Stop,
 ) {
-    let (link, certified) = (Link::default(), accepted.session.clone());
+    let (link, certified) = (ConnectionState::default(), accepted.session.clone());
     let mut calls = Calls::new();
     exchange(
-        Connection::new(&server, &certified, &link, address),
+        Connection::new(executor, memory, &certified, &link, address),
         accepted,
         &mut calls,
         stop,
@@ -100,20 +106,20 @@ async fn exchange<'a>(
     let mut stopped = pin!(stop.requested());
     let mut stopping = false;
     loop {
-        connection.catch_up();
+        connection.parse_buffered();
         connection.advance(calls);
         for _ in 0..std::mem::take(&mut connection.reads_at_once) / READS_PER_BUDGET_UNIT {
             consume_budget().await;
         }
-        if connection.is_over() {
+        if connection.is_finished() {
             break;
         }
         let (input, decide_at) = connection.next_input();
-        let looks = connection.waits_for_room(input);
-        let wake_at = decide_at.or_else(|| looks.then(|| Instant::now() + ROOM_LOOK_INTERVAL));
+        let looks = connection.waits_for_memory(input);
+        let wake_at = decide_at.or_else(|| looks.then(|| Instant::now() + MEMORY_POLL_INTERVAL));
         verdict = verdict.or_else(|| connection.check_login());
         greeting = greeting.or_else(|| connection.greet_stores());
-        let is_stranger = connection.stranger_bytes.is_some();
+        let is_stranger = connection.unauthenticated_bytes.is_some();
         tokio::select! {
             Some(caller) = OptionFuture::from(verdict.as_mut()) => {
                 verdict = None;
@@ -139,9 +145,9 @@ async fn exchange<'a>(
         }
     }
     let (bytes_max, time_max) =
-        match connection.ahead.has_overflowed && connection.stranger_bytes.is_none() {
-            false => (LAST_BYTES_MAX, LAST_BYTES_TIME_MAX),
-            true => (READ_AHEAD_BYTES_MAX, ROOM_WAIT_MAX),
+        match connection.ahead.has_overflowed && connection.unauthenticated_bytes.is_none() {
+            false => (DRAIN_BYTES_MAX, DRAIN_TIME_MAX),
+            true => (READ_AHEAD_BYTES_MAX, MEMORY_WAIT_MAX),
         };
     drop(connection);
     close(stream, bytes_max, time_max).await;
@@ -160,20 +166,21 @@ async fn close(stream: &mut Stream, bytes_max: usize, time_max: Duration) {
 }
 
 struct Connection<'a> {
-    server: &'a RespServer,
+    executor: &'a Executor,
+    memory: &'a MemoryBudget,
     session: Session,
     /// The identity from the client certificate, which `RESET` restores.
-    certified: &'a security::Session,
+    certificate_identity: &'a security::Session,
     /// The current identity, whose grants are checked.
     caller: security::Session,
     /// Number of bytes read before authentication, or `None` if the client has authenticated or
     /// does not need to.
-    stranger_bytes: Option<usize>,
+    unauthenticated_bytes: Option<usize>,
     /// The login whose secret is being verified. Reading pauses until it completes.
-    login: Option<Deferred>,
+    login: Option<DeferredCommand>,
     /// The command that waits for all earlier replies. Parsing pauses until it has run.
-    held: Option<Deferred>,
-    link: &'a Link,
+    held: Option<DeferredCommand>,
+    link: &'a ConnectionState,
     /// Whether a blocking command is running.
     is_blocked: bool,
     subscriber: Subscriber,
@@ -184,7 +191,7 @@ struct Connection<'a> {
     /// Whether the TLS layer has flushed everything written to it.
     is_flushed: bool,
     ahead: ReadAhead,
-    splitter: Splitter,
+    parser: RequestParser,
     pipeline: Pipeline,
     /// Encoded replies waiting to be written.
     out: BytesMut,
@@ -195,48 +202,50 @@ struct Connection<'a> {
     /// Number of reads answered at once that are not yet charged to the task's budget.
     reads_at_once: usize,
     /// The number of bytes charged to this connection in the server's total.
-    counted: usize,
+    charged_bytes: usize,
     /// The time at which the connection began waiting for other connections to free memory.
     waits_since: Option<Instant>,
 }
 
 impl<'a> Connection<'a> {
     fn new(
-        server: &'a RespServer,
+        executor: &'a Executor,
+        memory: &'a MemoryBudget,
         certified: &'a security::Session,
-        link: &'a Link,
+        link: &'a ConnectionState,
         address: SocketAddr,
     ) -> Connection<'a> {
-        server.figures.on_open();
+        executor.metrics.on_open();
         let session = Session {
-            id: server.next_id(),
+            id: executor.shared.clients.next_id(),
             user: certified.name().map(str::to_owned),
-            shared: Arc::clone(&server.shared),
+            shared: Arc::clone(&executor.shared),
             ..Session::default()
         };
-        server.shared.clients.add(&session, address);
+        executor.shared.clients.add(&session, address);
         Connection {
-            server,
+            executor,
+            memory,
             session,
-            certified,
+            certificate_identity: certified,
             caller: certified.clone(),
-            stranger_bytes: certified.check_known().err().map(|_| 0),
+            unauthenticated_bytes: certified.check_known().err().map(|_| 0),
             login: None,
             held: None,
             link,
             is_blocked: false,
-            subscriber: server.stores.hub.subscriber(),
+            subscriber: executor.hub.subscriber(),
             checked_grants: None,
             is_revoked: false,
             is_flushed: true,
             ahead: ReadAhead::default(),
-            splitter: Splitter::default(),
+            parser: RequestParser::default(),
             pipeline: Pipeline::default(),
             out: BytesMut::new(),
             protocol: Protocol::default(),
             reading: true,
             reads_at_once: 0,
-            counted: 0,
+            charged_bytes: 0,
             waits_since: None,
         }
     }
@@ -249,12 +258,12 @@ impl<'a> Connection<'a> {
             while let Some((number, call)) = self.begin() {
                 calls.push(self.start(number, call));
             }
-            let running = self.pipeline.running();
+            let running = self.pipeline.running_count();
             // This registers no waker. The caller polls the calls again before it waits.
             while let Some(Some((number, finished))) = calls.next().now_or_never() {
                 self.end(number, finished);
             }
-            if self.pipeline.running() == running {
+            if self.pipeline.running_count() == running {
                 return;
             }
         }
@@ -262,16 +271,25 @@ impl<'a> Connection<'a> {
 
     /// Returns the future of a call. The caller and the protocol are those of its command, because
     /// commands that change them are held.
-    fn start(&mut self, number: Number, call: Call) -> BoxFuture<'a, (Number, Finished)> {
-        let (server, protocol) = (self.server, self.session.protocol);
+    fn start(
+        &mut self,
+        number: SequenceNumber,
+        call: Call,
+    ) -> BoxFuture<'a, (SequenceNumber, Completion)> {
+        let (executor, protocol) = (self.executor, self.session.protocol);
         let Call::Job(first) = call else {
-            return async move { (number, Finished::Call(server.perform(call, protocol).await)) }
-                .boxed();
+            return async move {
+                (
+                    number,
+                    Completion::Call(executor.perform(call, protocol).await),
+                )
+            }
+            .boxed();
         };
-        self.is_blocked = matches!(first.work, Work::Blocking(_));
+        self.is_blocked = matches!(*first, Job::Blocking(_));
         let jobs = Job::batch(first, self.pipeline.waiting());
         let runner = Runner {
-            server,
+            executor,
             link: self.link,
             caller: self.caller.clone(),
             protocol,
@@ -279,32 +297,32 @@ impl<'a> Connection<'a> {
         };
         runner
             .run(jobs)
-            .map(move |replies| (number, Finished::Jobs(replies)))
+            .map(move |replies| (number, Completion::Jobs(replies)))
             .boxed()
     }
 
-    fn end(&mut self, number: Number, finished: Finished) {
+    fn end(&mut self, number: SequenceNumber, finished: Completion) {
         self.is_blocked = false;
         match finished {
-            Finished::Call(reply) => self.pipeline.end(number, reply),
-            Finished::Jobs(replies) if replies.is_empty() => {
+            Completion::Call(reply) => self.pipeline.end(number, reply),
+            Completion::Jobs(replies) if replies.is_empty() => {
                 self.reading = false;
                 self.pipeline.abandon(number);
             }
-            Finished::Jobs(replies) => self.pipeline.end_batch(number, replies),
+            Completion::Jobs(replies) => self.pipeline.end_batch(number, replies),
         }
     }
 
     /// Starts a ready call if the limits allow it. The call whose reply is due next may always
     /// start once nothing else is in flight.
-    fn begin(&mut self) -> Option<(Number, Call)> {
-        let running = self.pipeline.running();
+    fn begin(&mut self) -> Option<(SequenceNumber, Call)> {
+        let running = self.pipeline.running_count();
         let holds = self.pending_bytes();
         if running == 0 && self.out.is_empty() {
             return self.pipeline.begin_first();
         }
         let within =
-            running < CALLS_PER_CONNECTION_MAX && holds < CONNECTION_BYTES_MAX && self.has_room();
+            running < CALLS_PER_CONNECTION_MAX && holds < CONNECTION_BYTES_MAX && self.has_memory();
         if within { self.pipeline.begin() } else { None }
     }
 
@@ -321,24 +339,24 @@ impl<'a> Connection<'a> {
                 break;
             };
             match &answer.reply {
-                Reply::Error(text) | Reply::Refused(text) => self.server.figures.on_error(text),
+                Reply::Error(text) => self.executor.metrics.on_error(text),
                 Reply::Encoded(bytes) if bytes.starts_with(b"-") => {
-                    self.server.figures.on_error("ERR")
+                    self.executor.metrics.on_error(b"ERR")
                 }
                 _ => {}
             }
             if self.out.capacity() == 0 {
                 let expected = answer.reply.size() + self.pipeline.bytes();
-                self.out.reserve(expected.min(WRITE_BYTES_AT_FIRST));
+                self.out.reserve(expected.min(WRITE_RESERVE_BYTES_MAX));
             }
-            self.protocol = answer.speak.unwrap_or(self.protocol);
+            self.protocol = answer.new_protocol.unwrap_or(self.protocol);
             answer.reply.encode(self.protocol, &mut self.out);
         }
-        self.count();
+        self.update_memory_usage();
     }
 
     /// Returns whether reading has stopped and all replies have been sent.
-    fn is_over(&self) -> bool {
+    fn is_finished(&self) -> bool {
         !self.reading && self.pipeline.len() == 0 && self.out.is_empty() && self.is_flushed
     }
 
@@ -353,7 +371,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Returns whether the per-connection limits allow another command.
-    fn takes_more(&self) -> bool {
+    fn can_accept_command(&self) -> bool {
         self.reading
             && !self.is_paused()
             && self.pipeline.len() < COMMANDS_PER_CONNECTION_MAX
@@ -363,22 +381,22 @@ impl<'a> Connection<'a> {
     /// Returns whether the server-wide memory limit lets this connection continue. It does if the
     /// total is below the limit, if this connection holds very little, or if it has the turn to
     /// exceed the limit.
-    fn has_room(&self) -> bool {
-        self.counted < CONNECTION_BYTES_MIN
-            || self.server.has_room()
+    fn has_memory(&self) -> bool {
+        self.charged_bytes < CONNECTION_BYTES_MIN
+            || self.memory.has_room()
             || self
-                .server
-                .turn
+                .memory
+                .overdraft
                 .lock()
-                .take(self.session.id, Instant::now())
+                .try_acquire(self.session.id, Instant::now())
     }
 
     /// Returns whether the connection is blocked only by the server-wide memory limit. Closes it
     /// with an error if it has waited too long.
-    fn waits_for_room(&mut self, input: Option<Input>) -> bool {
+    fn waits_for_memory(&mut self, input: Option<InputMode>) -> bool {
         let waits = input.is_none()
             && !self.has_output()
-            && self.pipeline.running() == 0
+            && self.pipeline.running_count() == 0
             && self.reading
             && !self.is_paused();
         if !waits {
@@ -386,9 +404,9 @@ impl<'a> Connection<'a> {
             return false;
         }
         let since = *self.waits_since.get_or_insert_with(Instant::now);
-        if since.elapsed() > ROOM_WAIT_MAX {
-            self.give_up(Reply::Error(
-                "TRYAGAIN the commands of all connections together take too much memory".to_owned(),
+        if since.elapsed() > MEMORY_WAIT_MAX {
+            self.close_with_reply(Reply::coded_error(
+                "TRYAGAIN the commands of all connections together take too much memory",
             ));
         }
         true
@@ -398,7 +416,7 @@ impl<'a> Connection<'a> {
     fn transfer(
         &mut self,
         stream: &mut Stream,
-        input: Option<Input>,
+        input: Option<InputMode>,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         let (mut stream, mut progress) = (Pin::new(stream), self.poll_pushes(context)?.map(Ok));
@@ -422,7 +440,7 @@ impl<'a> Connection<'a> {
         let Some(input) = input else {
             return progress;
         };
-        let mut buffer = [MaybeUninit::uninit(); READ_BYTES];
+        let mut buffer = [MaybeUninit::uninit(); READ_BUFFER_BYTES];
         let mut buffer = ReadBuf::uninit(&mut buffer);
         match stream.poll_read(context, &mut buffer) {
             Poll::Pending => return progress,
@@ -436,32 +454,32 @@ impl<'a> Connection<'a> {
     }
 
     /// Queues a final reply and stops reading commands.
-    fn give_up(&mut self, reply: Reply) {
+    fn close_with_reply(&mut self, reply: Reply) {
         self.reading = false;
         self.pipeline.push_answer(reply, None);
     }
 
     /// Updates the server's total with this connection's memory usage.
-    fn count(&mut self) {
-        let queued = self.session.bytes() + self.held.as_ref().map_or(0, Deferred::bytes);
-        let unsplit = self.ahead.bytes() + self.splitter.held();
+    fn update_memory_usage(&mut self) {
+        let queued = self.session.bytes() + self.held.as_ref().map_or(0, DeferredCommand::bytes);
+        let unsplit = self.ahead.bytes() + self.parser.buffered_bytes();
         let holds = unsplit + self.pipeline.bytes() + self.out.capacity() + queued;
-        if holds == self.counted {
+        if holds == self.charged_bytes {
             return;
         }
-        self.server.recount(self.counted, holds);
-        if self.counted >= CONNECTION_BYTES_MIN && holds < CONNECTION_BYTES_MIN {
-            self.server.turn.lock().end(self.session.id);
+        self.memory.update_memory_usage(self.charged_bytes, holds);
+        if self.charged_bytes >= CONNECTION_BYTES_MIN && holds < CONNECTION_BYTES_MIN {
+            self.memory.overdraft.lock().release(self.session.id);
         }
-        self.counted = holds;
+        self.charged_bytes = holds;
     }
 }
 
 impl Drop for Connection<'_> {
     fn drop(&mut self) {
-        self.server.recount(self.counted, 0);
-        self.server.turn.lock().end(self.session.id);
-        self.server.shared.clients.remove(self.session.id);
-        self.server.figures.on_close();
+        self.memory.update_memory_usage(self.charged_bytes, 0);
+        self.memory.overdraft.lock().release(self.session.id);
+        self.executor.shared.clients.remove(self.session.id);
+        self.executor.metrics.on_close();
     }
 }

@@ -36,7 +36,7 @@ pub(super) const CONNECTION_BYTES_MAX: usize = 1 << 20;
 pub(super) const READ_AHEAD_AFTER: Duration = Duration::from_millis(50);
 
 /// Maximum number of bytes that a connection reads ahead. A client that sends more and reads
-/// nothing for [`ROOM_WAIT_MAX`] receives an error after its pending replies.
+/// nothing for [`MEMORY_WAIT_MAX`] receives an error after its pending replies.
 pub(super) const READ_AHEAD_BYTES_MAX: usize = 128 << 20;
 
 /// Number of bytes that a connection may hold even when the server-wide limit is exceeded, so that
@@ -45,19 +45,19 @@ pub(super) const CONNECTION_BYTES_MIN: usize = 16 << 10;
 
 /// Maximum time that a connection with a partial command waits for other connections to free
 /// memory. It then receives an error and is closed.
-pub(super) const ROOM_WAIT_MAX: Duration = Duration::from_secs(10);
+pub(super) const MEMORY_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Polling interval of a connection that is waiting for memory.
-pub(super) const ROOM_LOOK_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Maximum total size of the values in one reply; see [`tinykv_command::limits::ANSWER_BYTES_MAX`].
 pub(super) const ANSWER_BYTES_MAX: usize = tinykv_command::limits::ANSWER_BYTES_MAX;
 
 /// Maximum time to drain the input of a closing connection, so that the client can read its last
 /// replies before it is disconnected.
-pub(super) const LAST_BYTES_TIME_MAX: Duration = Duration::from_millis(500);
-/// Maximum number of bytes to drain; see [`LAST_BYTES_TIME_MAX`].
-pub(super) const LAST_BYTES_MAX: usize = 1 << 20;
+pub(super) const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
+/// Maximum number of bytes to drain; see [`DRAIN_TIME_MAX`].
+pub(super) const DRAIN_BYTES_MAX: usize = 1 << 20;
 
 /// Timeout for counting the keys in `INFO`. On a timeout, the keyspace section is omitted.
 pub(super) const COUNT_TIME_MAX: Duration = Duration::from_millis(500);

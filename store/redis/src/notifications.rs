@@ -28,13 +28,14 @@ use tinykv_client::RawClient;
 use tinykv_client::watch::{Watch, WatchError};
 use tinykv_command::steps::{Change, NextExpiry, When};
 use tinykv_process::process::Stop;
+use tinykv_types::reply::Reply;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::perform::{Outcome, Stores};
+use crate::cluster::clock::Clock;
+use crate::cluster::refusal::Outcome;
+use crate::cluster::{internal, refusal};
 use crate::pubsub::{Hub, Reload};
-use crate::reply::Reply;
-use crate::{Clock, internal, refusal};
 use events::Loss;
 
 pub(crate) use flags::Flags;
@@ -49,7 +50,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
 const RELOAD_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// A `CONFIG` subcommand that needs the stored setting.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ConfigCall {
     /// Returns these settings, with the value of [`SETTING`] filled in.
     Get(Vec<(&'static str, Reply)>),
@@ -71,13 +72,13 @@ pub(crate) struct Notifier {
 type Delivery<'a> = Option<BoxFuture<'a, Loss>>;
 
 impl ConfigCall {
-    pub(crate) async fn perform(self, stores: &Stores) -> Outcome {
+    pub(crate) async fn perform(self, client: &RawClient, hub: &Hub) -> Outcome {
         match self {
             ConfigCall::Get(mut settings) => {
                 for (_, value) in settings.iter_mut().filter(|(name, _)| *name == SETTING) {
-                    *value = Reply::text(read_flags(&stores.client).await?.to_string());
+                    *value = Reply::text(read_flags(client).await?);
                 }
-                Ok(Reply::Map(settings))
+                Ok(Reply::record(settings))
             }
             ConfigCall::Set(flags) => {
                 let change = Change::Put {
@@ -85,15 +86,14 @@ impl ConfigCall {
                     expiry: NextExpiry::Never,
                 };
                 let name = SETTING.as_bytes();
-                let written = internal::write(&stores.client, name, When::Always, change).await;
+                let written = internal::write(client, name, When::Always, change).await;
                 // An undetermined write may have been applied too.
-                let reloaded = stores.hub.reload_everywhere();
+                let reloaded = hub.reload_everywhere();
                 written?;
                 match timeout(RELOAD_WAIT_MAX, reloaded).await {
-                    Ok(()) => Ok(Reply::Simple("OK")),
-                    Err(_) => Err(Reply::Error(
-                        "PARTIAL the setting is stored, but not all stores have applied it yet"
-                            .to_owned(),
+                    Ok(()) => Ok(Reply::OK),
+                    Err(_) => Err(Reply::coded_error(
+                        "PARTIAL the setting is stored, but not all stores have applied it yet",
                     )),
                 }
             }
@@ -144,7 +144,7 @@ impl Notifier {
         } else if delivery.is_none() {
             let opened = self.client.watch(Watch::range("", "").keys_only()).await;
             let watcher = opened
-                .map_err(refused)
+                .map_err(error_reply)
                 .inspect_err(|_| self.hub.close_listeners())?;
             *delivery = Some(self.deliver(watcher, flags.subscribe()).boxed());
         }
@@ -178,9 +178,9 @@ async fn read_flags(client: &RawClient) -> Result<Flags, Reply> {
     )
 }
 
-fn refused(error: WatchError) -> Reply {
+fn error_reply(error: WatchError) -> Reply {
     match error {
-        WatchError::Failed(error) => refusal::of(&error),
+        WatchError::Failed(error) => refusal::from_error(&error),
         other => Reply::error(format!(
             "keyspace notifications need a change feed: {other}"
         )),

@@ -138,7 +138,7 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     let follow_policy = Arc::clone(&placement).follow_policy(Arc::clone(&guard), stop.clone());
     let listeners = Listeners {
         grpc: server,
-        resp: resp.map(|listener| listener.guarded(guard)),
+        resp: resp.map(|listener| listener.with_guard(guard)),
         memory: (budget, memory),
     };
     let store = Store::start(settings, listeners, env, dir, placement, &stop)?;

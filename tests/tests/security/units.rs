@@ -6,7 +6,7 @@ use tinykv_client::retry::Access;
 use tinykv_client::{Error, RawClient};
 use tinykv_command::effects::{Check, Generation, PageId};
 use tinykv_command::value::PlacementTime;
-use tinykv_types::call::{CALL_LIFE_MS, Call, Fetch, Request, Response, Wait};
+use tinykv_types::call::{CALL_LIFETIME_MS, Call, Fetch, Request, Response, Wait};
 use tinykv_types::unit::{Grants, Unit};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -112,7 +112,7 @@ async fn messages_cross_stores_that_require_tls() {
 async fn run(client: &RawClient, call: &mut Call) -> Bytes {
     let mut response = send(client, call.encode()).await;
     if let Ok(Response::WrongDeadline(now)) = response {
-        call.id.deadline = PlacementTime(now.0 + CALL_LIFE_MS);
+        call.id.deadline = PlacementTime(now.0 + CALL_LIFETIME_MS);
         response = send(client, call.encode()).await;
     }
     match response {

@@ -11,6 +11,7 @@
 //! be proposed only once the cluster version allows it, because a store must stop when it
 //! encounters an unknown operation.
 
+pub mod decimal;
 pub mod effects;
 pub mod journal;
 pub mod limits;

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use tinykv_command::Reply;
+use tinykv_command::decimal::{self, DecimalError};
 use tinykv_command::steps::{
     Change, NextExpiry, Step, StepError, StepList, StepOutcome, StepsOutcome, When,
 };
 use tinykv_command::value::{CollectionKind, PlacementTime, StoredValue};
 use tinykv_keys::VALUE_BYTES_MAX;
 use tinykv_replica::{ApplyContext, NeedsKeys};
-use tinykv_types::decimal::{self, DecimalError};
 
 use super::integer::integer;
 use super::{advance, reached};

@@ -9,7 +9,7 @@ const ESTIMATE_AGE_MAX: Duration = Duration::from_micros(500);
 
 /// A source of time for runs.
 pub(crate) enum Clock {
-    Given(Arc<dyn Fn() -> Duration + Send + Sync>),
+    Custom(Arc<dyn Fn() -> Duration + Send + Sync>),
     /// An estimate of [`thread_time`]. It may step back by up to [`ESTIMATE_AGE_MAX`].
     Thread,
 }
@@ -17,7 +17,7 @@ pub(crate) enum Clock {
 impl Clock {
     /// Returns a function that reads the clock on the calling thread.
     pub(crate) fn reader(&self) -> Box<dyn Fn() -> Duration + '_> {
-        if let Clock::Given(clock) = self {
+        if let Clock::Custom(clock) = self {
             return Box::new(&**clock);
         }
         #[expect(

@@ -42,7 +42,7 @@ pub(crate) fn push_reply(frame: &mut Frame<'_>, reply: &Reply) -> Result<()> {
                 frame.push_boolean(true)?;
                 frame.set(-3)?;
             }
-            tag(frame, "set")
+            wrap_in_table(frame, "set")
         }
         Reply::Map(pairs) => {
             frame.push_table()?;
@@ -51,17 +51,18 @@ pub(crate) fn push_reply(frame: &mut Frame<'_>, reply: &Reply) -> Result<()> {
                 push_reply(frame, value)?;
                 frame.set(-3)?;
             }
-            tag(frame, "map")
+            wrap_in_table(frame, "map")
         }
         Reply::Double(number) => {
             frame.push_number(*number)?;
-            tag(frame, "double")
+            wrap_in_table(frame, "double")
         }
+        Reply::Encoded(_) => unreachable!("no command returns an encoded reply"),
         Reply::Verbatim(format, text) => {
             push_tagged(frame, "string", text)?;
             frame.push_string(format)?;
             frame.set_field(-2, "format")?;
-            tag(frame, "verbatim_string")
+            wrap_in_table(frame, "verbatim_string")
         }
     }
 }
@@ -69,11 +70,11 @@ pub(crate) fn push_reply(frame: &mut Frame<'_>, reply: &Reply) -> Result<()> {
 /// Pushes a table whose only field holds `text`.
 pub(crate) fn push_tagged(frame: &mut Frame<'_>, name: &str, text: &[u8]) -> Result<()> {
     frame.push_string(text)?;
-    tag(frame, name)
+    wrap_in_table(frame, name)
 }
 
 /// Replaces the top value by a table whose only field holds it.
-fn tag(frame: &mut Frame<'_>, name: &str) -> Result<()> {
+fn wrap_in_table(frame: &mut Frame<'_>, name: &str) -> Result<()> {
     frame.push_table()?;
     frame.insert(-2);
     frame.set_field(-2, name)
@@ -84,17 +85,17 @@ pub(crate) fn pop_reply(frame: &mut Frame<'_>, depth: usize) -> Result<Reply> {
     let index = frame.top();
     frame.hold(size_of::<Reply>())?;
     let reply = match frame.kind(index) {
-        Kind::String => Reply::Bulk(Bytes::copy_from_slice(held_string(frame)?)),
-        Kind::Number => Reply::Integer(number::signed(frame.number(index)?)),
+        Kind::String => Reply::Bulk(Bytes::copy_from_slice(metered_string(frame)?)),
+        Kind::Number => Reply::Integer(number::to_signed(frame.number(index)?)),
         Kind::Boolean => match (frame.session().protocol.get(), frame.is_true(index)) {
             (Protocol::Resp3, value) => Reply::Boolean(value),
             (Protocol::Resp2, true) => Reply::Integer(1),
             (Protocol::Resp2, false) => Reply::Null,
         },
         Kind::Table if depth == DEPTH_MAX => Reply::Error("ERR reached lua stack limit".into()),
-        Kind::Table => match tagged_scalar(frame, index)? {
+        Kind::Table => match read_tagged_scalar(frame, index)? {
             Some(reply) => reply,
-            None => aggregate(frame, index, depth + 1)?,
+            None => read_aggregate(frame, index, depth + 1)?,
         },
         _ => Reply::Null,
     };
@@ -102,15 +103,15 @@ pub(crate) fn pop_reply(frame: &mut Frame<'_>, depth: usize) -> Result<Reply> {
     Ok(reply)
 }
 
-fn tagged_scalar(frame: &mut Frame<'_>, table: i32) -> Result<Option<Reply>> {
+fn read_tagged_scalar(frame: &mut Frame<'_>, table: i32) -> Result<Option<Reply>> {
     Ok(Some(if frame.push_field(table, "err")? == Kind::String {
-        Reply::Error(error_line(held_string(frame)?).into())
+        Reply::Error(error_line(metered_string(frame)?).into())
     } else if frame.push_field(table, "ok")? == Kind::String {
-        Reply::Simple(one_line(until_nul(held_string(frame)?)).into())
+        Reply::Simple(one_line(until_nul(metered_string(frame)?)).into())
     } else if frame.push_field(table, "double")? == Kind::Number {
         Reply::Double(frame.number(-1)?)
     } else if frame.push_field(table, "big_number")? == Kind::String {
-        Reply::BigNumber(one_line(held_string(frame)?).into())
+        Reply::BigNumber(one_line(metered_string(frame)?).into())
     } else if frame.push_field(table, "verbatim_string")? == Kind::Table
         && frame.push_field(-1, "format")? == Kind::String
         && frame.push_field(-2, "string")? == Kind::String
@@ -125,13 +126,13 @@ fn tagged_scalar(frame: &mut Frame<'_>, table: i32) -> Result<Option<Reply>> {
             .iter_mut()
             .zip(given)
             .for_each(|(byte, given)| *byte = *given);
-        Reply::Verbatim(format, Bytes::copy_from_slice(held_string(frame)?))
+        Reply::Verbatim(format, Bytes::copy_from_slice(metered_string(frame)?))
     } else {
         return Ok(None);
     }))
 }
 
-fn aggregate(frame: &mut Frame<'_>, table: i32, depth: usize) -> Result<Reply> {
+fn read_aggregate(frame: &mut Frame<'_>, table: i32, depth: usize) -> Result<Reply> {
     if frame.push_field(table, "map")? == Kind::Table {
         let mut pairs = Vec::new();
         frame.for_each(-1, &mut |frame| {
@@ -164,7 +165,7 @@ fn aggregate(frame: &mut Frame<'_>, table: i32, depth: usize) -> Result<Reply> {
 }
 
 /// Returns the string on top of the stack, after accounting for a copy of it.
-fn held_string<'f>(frame: &'f Frame<'_>) -> Result<&'f [u8]> {
+fn metered_string<'f>(frame: &'f Frame<'_>) -> Result<&'f [u8]> {
     let text = frame.string(-1).unwrap_or_default();
     frame.hold(text.len())?;
     Ok(text)

@@ -47,7 +47,7 @@ const IDLE_BYTES_MAX: usize = 32 << 20;
 const CHECK_WORK_MAX: u64 = 1_000_000_000;
 
 /// Returns the id of a script.
-pub fn id_of(text: &[u8]) -> ScriptId {
+pub fn script_id(text: &[u8]) -> ScriptId {
     let digest = digest(&SHA1_FOR_LEGACY_USE_ONLY, text);
     ScriptId(digest.as_ref().try_into().expect("SHA-1 has 20 bytes"))
 }
@@ -97,7 +97,7 @@ impl Scripts {
     /// command, so the clock should be cheap.
     pub fn with_clock(clock: Arc<dyn Fn() -> Duration + Send + Sync>) -> Scripts {
         Scripts {
-            clock: Some(Clock::Given(clock)),
+            clock: Some(Clock::Custom(clock)),
             ..Scripts::default()
         }
     }
@@ -114,7 +114,7 @@ impl Scripts {
     /// Returns a runner for the scripts in `texts`, which it adds to the cache, and for the cached ones.
     /// Different users never share an interpreter. This is cheap if `texts` is empty.
     pub fn runner<'a>(&'a self, user: &'a str, texts: &'a [Bytes]) -> Runner<'a> {
-        let mut texts: Vec<_> = texts.iter().map(|text| (id_of(text), text)).collect();
+        let mut texts: Vec<_> = texts.iter().map(|text| (script_id(text), text)).collect();
         texts.sort_unstable_by_key(|(id, _)| *id);
         for (id, text) in &texts {
             let mut cached = self.texts.lock();

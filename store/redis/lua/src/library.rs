@@ -111,13 +111,13 @@ fn excerpt(text: &[u8]) -> std::borrow::Cow<'_, str> {
 }
 
 /// One of Lua's functions that takes constant time for each argument.
-const CONSTANT: Member = Member::Guarded(|_| Ok(()));
+const CONSTANT_COST: Member = Member::Guarded(|_| Ok(()));
 
 /// One of Lua's functions that may read all of its string arguments, usually as numbers.
-const LINEAR: Member = Member::Guarded(charge_strings);
+const LINEAR_COST: Member = Member::Guarded(charge_strings);
 
 fn charge_strings(frame: &mut Frame<'_>) -> Result<()> {
-    for index in 1..=frame.count() {
+    for index in 1..=frame.argument_count() {
         frame.spend(5 + 2 * frame.string(index).map_or(0, <[u8]>::len))?;
     }
     Ok(())

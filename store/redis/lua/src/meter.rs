@@ -33,7 +33,7 @@ pub(crate) struct Meter<'a> {
     is_uncounted: Cell<bool>,
     is_stopped: Cell<bool>,
     /// The reason for the stop, until [`Meter::finish`] takes it.
-    cause: Cell<Option<Cause>>,
+    cause: Cell<Option<StopCause>>,
     clock: Option<&'a dyn Fn() -> Duration>,
     /// The clock's reading up to which time is accounted for.
     read_at: Cell<Duration>,
@@ -41,7 +41,7 @@ pub(crate) struct Meter<'a> {
     credit_ns: Cell<u64>,
 }
 
-enum Cause {
+enum StopCause {
     Stop(Stop),
     /// A panic, which is held until Lua's frames have left the stack.
     Panic(Box<dyn Any + Send>),
@@ -91,7 +91,7 @@ impl<'a> Meter<'a> {
     }
 
     /// Runs `action` and charges only its time, for work that a cache may save.
-    pub(crate) fn uncounted<T>(&self, action: impl FnOnce() -> T) -> T {
+    pub(crate) fn charge_time_only<T>(&self, action: impl FnOnce() -> T) -> T {
         self.flush();
         self.is_uncounted.set(true);
         let result = action();
@@ -124,14 +124,14 @@ impl<'a> Meter<'a> {
     /// Stops the run. The first reason counts.
     pub(crate) fn stop(&self, stop: Stop) {
         if !self.is_stopped.replace(true) {
-            self.cause.set(Some(Cause::Stop(stop)));
+            self.cause.set(Some(StopCause::Stop(stop)));
         }
     }
 
     /// Stops the run, and makes [`Meter::finish`] resume the panic.
     pub(crate) fn on_panic(&self, panic: Box<dyn Any + Send>) {
         self.is_stopped.set(true);
-        self.cause.set(Some(Cause::Panic(panic)));
+        self.cause.set(Some(StopCause::Panic(panic)));
     }
 
     /// Charges the remaining work, and returns the reason if the run was stopped.
@@ -139,8 +139,8 @@ impl<'a> Meter<'a> {
         self.flush();
         match self.cause.take() {
             None => Ok(()),
-            Some(Cause::Stop(stop)) => Err(stop),
-            Some(Cause::Panic(panic)) => resume_unwind(panic),
+            Some(StopCause::Stop(stop)) => Err(stop),
+            Some(StopCause::Panic(panic)) => resume_unwind(panic),
         }
     }
 

@@ -6,11 +6,11 @@ use std::ffi::CString;
 pub(crate) const LUA_DIGITS: u32 = 14;
 
 /// 2 to the power of 63.
-const SIGNED_END: f64 = -(i64::MIN as f64);
+const TWO_POW_63: f64 = -(i64::MIN as f64);
 
 /// Truncates a number. As on x86-64, one that does not fit becomes `i64::MIN`.
-pub(crate) fn signed(number: f64) -> i64 {
-    if number < SIGNED_END {
+pub(crate) fn to_signed(number: f64) -> i64 {
+    if number < TWO_POW_63 {
         number as i64
     } else {
         i64::MIN
@@ -18,16 +18,16 @@ pub(crate) fn signed(number: f64) -> i64 {
 }
 
 /// Truncates a number. A negative one wraps around.
-pub(crate) fn unsigned(number: f64) -> u64 {
-    if number >= SIGNED_END {
-        signed(number - SIGNED_END) as u64 ^ 1 << 63
+pub(crate) fn to_unsigned(number: f64) -> u64 {
+    if number >= TWO_POW_63 {
+        to_signed(number - TWO_POW_63) as u64 ^ 1 << 63
     } else {
-        signed(number) as u64
+        to_signed(number) as u64
     }
 }
 
 /// Formats a number like `%g`, with 1 to 17 significant digits.
-pub(crate) fn general(number: f64, digits: u32) -> Vec<u8> {
+pub(crate) fn format_general(number: f64, digits: u32) -> Vec<u8> {
     let integer = number as i64;
     if (integer as f64).to_bits() == number.to_bits() && integer.unsigned_abs() < 10_u64.pow(digits)
     {
@@ -57,9 +57,9 @@ pub(crate) fn printf(options: &[u8], conversion: u8, number: f64) -> Vec<u8> {
     // SAFETY: The format is terminated and has one conversion, which matches the argument's type.
     let length = unsafe {
         match conversion {
-            b'c' => libc::snprintf(out, capacity, format, signed(number) as i32),
-            b'd' | b'i' => libc::snprintf(out, capacity, format, signed(number)),
-            b'o' | b'u' | b'x' | b'X' => libc::snprintf(out, capacity, format, unsigned(number)),
+            b'c' => libc::snprintf(out, capacity, format, to_signed(number) as i32),
+            b'd' | b'i' => libc::snprintf(out, capacity, format, to_signed(number)),
+            b'o' | b'u' | b'x' | b'X' => libc::snprintf(out, capacity, format, to_unsigned(number)),
             b'e' | b'E' | b'f' | b'g' | b'G' => libc::snprintf(out, capacity, format, number),
             _ => unreachable!("conversion {conversion}"),
         }

@@ -18,10 +18,10 @@ const COMPILE_BYTES_MAX: usize = 16 << 20;
 const RUN_WORK: u64 = 5_000;
 
 /// The position of the writable table of globals on the state's stack.
-const GLOBALS: i32 = 1;
+const GLOBALS_INDEX: i32 = 1;
 
 /// The position of the compiled function on the state's stack.
-const FUNCTION: i32 = 2;
+const FUNCTION_INDEX: i32 = 2;
 
 /// A script that is ready to run.
 pub(crate) struct Program {
@@ -45,7 +45,8 @@ impl Program {
             }
             loaded
         };
-        let Some(vm) = meter.uncounted(|| Vm::build(meter, COMPILE_BYTES_MAX, &mut build)) else {
+        let Some(vm) = meter.charge_time_only(|| Vm::build(meter, COMPILE_BYTES_MAX, &mut build))
+        else {
             // A failure is not cached, so every attempt has the full cost.
             meter.add(20 * (RUN_WORK + text.len() as u64));
             let message = String::from_utf8_lossy(&message);
@@ -99,18 +100,18 @@ fn execute(frame: &mut Frame<'_>, invocation: Invocation<'_>) -> Result<Reply> {
             frame.push_string(word)?;
             frame.set_item(-2, position)?;
         }
-        frame.set_field(GLOBALS, name)?;
+        frame.set_field(GLOBALS_INDEX, name)?;
     }
-    frame.push_copy(FUNCTION)?;
+    frame.push_copy(FUNCTION_INDEX)?;
     match frame.call(0, Some(1)) {
         Ok(()) => pop_reply(frame, 0),
-        Err(Error::Thrown) => failure(frame, invocation.id),
+        Err(Error::Thrown) => error_reply(frame, invocation.id),
         Err(error) => Err(error),
     }
 }
 
 /// Returns the reply for the error on top of the stack.
-fn failure(frame: &mut Frame<'_>, id: ScriptId) -> Result<Reply> {
+fn error_reply(frame: &mut Frame<'_>, id: ScriptId) -> Result<Reply> {
     let mut message = if frame.kind(-1) == Kind::Table {
         frame.push_field(-1, "err")?;
         error_line(frame.coerce(-1)?.as_deref().unwrap_or(b"ERR unknown error"))

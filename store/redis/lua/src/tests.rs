@@ -11,7 +11,7 @@ use tinykv_types::reply::{Protocol, Reply};
 use tinykv_types::script::{Host, Interpreter, Invocation};
 use tinykv_types::unit::{Limit, Stop};
 
-use crate::{Scripts, id_of};
+use crate::{Scripts, script_id};
 
 /// A host with a budget, and with the data that `corpus/record.py` stores.
 struct Mock {
@@ -37,7 +37,7 @@ impl Mock {
 
     fn run(&mut self, scripts: &Scripts, text: &str) -> Result<Reply, Stop> {
         let invocation = Invocation {
-            id: id_of(text.as_bytes()),
+            id: script_id(text.as_bytes()),
             keys: &["k1".into(), "k2".into()],
             arguments: &["a1".into(), "42".into()],
             seed: self.seed,

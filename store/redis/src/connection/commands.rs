@@ -4,26 +4,26 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tinykv_process::security::{Denial, STRANGER_BYTES_MAX, Session};
+use tinykv_types::reply::Reply;
 
 use super::Connection;
-use crate::command::{self, Action, Call, Mode, SUBSCRIBE, is_among, memory_of};
+use crate::execute::{access, local};
 use crate::limits::{CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN};
-use crate::reply::Reply;
-use crate::{access, local};
+use crate::plan::{self, Action, Call, Mode, SUBSCRIBE, is_among, words_memory_bytes};
 
 /// The commands allowed before authentication.
-const FOR_STRANGERS: [&str; 2] = ["quit", "reset"];
+const ALLOWED_BEFORE_AUTH: [&str; 2] = ["quit", "reset"];
 
 /// A parsed command that cannot run yet.
-pub(super) struct Deferred {
+pub(super) struct DeferredCommand {
     words: Vec<Bytes>,
     /// The input that followed the command.
     rest: Vec<u8>,
 }
 
-impl Deferred {
+impl DeferredCommand {
     pub(super) fn bytes(&self) -> usize {
-        memory_of(&self.words) + self.rest.len()
+        words_memory_bytes(&self.words) + self.rest.len()
     }
 }
 
@@ -31,42 +31,44 @@ impl Connection<'_> {
     pub(super) fn on_read(&mut self, input: &[u8]) {
         // Only earlier reads count toward the limit, because this one may contain a login followed
         // by commands.
-        let before = self.stranger_bytes;
-        self.stranger_bytes = before.map(|bytes| bytes + input.len());
+        let before = self.unauthenticated_bytes;
+        self.unauthenticated_bytes = before.map(|bytes| bytes + input.len());
         match before {
             Some(STRANGER_BYTES_MAX..) => {
                 let denial = self.caller.refused("connect", Denial::Stranger);
-                self.give_up(access::refusal(&denial));
+                self.close_with_reply(access::denial_reply(&denial));
             }
-            _ => self.take(input),
+            _ => self.parse_input(input),
         }
     }
 
     /// Returns a future that verifies the pending login, if any. Pass its result to
     /// [`Connection::on_login`].
     pub(super) fn check_login(&self) -> Option<BoxFuture<'static, Result<Session, Denial>>> {
-        let login = access::claim(&self.login.as_ref()?.words).and_then(access::login);
-        let certified = self.certified.clone();
+        let login = access::parse_credentials(&self.login.as_ref()?.words).and_then(access::login);
+        let certified = self.certificate_identity.clone();
         Some(async move { certified.log_in(login).await }.boxed())
     }
 
     pub(super) fn on_login(&mut self, caller: Result<Session, Denial>) {
-        let Deferred { words, rest } = self.login.take().expect("it was being checked");
+        let DeferredCommand { words, rest } = self.login.take().expect("it was being checked");
         match caller {
             Ok(caller) => {
-                self.stranger_bytes = None;
-                self.become_caller(caller);
+                self.unauthenticated_bytes = None;
+                self.set_caller(caller);
                 self.on_command(&words);
             }
-            Err(denial) => self.pipeline.push_answer(access::refusal(&denial), None),
+            Err(denial) => self
+                .pipeline
+                .push_answer(access::denial_reply(&denial), None),
         }
-        self.take(&rest);
+        self.parse_input(&rest);
     }
 
     /// Returns the future that a held subscription waits for, if any.
     pub(super) fn greet_stores(&self) -> Option<BoxFuture<'static, ()>> {
         self.needs_greeting(&self.held.as_ref()?.words)
-            .then(|| self.server.stores.hub.ready())
+            .then(|| self.executor.hub.wait_until_ready())
     }
 
     /// Runs the held command once all earlier ones are answered.
@@ -74,106 +76,110 @@ impl Connection<'_> {
         if self.pipeline.len() > 0 {
             return;
         }
-        self.session.settle();
-        if let Some(Deferred { words, rest }) = self.held.take().filter(|_| self.reading) {
+        self.session.maybe_undo_transaction();
+        if let Some(DeferredCommand { words, rest }) = self.held.take().filter(|_| self.reading) {
             self.on_words(words, &rest);
-            self.take(&rest);
+            self.parse_input(&rest);
         }
     }
 
     fn needs_greeting(&self, words: &[Bytes]) -> bool {
-        is_among(&words[0], &SUBSCRIBE) && !self.server.stores.hub.is_ready()
+        is_among(&words[0], &SUBSCRIBE) && !self.executor.hub.is_ready()
     }
 
     /// Runs or defers a command. `rest` is the input that follows it.
     fn on_words(&mut self, words: Vec<Bytes>, rest: &[u8]) {
-        if self.session.mode != Mode::Units && self.session.queue.is_none() {
-            self.session.mode = self.server.mode();
+        if self.session.mode != Mode::Units && self.session.legacy.queue.is_none() {
+            self.session.mode = self.executor.mode();
         }
         let defer = |words| {
-            Some(Deferred {
+            Some(DeferredCommand {
                 words,
                 rest: rest.to_vec(),
             })
         };
-        let changes_connection = command::changes_connection(&words[0]);
+        let changes_connection = plan::changes_connection(&words[0]);
         let must_wait = changes_connection
             && self.session.mode != Mode::Legacy
             && (self.pipeline.len() > 0
                 || self.needs_greeting(&words)
                 || self.awaits_notifications(&words));
-        if must_wait || self.session.unsettled.is_some() {
+        if must_wait || self.session.pending_undo.is_some() {
             self.held = defer(words);
-        } else if changes_connection && self.session.may_log_in() && access::claim(&words).is_some()
+        } else if changes_connection
+            && self.session.may_log_in()
+            && access::parse_credentials(&words).is_some()
         {
             self.login = defer(words);
         } else {
             self.on_command(&words);
-            self.splitter.recycle(words);
+            self.parser.recycle(words);
         }
     }
 
-    fn take(&mut self, mut input: &[u8]) {
+    fn parse_input(&mut self, mut input: &[u8]) {
         while self.reading && !self.is_paused() {
-            match self.splitter.next(&mut input) {
+            match self.parser.next(&mut input) {
                 Ok(Some(words)) => self.on_words(words, input),
                 Ok(None) => break,
-                Err(error) if error.is_passed() => {
-                    self.session.spoil();
+                Err(error) if error.is_recoverable() => {
+                    self.session.abort_transaction();
                     let refusal = Reply::error(error.to_string());
                     self.pipeline.push_answer(refusal, None);
                 }
-                Err(error) => self.give_up(Reply::error(error.to_string())),
+                Err(error) => self.close_with_reply(Reply::error(error.to_string())),
             }
         }
     }
 
     fn on_command(&mut self, words: &[Bytes]) {
         if let Err(denial) = self.caller.check_known()
-            && !FOR_STRANGERS.contains(&command::name(words))
+            && !ALLOWED_BEFORE_AUTH.contains(&plan::name(words))
         {
-            self.session.spoil();
-            return self.refuse(command::name(words), denial);
+            self.session.abort_transaction();
+            return self.refuse(plan::name(words), denial);
         }
         if self.session.backlog.is_some()
             && self.session.bytes() > CONNECTION_BYTES_MAX
-            && self.server.is_overdrawn()
+            && self
+                .memory
+                .is_overdrawn(self.session.shared.transaction_bytes_max)
             && !is_among(&words[0], &["exec", "discard", "reset", "quit"])
         {
-            self.session.spoil();
+            self.session.abort_transaction();
             let why = "the transaction is aborted: the commands of all connections together take too much memory";
             return self.pipeline.push_answer(Reply::error(why), None);
         }
-        let (name, action) = command::plan(words, &mut self.session);
-        self.server.figures.on_command(name);
-        self.act(name, action, words);
+        let (name, action) = plan::plan(words, &mut self.session);
+        self.executor.metrics.on_command(name);
+        self.execute_action(name, action, words);
     }
 
-    fn act(&mut self, name: &str, action: Action, words: &[Bytes]) {
+    fn execute_action(&mut self, name: &str, action: Action, words: &[Bytes]) {
         match action {
             Action::Answer(reply) => {
                 if matches!(name, "auth" | "client" | "select") && !self.session.is_queueing() {
-                    self.announce();
+                    self.update_client_info();
                 }
                 self.pipeline.push_answer(reply, None);
             }
-            Action::Speak(protocol, reply) => {
+            Action::SwitchProtocol(protocol, reply) => {
                 if name == "reset" {
-                    self.become_caller(self.certified.clone());
+                    self.set_caller(self.certificate_identity.clone());
                     self.subscriber.reset();
                 }
-                self.announce();
+                self.update_client_info();
                 self.pipeline.push_answer(reply, Some(protocol));
             }
             Action::Info(_) | Action::Time | Action::Replicas => {
-                self.act(name, self.server.resolve(action, &self.caller), words)
+                self.execute_action(name, self.executor.resolve(action, &self.caller), words)
             }
             Action::Subscribe(kind, names) => self.subscribe(name, kind, &names),
             Action::Unsubscribe(kind, names) => {
                 self.subscriber.unsubscribe(kind, &names);
-                self.announce();
+                self.update_client_info();
             }
-            Action::Quit(reply) => self.give_up(reply),
+            Action::Quit(reply) => self.close_with_reply(reply),
             Action::Drop => self.reading = false,
             Action::Call(call) => match access::check(&call, &self.caller) {
                 Ok(()) if let Some(reply) = self.read_at_once(&call) => {
@@ -182,8 +188,8 @@ impl Connection<'_> {
                 }
                 Ok(()) => {
                     let size = match &call {
-                        Call::Job(job) => job.bytes,
-                        _ => memory_of(words),
+                        Call::Job(job) => job.bytes(),
+                        _ => words_memory_bytes(words),
                     };
                     self.pipeline.push_call(call, size);
                 }
@@ -196,23 +202,24 @@ impl Connection<'_> {
     /// on one of its keys, and there must be room for another reply.
     fn read_at_once(&self, call: &Call) -> Option<Reply> {
         let keys = call.point_reads()?;
-        let bytes_max = match self.server.has_room() {
+        let bytes_max = match self.memory.has_room() {
             true => CONNECTION_BYTES_MAX,
             false => CONNECTION_BYTES_MIN,
         };
         if self.pending_bytes() >= bytes_max || !self.pipeline.is_free(keys) {
             return None;
         }
-        local::answer(self.server.local.as_ref(), call).ok()
+        local::answer(self.executor.local.as_ref(), call).ok()
     }
 
-    fn become_caller(&mut self, caller: Session) {
+    fn set_caller(&mut self, caller: Session) {
         self.session.user = caller.name().map(str::to_owned);
         self.caller = caller;
     }
 
     pub(super) fn refuse(&mut self, command: &str, denial: Denial) {
         let denial = self.caller.refused(command, denial);
-        self.pipeline.push_answer(access::refusal(&denial), None);
+        self.pipeline
+            .push_answer(access::denial_reply(&denial), None);
     }
 }

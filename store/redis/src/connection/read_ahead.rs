@@ -7,15 +7,15 @@
 
 use std::collections::VecDeque;
 
+use tinykv_types::reply::Reply;
 use tokio::time::Instant;
 
-use super::{Connection, READ_BYTES};
-use crate::limits::{READ_AHEAD_AFTER, READ_AHEAD_BYTES_MAX, ROOM_WAIT_MAX};
-use crate::reply::Reply;
+use super::{Connection, READ_BUFFER_BYTES};
+use crate::limits::{MEMORY_WAIT_MAX, READ_AHEAD_AFTER, READ_AHEAD_BYTES_MAX};
 
 /// The handling of the next bytes read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Input {
+pub(super) enum InputMode {
     /// The bytes are parsed as commands.
     Commands,
     /// The bytes are buffered.
@@ -41,17 +41,17 @@ pub(super) struct ReadAhead {
 impl ReadAhead {
     /// Returns the memory used by the buffer.
     pub(super) fn bytes(&self) -> usize {
-        self.chunks.len() * READ_BYTES
+        self.chunks.len() * READ_BUFFER_BYTES
     }
 
     fn push(&mut self, mut input: &[u8]) {
         if let Some(last) = self.chunks.back_mut() {
             let fitting;
-            (fitting, input) = input.split_at(input.len().min(READ_BYTES - last.len()));
+            (fitting, input) = input.split_at(input.len().min(READ_BUFFER_BYTES - last.len()));
             last.extend_from_slice(fitting);
         }
         if !input.is_empty() {
-            let mut chunk = Vec::with_capacity(READ_BYTES);
+            let mut chunk = Vec::with_capacity(READ_BUFFER_BYTES);
             chunk.extend_from_slice(input);
             self.chunks.push_back(chunk);
         }
@@ -61,10 +61,10 @@ impl ReadAhead {
 impl Connection<'_> {
     /// Decides whether to read the socket now and how to handle the bytes. Also returns the time at
     /// which to decide again if nothing happens.
-    pub(super) fn next_input(&mut self) -> (Option<Input>, Option<Instant>) {
-        if self.ahead.chunks.is_empty() && self.takes_more() && self.has_room() {
+    pub(super) fn next_input(&mut self) -> (Option<InputMode>, Option<Instant>) {
+        if self.ahead.chunks.is_empty() && self.can_accept_command() && self.has_memory() {
             self.ahead.blocked_since = None;
-            return (Some(Input::Commands), None);
+            return (Some(InputMode::Commands), None);
         }
         // Only reading shows that a blocked client has left.
         if !(self.has_output() || self.is_blocked) || self.ahead.is_ended || self.login.is_some() {
@@ -72,14 +72,14 @@ impl Connection<'_> {
             return (None, None);
         }
         if !self.reading {
-            return (Some(Input::Dropped), None);
+            return (Some(InputMode::Dropped), None);
         }
         let has_room = self.ahead.bytes() < READ_AHEAD_BYTES_MAX
-            && self.server.has_room()
-            && self.stranger_bytes.is_none();
+            && self.memory.has_room()
+            && self.unauthenticated_bytes.is_none();
         let (input, after) = match has_room {
-            true => (Input::Ahead, READ_AHEAD_AFTER),
-            false => (Input::Dropped, ROOM_WAIT_MAX),
+            true => (InputMode::Ahead, READ_AHEAD_AFTER),
+            false => (InputMode::Dropped, MEMORY_WAIT_MAX),
         };
         let now = Instant::now();
         match *self.ahead.blocked_since.get_or_insert(now) + after {
@@ -89,29 +89,29 @@ impl Connection<'_> {
     }
 
     /// Handles the bytes of one read. An empty slice means the end of the input.
-    pub(super) fn on_input(&mut self, input: Input, bytes: &[u8]) {
+    pub(super) fn on_input(&mut self, input: InputMode, bytes: &[u8]) {
         match input {
             _ if bytes.is_empty() => {
                 self.ahead.is_ended = true;
                 self.link.closing.request();
             }
-            Input::Commands => self.on_read(bytes),
-            Input::Ahead => self.ahead.push(bytes),
-            Input::Dropped if self.reading => {
+            InputMode::Commands => self.on_read(bytes),
+            InputMode::Ahead => self.ahead.push(bytes),
+            InputMode::Dropped if self.reading => {
                 self.ahead.has_overflowed = true;
-                self.give_up(Reply::error(
+                self.close_with_reply(Reply::error(
                     "the pipeline is too long, and its remaining commands were not run: \
                  read the answers while sending, or send it in parts",
                 ));
             }
-            Input::Dropped => {}
+            InputMode::Dropped => {}
         }
     }
 
     /// Parses buffered input into commands, as far as the limits allow.
-    pub(super) fn catch_up(&mut self) {
+    pub(super) fn parse_buffered(&mut self) {
         self.resume();
-        while self.takes_more()
+        while self.can_accept_command()
             && let Some(chunk) = self.ahead.chunks.pop_front()
         {
             self.on_read(&chunk);

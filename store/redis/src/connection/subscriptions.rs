@@ -4,11 +4,12 @@ use std::io;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use tinykv_types::reply::Reply;
 
 use super::Connection;
-use crate::pubsub::{Kind, is_notified};
-use crate::reply::Reply;
-use crate::{access, command};
+use crate::execute::access;
+use crate::plan;
+use crate::pubsub::{Kind, matches_notifications};
 
 const KINDS: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Shard];
 
@@ -16,9 +17,9 @@ impl Connection<'_> {
     /// Returns whether a command subscribes to keyspace notifications, and must wait until the store can
     /// deliver them.
     pub(super) fn awaits_notifications(&mut self, words: &[Bytes]) -> bool {
-        command::subscription_of(words).is_some_and(|(kind, names)| {
-            names.iter().any(|name| is_notified(kind, name))
-                && !(self.session.is_queueing() || self.session.is_lost)
+        plan::subscription_of(words).is_some_and(|(kind, names)| {
+            names.iter().any(|name| matches_notifications(kind, name))
+                && !(self.session.is_queueing() || self.session.legacy.has_invalid_database)
                 && access::check_subscription(kind, names, &self.caller).is_ok()
                 && self.subscriber.listen(&self.caller).is_none()
         })
@@ -27,7 +28,7 @@ impl Connection<'_> {
     pub(super) fn subscribe(&mut self, command: &str, kind: Kind, names: &[Bytes]) {
         if let Err(denial) = access::check_subscription(kind, names, &self.caller) {
             self.refuse(command, denial);
-        } else if names.iter().any(|name| is_notified(kind, name))
+        } else if names.iter().any(|name| matches_notifications(kind, name))
             && let Some(Err(refusal)) = self.subscriber.listen(&self.caller)
         {
             self.pipeline.push_answer(refusal, None);
@@ -36,14 +37,14 @@ impl Connection<'_> {
                 .push_answer(Reply::error(refusal.to_string()), None);
         }
         self.checked_grants = None;
-        self.announce();
+        self.update_client_info();
     }
 
     /// Updates the session and `CLIENT LIST` after a change of the connection's state.
-    pub(super) fn announce(&mut self) {
+    pub(super) fn update_client_info(&mut self) {
         self.subscriber.update_listener(&self.caller);
         self.session.subscriptions = KINDS.map(|kind| self.subscriber.count(kind));
-        self.server.shared.clients.update(&self.session);
+        self.executor.shared.clients.update(&self.session);
     }
 
     /// Moves pushes to the output. A closing connection only completes those that precede a reply.

@@ -10,10 +10,10 @@ use tinykv_keys::Database;
 use tokio::sync::watch;
 use tokio::task::coop::consume_budget;
 
-use super::expiries::{Expiries, after};
+use super::expiries::{Expiries, add_duration};
 use super::timers::Timers;
 use super::{Flags, Notifier};
-use crate::pubsub::{KEYEVENT, KEYSPACE};
+use crate::pubsub::{KEYEVENT_PREFIX, KEYSPACE_PREFIX};
 
 const EXPIRED: &str = "expired";
 
@@ -49,7 +49,9 @@ impl Notifier {
             } else {
                 expiries = None;
             }
-            let takes_changes = expiries.as_ref().is_none_or(|it| it.timers.takes_changes());
+            let takes_changes = expiries
+                .as_ref()
+                .is_none_or(|it| it.timers.can_accept_changes());
             // A batch must not be handled under a setting that is older than its writes.
             let batch = tokio::select! {
                 biased;
@@ -64,7 +66,7 @@ impl Notifier {
             for change in changes {
                 if expiries
                     .as_mut()
-                    .is_some_and(|it| update(&mut it.timers, &change))
+                    .is_some_and(|it| update_timers(&mut it.timers, &change))
                 {
                     self.notify(flags, EXPIRED, &change.key);
                 }
@@ -83,10 +85,10 @@ impl Notifier {
             self.hub.notify(&channel, payload, raw_key);
         };
         if flags.has_keyspace() {
-            send(KEYSPACE, key, event.as_bytes());
+            send(KEYSPACE_PREFIX, key, event.as_bytes());
         }
         if flags.has_keyevent() {
-            send(KEYEVENT, event.as_bytes(), key);
+            send(KEYEVENT_PREFIX, event.as_bytes(), key);
         }
     }
 }
@@ -106,9 +108,9 @@ fn events_of(change: &Change) -> impl Iterator<Item = &str> {
 }
 
 /// Passes a change to the timers. Returns whether it replaced a value that had expired.
-fn update(timers: &mut Timers, change: &Change) -> bool {
+fn update_timers(timers: &mut Timers, change: &Change) -> bool {
     let convert = |time: SystemTime| {
-        after(
+        add_duration(
             PlacementTime(0),
             time.duration_since(UNIX_EPOCH).unwrap_or_default(),
         )

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use super::Notifier;
 use super::events::Loss;
-use super::timers::{Due, Timers};
+use super::timers::{DueTimer, Timers};
 
 /// Maximum number of keys that are checked at the same time. Further timers wait.
 const CHECKS_MAX: usize = 256;
@@ -36,9 +36,9 @@ pub(super) struct Expiries<'a> {
     pub(super) timers: Timers,
     page: Option<BoxFuture<'a, Page>>,
     /// The reads of due keys, which yield `None` if they fail.
-    reads: FuturesUnordered<BoxFuture<'a, (Due, Option<Expiry>)>>,
+    reads: FuturesUnordered<BoxFuture<'a, (DueTimer, Option<Expiry>)>>,
     /// The keys that were found missing. Those without a confirmation have yet to request one.
-    missing: Vec<(Due, Option<Confirmation>)>,
+    missing: Vec<(DueTimer, Option<Confirmation>)>,
 }
 
 impl<'a> Expiries<'a> {
@@ -56,10 +56,10 @@ impl<'a> Expiries<'a> {
     /// received all changes that `watcher` has returned.
     pub(super) fn advance(&mut self, watcher: &mut Watcher) -> Result<Vec<Bytes>, Loss> {
         let (client, mut expired) = (&self.notifier.client, Vec::new());
-        let Some(now) = self.notifier.clock.placement() else {
+        let Some(now) = self.notifier.clock.placement_time() else {
             return Ok(expired);
         };
-        if self.timers.has_lost(now) {
+        if self.timers.may_have_missed_expiry(now) {
             return Err(Loss::Timers(self.notifier.bytes_max));
         }
         self.missing.retain_mut(|(due, confirmation)| {
@@ -110,13 +110,14 @@ impl<'a> Expiries<'a> {
         self.reads.len() + self.missing.len() < CHECKS_MAX
     }
 
-    fn on_read(&mut self, due: Due, expiry: Option<Expiry>) {
+    fn on_read(&mut self, due: DueTimer, expiry: Option<Expiry>) {
         let pause = match expiry {
             Some(Expiry::NotFound) => return self.missing.push((due, None)),
             Some(Expiry::In(left)) => left.min(PAUSE_MAX),
             Some(Expiry::Never) | None => PAUSE_MAX,
         };
-        self.timers.postpone(due, after(self.notifier.now(), pause));
+        self.timers
+            .postpone(due, add_duration(self.notifier.now(), pause));
     }
 
     fn on_page(&mut self, page: Page) {
@@ -139,7 +140,7 @@ impl<'a> Expiries<'a> {
             let now = notifier.now();
             let expiries = page?
                 .into_iter()
-                .filter_map(|(key, _, left)| Some((key, after(now, left?))));
+                .filter_map(|(key, _, left)| Some((key, add_duration(now, left?))));
             Some((expiries.collect(), scan))
         }));
     }
@@ -153,11 +154,11 @@ impl Drop for Expiries<'_> {
 
 impl Notifier {
     fn now(&self) -> PlacementTime {
-        self.clock.placement().unwrap_or_default()
+        self.clock.placement_time().unwrap_or_default()
     }
 }
 
 /// Adds a duration to a time.
-pub(super) fn after(time: PlacementTime, duration: Duration) -> PlacementTime {
+pub(super) fn add_duration(time: PlacementTime, duration: Duration) -> PlacementTime {
     time.plus_ms(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }

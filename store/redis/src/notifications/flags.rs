@@ -2,8 +2,9 @@
 
 use std::fmt::{self, Write};
 
+use tinykv_types::reply::Reply;
+
 use super::SETTING;
-use crate::reply::Reply;
 
 /// The flags in the order in which Redis prints them: the classes, and then the two kinds of channels.
 const LETTERS: &[u8] = b"g$lshzxetdKE";

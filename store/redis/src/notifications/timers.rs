@@ -38,12 +38,12 @@ pub(super) struct Timers {
     horizon: Option<PlacementTime>,
     listing: Listing,
     /// The changes since a page was requested; `None` if no page is awaited.
-    changed: Option<Changed>,
+    changed: Option<ChangedKeys>,
 }
 
 /// A timer that is due. It is void once its key has changed.
 #[derive(Clone, Debug)]
-pub(super) struct Due {
+pub(super) struct DueTimer {
     pub(super) key: Bytes,
     serial: u64,
 }
@@ -74,7 +74,7 @@ enum Listing {
 }
 
 #[derive(Debug, Default)]
-struct Changed {
+struct ChangedKeys {
     keys: BTreeSet<Bytes>,
     ranges: Vec<Range<Bytes>>,
     bytes: usize,
@@ -93,7 +93,7 @@ impl Timers {
     }
 
     /// Returns whether there is room for more of the feed's changes.
-    pub(super) fn takes_changes(&self) -> bool {
+    pub(super) fn can_accept_changes(&self) -> bool {
         self.changed
             .as_ref()
             .is_none_or(|it| it.bytes < CHANGED_BYTES_MAX)
@@ -106,7 +106,7 @@ impl Timers {
         expires_at: Option<PlacementTime>,
         applied_at: PlacementTime,
     ) -> bool {
-        self.note_change(key);
+        self.record_change(key);
         let old = self.remove(key);
         if let Some(expires_at) = expires_at {
             self.insert(key, expires_at);
@@ -134,15 +134,15 @@ impl Timers {
     }
 
     /// Takes a timer to check. Pass it to [`Timers::postpone`] or [`Timers::expire`] afterwards.
-    pub(super) fn take_due(&mut self, now: PlacementTime) -> Option<Due> {
+    pub(super) fn take_due(&mut self, now: PlacementTime) -> Option<DueTimer> {
         self.next_due().filter(|due| *due <= now)?;
         let (_, key) = self.waiting.pop_first()?;
         let serial = self.by_key[&key].serial;
-        Some(Due { key, serial })
+        Some(DueTimer { key, serial })
     }
 
     /// Schedules another check of a key that may still exist.
-    pub(super) fn postpone(&mut self, due: Due, until: PlacementTime) {
+    pub(super) fn postpone(&mut self, due: DueTimer, until: PlacementTime) {
         if let Some(timer) = self.timer_of(&due) {
             timer.due = until;
             self.waiting.insert((until, due.key));
@@ -151,10 +151,10 @@ impl Timers {
 
     /// Returns whether a key has expired. A read must have found it missing, and all changes before that
     /// read must have been handled.
-    pub(super) fn expire(&mut self, due: &Due) -> bool {
+    pub(super) fn expire(&mut self, due: &DueTimer) -> bool {
         let is_unchanged = self.timer_of(due).is_some();
         if is_unchanged {
-            self.note_change(&due.key);
+            self.record_change(&due.key);
             self.remove(&due.key);
         }
         is_unchanged
@@ -181,7 +181,7 @@ impl Timers {
 
     /// Notes that a page is about to be requested.
     pub(super) fn begin_page(&mut self) {
-        self.changed = Some(Changed::default());
+        self.changed = Some(ChangedKeys::default());
     }
 
     /// Adds the expiries of the requested page.
@@ -201,14 +201,14 @@ impl Timers {
     pub(super) fn end_listing(&mut self, now: PlacementTime) {
         self.changed = None;
         if let Listing::Running { began, .. } = self.listing
-            && !self.has_lost(now)
+            && !self.may_have_missed_expiry(now)
         {
             self.listing = Listing::Finished { began, ended: now };
         }
     }
 
     /// Returns whether a key whose timer was dropped may have expired.
-    pub(super) fn has_lost(&self, now: PlacementTime) -> bool {
+    pub(super) fn may_have_missed_expiry(&self, now: PlacementTime) -> bool {
         let deadline = match self.listing {
             Listing::Running { deadline, .. } => deadline,
             _ => None,
@@ -219,13 +219,13 @@ impl Timers {
             .any(|time| time <= now)
     }
 
-    fn timer_of(&mut self, due: &Due) -> Option<&mut Timer> {
+    fn timer_of(&mut self, due: &DueTimer) -> Option<&mut Timer> {
         self.by_key
             .get_mut(&due.key)
             .filter(|timer| timer.serial == due.serial)
     }
 
-    fn note_change(&mut self, key: &[u8]) {
+    fn record_change(&mut self, key: &[u8]) {
         if let Some(changed) = &mut self.changed
             && changed.keys.insert(Bytes::copy_from_slice(key))
         {

@@ -74,7 +74,9 @@ impl Broker {
     pub(super) fn next_answer(&mut self) -> Option<(Ticket, Answer)> {
         let first = self.answers.first_entry()?;
         let peers = self.peers.values().chain(&self.unlisted);
-        let is_finished = peers.filter_map(Peer::awaited).all(|it| it > *first.key());
+        let is_finished = peers
+            .filter_map(Peer::first_pending)
+            .all(|it| it > *first.key());
         is_finished.then(|| first.remove_entry())
     }
 
@@ -108,7 +110,7 @@ impl Broker {
             });
             number = number.saturating_add(u64::from(is_message));
         }
-        *self.expected_from(from) = expected.max(number);
+        *self.expected_position(from) = expected.max(number);
         let peer = self.peer(from.store);
         peer.set_address(&from.address);
         if is_new {
@@ -138,9 +140,9 @@ impl Broker {
     }
 
     /// Handles timeouts, and returns the batches that are due.
-    pub(super) fn transmissions(&mut self, now: Duration) -> Vec<Transmission> {
+    pub(super) fn take_due_batches(&mut self, now: Duration) -> Vec<Transmission> {
         let due = self.peers.iter_mut().filter_map(|(store, peer)| {
-            peer.on_time(now);
+            peer.check_timeouts(now);
             let (link, items) = peer.next_batch(now, &mut self.last_link)?;
             Some(Transmission {
                 link,
@@ -156,7 +158,7 @@ impl Broker {
         due.collect()
     }
 
-    /// Returns the time at which [`Broker::transmissions`] is due if nothing else happens.
+    /// Returns the time at which [`Broker::take_due_batches`] is due if nothing else happens.
     pub(super) fn deadline(&self) -> Option<Duration> {
         self.peers.values().filter_map(Peer::deadline).min()
     }
@@ -171,8 +173,8 @@ impl Broker {
         self.published
     }
 
-    pub(super) fn passed_over_count(&self) -> usize {
-        self.peers.values().filter(|it| it.is_passed_over()).count()
+    pub(super) fn skipped_store_count(&self) -> usize {
+        self.peers.values().filter(|it| it.is_skipped()).count()
     }
 
     fn on_response(&mut self, store: StoreId, frame: Frame<Answer>) -> Result<(), LinkError> {
@@ -192,7 +194,7 @@ impl Broker {
         if from.cluster != here.cluster || frame.to != here.store || from.store == here.store {
             return Err(BadFrame::Misdirected);
         }
-        let expected = self.expected_from(from);
+        let expected = self.expected_position(from);
         if frame.position <= *expected {
             return Ok(*expected);
         }
@@ -235,7 +237,7 @@ impl Broker {
         processes.any(|(process, _)| *process == from.process)
     }
 
-    fn expected_from(&mut self, from: &Origin) -> &mut u64 {
+    fn expected_position(&mut self, from: &Origin) -> &mut u64 {
         let processes = self.expected.entry(from.store).or_default();
         let found = processes.iter().position(|(it, _)| *it == from.process);
         if found.is_none() {

@@ -97,7 +97,7 @@ impl Kind {
 
 impl Request {
     /// Returns whether a store must get the request however long it was silent. The last of a kind suffices.
-    pub(super) fn is_lasting(&self) -> bool {
+    pub(super) fn must_be_delivered(&self) -> bool {
         matches!(self, Request::FlushScripts | Request::Reload)
     }
 

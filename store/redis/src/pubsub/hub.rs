@@ -62,14 +62,14 @@ impl Hub {
         }))
     }
 
-    /// Returns whether [`Hub::ready`] has finished once.
+    /// Returns whether [`Hub::wait_until_ready`] has finished once.
     pub fn is_ready(&self) -> bool {
         self.0.is_ready.load(Ordering::Acquire)
     }
 
     /// Greets the other stores unless that is done. An earlier subscription would take their past
     /// messages for a gap.
-    pub fn ready(&self) -> BoxFuture<'static, ()> {
+    pub fn wait_until_ready(&self) -> BoxFuture<'static, ()> {
         if self.is_ready() {
             return std::future::ready(()).boxed();
         }
@@ -119,7 +119,7 @@ impl Hub {
 
     /// Returns the number of different names that have subscribers on this store.
     pub fn local_count(&self, kind: Kind) -> usize {
-        self.with(|state| state.broker.subscriptions.name_count(kind))
+        self.with_state(|state| state.broker.subscriptions.name_count(kind))
     }
 
     /// Sets the function that empties this store's cache of scripts.
@@ -143,7 +143,7 @@ impl Hub {
     /// The reason to close the link.
     pub fn answer(&self, frame: Bytes) -> Result<Bytes, BadFrame> {
         let batch = Frame::decode(frame)?;
-        let response = self.with(|state| state.broker.on_batch(&batch))?;
+        let response = self.with_state(|state| state.broker.on_batch(&batch))?;
         if batch.items.contains(&Request::FlushScripts) {
             self.flush_own_scripts();
         }
@@ -152,7 +152,7 @@ impl Hub {
     }
 
     /// Waits until a batch may be due.
-    pub(super) async fn work(&self) {
+    pub(super) async fn wait_for_work(&self) {
         self.0.work.notified().await;
     }
 
@@ -162,7 +162,7 @@ impl Hub {
     }
 
     /// Calls `action` under the lock, and then wakes the callers and subscribers that it concerned.
-    pub(super) fn with<T>(&self, action: impl FnOnce(&mut State) -> T) -> T {
+    pub(super) fn with_state<T>(&self, action: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.0.state.lock();
         let result = action(&mut state);
         let woken = state.broker.subscriptions.take_woken();
@@ -194,7 +194,7 @@ impl Hub {
         finish: impl FnOnce(Answer) -> T + Send + 'static,
     ) -> BoxFuture<'static, T> {
         let (caller, answer) = oneshot::channel();
-        self.with(|state| state.callers.insert(state.broker.submit(request), caller));
+        self.with_state(|state| state.callers.insert(state.broker.submit(request), caller));
         self.0.work.notify_one();
         let hub = self.clone();
         Box::pin(async move {

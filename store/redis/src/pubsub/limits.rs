@@ -4,10 +4,10 @@ use std::time::Duration;
 
 /// Time without a response after which a store is passed over: no request waits for it until it
 /// responds again.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(1);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time without a response after which a link is replaced.
-pub(super) const LINK_SILENCE_MAX: Duration = Duration::from_secs(10);
+pub(super) const LINK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Delay before a store that could not be reached is tried again.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);

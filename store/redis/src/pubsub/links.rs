@@ -47,7 +47,7 @@ impl Hub {
     pub fn run(self, network: Box<dyn Network>, stop: Stop) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             tokio::select! {
-                () = self.work() => self.serve_links(network.as_ref(), &stop).await,
+                () = self.wait_for_work() => self.serve_links(network.as_ref(), &stop).await,
                 () = stop.requested() => {}
             }
         })
@@ -60,7 +60,7 @@ impl Hub {
         let (mut stopped, mut is_stopping) = (pin!(stop.requested()), false);
         loop {
             let deadline = self.transmit(network, &mut links, started.elapsed());
-            if is_stopping && self.with(|state| state.callers.is_empty()) {
+            if is_stopping && self.with_state(|state| state.callers.is_empty()) {
                 return;
             }
             tokio::select! {
@@ -68,14 +68,14 @@ impl Hub {
                     for (link, response) in responses {
                         let decode = |it| Frame::decode(it).map_err(|_| LinkError::Broken);
                         let (response, now) = (response.and_then(decode), started.elapsed());
-                        self.with(|state| state.broker.on_link(link, response, now));
+                        self.with_state(|state| state.broker.on_link(link, response, now));
                     }
                 }
                 stores = &mut listing => {
-                    self.with(|state| state.broker.on_stores(&stores));
+                    self.with_state(|state| state.broker.on_stores(&stores));
                     listing = sleep(LIST_INTERVAL).then(|()| network.stores()).boxed();
                 }
-                () = self.work() => {}
+                () = self.wait_for_work() => {}
                 Some(()) = OptionFuture::from(deadline.map(|it| sleep_until(started + it))) => {}
                 () = &mut stopped, if !is_stopping => is_stopping = true,
             }
@@ -89,9 +89,9 @@ impl Hub {
         links: &mut BTreeMap<LinkId, Link>,
         now: Duration,
     ) -> Option<Duration> {
-        let (transmissions, abandoned, deadline) = self.with(|state| {
+        let (transmissions, abandoned, deadline) = self.with_state(|state| {
             let broker = &mut state.broker;
-            let transmissions = broker.transmissions(now);
+            let transmissions = broker.take_due_batches(now);
             let abandoned = links.keys().filter(|it| broker.store_of(**it).is_none());
             let abandoned: Vec<LinkId> = abandoned.copied().collect();
             (transmissions, abandoned, broker.deadline())

@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use tinykv_access::{Family, Level};
 use tinykv_process::security::Session;
 use tinykv_types::glob;
+use tinykv_types::reply::Reply;
 
 use super::frame::Kind;
 use super::subscriptions::SubscriberId;
-use crate::reply::Reply;
 
 /// The beginning of the channels that are named after a key.
-pub(crate) const KEYSPACE: &str = "__keyspace@";
+pub(crate) const KEYSPACE_PREFIX: &str = "__keyspace@";
 
 /// The beginning of the channels that are named after an event.
-pub(crate) const KEYEVENT: &str = "__keyevent@";
+pub(crate) const KEYEVENT_PREFIX: &str = "__keyevent@";
 
 /// The listeners of one store.
 #[derive(Debug, Default)]
@@ -51,8 +51,10 @@ struct Listener {
 
 /// Returns whether a subscription could receive a notification. Only the literal beginning of a pattern
 /// is examined.
-pub(crate) fn is_notified(kind: Kind, name: &[u8]) -> bool {
-    let mut prefixes = [KEYSPACE, KEYEVENT].map(str::as_bytes).into_iter();
+pub(crate) fn matches_notifications(kind: Kind, name: &[u8]) -> bool {
+    let mut prefixes = [KEYSPACE_PREFIX, KEYEVENT_PREFIX]
+        .map(str::as_bytes)
+        .into_iter();
     match kind {
         Kind::Channel => prefixes.any(|prefix| name.starts_with(prefix)),
         Kind::Pattern => {

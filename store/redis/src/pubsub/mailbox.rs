@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::{BufMut, BytesMut};
-use tinykv_types::reply::Protocol;
+use bytes::{Buf, BufMut, BytesMut};
+use tinykv_types::reply::{Protocol, put_bulk, put_number};
 
 use super::limits::DRAIN_BYTES;
 
@@ -21,7 +21,7 @@ const SLOTS_KEPT: usize = 16;
 
 /// The reason a subscriber's connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Closed {
+pub enum CloseReason {
     /// The store has missed messages of another store, or keyspace events.
     #[error("the store has missed published messages")]
     Gap,
@@ -37,9 +37,9 @@ pub enum Closed {
 #[derive(Debug)]
 pub(super) struct Push {
     /// The encoding after the type byte, up to the null if there is one.
-    head: Vec<u8>,
+    head: BytesMut,
     /// The encoding after the null; empty if there is none.
-    tail: Vec<u8>,
+    tail: BytesMut,
     is_confirmation: bool,
 }
 
@@ -59,19 +59,18 @@ impl Push {
     pub(super) fn message(strings: &[&[u8]]) -> Arc<Push> {
         Arc::new(Push {
             head: encode(strings.len(), strings),
-            tail: Vec::new(),
+            tail: BytesMut::new(),
             is_confirmation: false,
         })
     }
 
     /// Creates the reply to `command` for one name, or for an unsubscription that found none.
     pub(super) fn confirmation(command: &str, name: Option<&[u8]>, count: usize) -> Arc<Push> {
-        let mut tail = format!(":{count}\r\n").into_bytes();
+        let mut tail = BytesMut::new();
         let strings: Vec<&[u8]> = [command.as_bytes()].into_iter().chain(name).collect();
         let mut head = encode(3, &strings);
-        if name.is_some() {
-            head.append(&mut tail);
-        }
+        let last = if name.is_some() { &mut head } else { &mut tail };
+        put_number(last, b':', count as i64);
         Arc::new(Push {
             head,
             tail,
@@ -175,15 +174,15 @@ fn unshared_bytes(push: &Arc<Push>) -> usize {
 }
 
 /// Encodes the length of an array and its leading strings.
-fn encode(length: usize, strings: &[&[u8]]) -> Vec<u8> {
+fn encode(length: usize, strings: &[&[u8]]) -> BytesMut {
     const FRAMING_BYTES_MAX: usize = 16;
     let bytes = strings.iter().map(|it| it.len() + FRAMING_BYTES_MAX);
-    let mut out = Vec::with_capacity(bytes.sum());
-    out.put_slice(format!("{length}\r\n").as_bytes());
+    let mut out = BytesMut::with_capacity(bytes.sum());
+    put_number(&mut out, b'*', length as i64);
     for string in strings {
-        out.put_slice(format!("${}\r\n", string.len()).as_bytes());
-        out.put_slice(string);
-        out.put_slice(b"\r\n");
+        put_bulk(&mut out, b'$', string);
     }
+    // The type byte depends on the subscriber's protocol.
+    out.advance(1);
     out
 }

@@ -11,17 +11,17 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use super::broker::Broker;
 use super::frame::Kind;
 use super::hub::Hub;
-use super::mailbox::Closed;
+use super::mailbox::CloseReason;
 
-const REASONS: [(&str, Closed); 3] = [
-    ("gap", Closed::Gap),
-    ("unread", Closed::Unread),
-    ("slow_pattern", Closed::SlowPattern),
+const REASONS: [(&str, CloseReason); 3] = [
+    ("gap", CloseReason::Gap),
+    ("unread", CloseReason::Unread),
+    ("slow_pattern", CloseReason::SlowPattern),
 ];
 
 impl Collector for Hub {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (gauges, published, closed) = self.with(|state| {
+        let (gauges, published, closed) = self.with_state(|state| {
             let broker = &state.broker;
             let closed = REASONS.map(|(label, it)| (label, broker.subscriptions.closed_count(it)));
             (gauges(broker), broker.published(), closed)
@@ -71,7 +71,7 @@ fn gauges(broker: &Broker) -> [(&'static str, &'static str, usize); 4] {
         (
             "tinykv_pubsub_stores_passed_over",
             "Stores for which PUBLISH does not wait, because they are silent or unreachable.",
-            broker.passed_over_count(),
+            broker.skipped_store_count(),
         ),
     ]
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::frame::Request;
 use super::limits::{
-    BACKLOG_AGE_MAX, BACKLOG_BYTES_MAX, BATCH_BYTES, LINK_SILENCE_MAX, QUEUE_BYTES_MAX,
-    RETRY_DELAY, SILENCE_MAX,
+    BACKLOG_AGE_MAX, BACKLOG_BYTES_MAX, BATCH_BYTES, LINK_TIMEOUT, QUEUE_BYTES_MAX,
+    RESPONSE_TIMEOUT, RETRY_DELAY,
 };
 
 /// The reason a link ended.
@@ -93,12 +93,12 @@ impl Peer {
         self.health == Health::Responsive
     }
 
-    pub(super) fn is_passed_over(&self) -> bool {
+    pub(super) fn is_skipped(&self) -> bool {
         matches!(self.health, Health::Silent { .. } | Health::Lost)
     }
 
     /// Returns the first request that waits for this store.
-    pub(super) fn awaited(&self) -> Option<Ticket> {
+    pub(super) fn first_pending(&self) -> Option<Ticket> {
         let (ticket, _) = self.queue.front()?;
         self.is_responsive().then_some(*ticket)
     }
@@ -114,7 +114,10 @@ impl Peer {
     }
 
     pub(super) fn push(&mut self, ticket: Ticket, request: &Request) {
-        if self.is_responsive() || matches!(request, Request::Publish(_)) || request.is_lasting() {
+        if self.is_responsive()
+            || matches!(request, Request::Publish(_))
+            || request.must_be_delivered()
+        {
             self.bytes += request.bytes();
             self.queue.push_back((ticket, request.clone()));
             self.enforce_limit();
@@ -187,17 +190,17 @@ impl Peer {
             self.enforce_limit();
         } else if !has_worked {
             self.retry_at = now + RETRY_DELAY;
-            self.pass_over(now);
+            self.mark_skipped(now);
         }
     }
 
     /// Handles the timeouts that have passed.
-    pub(super) fn on_time(&mut self, now: Duration) {
+    pub(super) fn check_timeouts(&mut self, now: Duration) {
         let silence = now.saturating_sub(self.sent_at().unwrap_or(now));
-        if silence >= SILENCE_MAX {
-            self.pass_over(now);
+        if silence >= RESPONSE_TIMEOUT {
+            self.mark_skipped(now);
         }
-        if silence >= LINK_SILENCE_MAX {
+        if silence >= LINK_TIMEOUT {
             self.on_link_error(LinkError::Broken, now);
         }
         if matches!(self.health, Health::Silent { keep_until } if keep_until <= now) {
@@ -209,8 +212,8 @@ impl Peer {
     /// Returns the time of the next timeout or attempt.
     pub(super) fn deadline(&self) -> Option<Duration> {
         let link = match self.sent_at() {
-            Some(sent_at) if self.is_responsive() => Some(sent_at + SILENCE_MAX),
-            Some(sent_at) => Some(sent_at + LINK_SILENCE_MAX),
+            Some(sent_at) if self.is_responsive() => Some(sent_at + RESPONSE_TIMEOUT),
+            Some(sent_at) => Some(sent_at + LINK_TIMEOUT),
             None => self.has_batch().then_some(self.retry_at),
         };
         match self.health {
@@ -228,7 +231,7 @@ impl Peer {
         Some(*sent_at)
     }
 
-    fn pass_over(&mut self, now: Duration) {
+    fn mark_skipped(&mut self, now: Duration) {
         if self.is_responsive() {
             let keep_until = now + BACKLOG_AGE_MAX;
             self.health = Health::Silent { keep_until };
@@ -251,7 +254,7 @@ impl Peer {
     fn drop_queue(&mut self) {
         let mut kept = VecDeque::new();
         while let Some((ticket, request)) = self.pop() {
-            if request.is_lasting() {
+            if request.must_be_delivered() {
                 kept.retain(|(_, earlier)| *earlier != request);
                 kept.push_back((ticket, request));
             }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use tinykv_types::reply::Reply;
 use tokio::time::{sleep, timeout};
 
 use super::frame::{Answer, Request};
 use super::hub::Hub;
 use super::listeners::Reload;
-use crate::reply::Reply;
 
 /// Interval at which the stores are asked whether they have applied a new setting.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 impl Hub {
     /// Delivers a message to this store's listeners that may read `raw_key`.
     pub(crate) fn notify(&self, channel: &[u8], payload: &[u8], raw_key: &[u8]) {
-        self.with(|state| {
+        self.with_state(|state| {
             state
                 .broker
                 .subscriptions
@@ -25,7 +25,7 @@ impl Hub {
 
     /// Closes the connections of this store's listeners, which have missed an event.
     pub(crate) fn close_listeners(&self) {
-        self.with(|state| state.broker.subscriptions.close_listeners());
+        self.with_state(|state| state.broker.subscriptions.close_listeners());
     }
 
     /// Tells all stores that the setting has changed. The future waits for their reloads. A store that is
@@ -43,14 +43,14 @@ impl Hub {
 
     /// Begins a reload once one is requested, or after `interval`.
     pub(crate) async fn next_reload(&self, interval: Duration) -> Reload {
-        while !self.with(|state| state.broker.subscriptions.listeners.needs_reload())
+        while !self.with_state(|state| state.broker.subscriptions.listeners.needs_reload())
             && timeout(interval, self.reload_requested()).await.is_ok()
         {}
-        self.with(|state| state.broker.subscriptions.listeners.begin_reload())
+        self.with_state(|state| state.broker.subscriptions.listeners.begin_reload())
     }
 
     /// Admits or refuses the listeners that have waited for a reload.
     pub(crate) fn finish_reload(&self, reload: Reload, result: &Result<(), Reply>) {
-        self.with(|state| state.broker.subscriptions.finish_reload(reload, result));
+        self.with_state(|state| state.broker.subscriptions.finish_reload(reload, result));
     }
 }

@@ -5,14 +5,13 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use tinykv_process::security::Session;
-use tinykv_types::reply::Protocol;
+use tinykv_types::reply::{Protocol, Reply};
 
 use super::frame::Kind;
 use super::hub::Hub;
 use super::limits::Refusal;
-use super::mailbox::Closed;
+use super::mailbox::CloseReason;
 use super::subscriptions::{SubscriberId, Subscriptions};
-use crate::reply::Reply;
 
 /// The subscriptions and unread pushes of one connection. It neither allocates nor locks before its
 /// first subscription command. Dropping it ends the subscriptions.
@@ -44,7 +43,7 @@ impl Hub {
 }
 
 impl Subscriber {
-    /// Subscribes to the names, and queues a confirmation for each. Call it after [`Hub::ready`].
+    /// Subscribes to the names, and queues a confirmation for each. Call it after [`Hub::wait_until_ready`].
     ///
     /// # Errors
     /// The limit that would be exceeded. No name is subscribed to then.
@@ -101,7 +100,7 @@ impl Subscriber {
         let Some(id) = self.id else {
             return Vec::new();
         };
-        self.hub.with(|state| {
+        self.hub.with_state(|state| {
             let names = &state.broker.subscriptions.get(id).names[kind as usize];
             names.iter().cloned().collect()
         })
@@ -128,11 +127,11 @@ impl Subscriber {
         &mut self,
         context: &mut Context<'_>,
         wants_pushes: bool,
-    ) -> Poll<Result<(), Closed>> {
+    ) -> Poll<Result<(), CloseReason>> {
         let Some(id) = self.id else {
             return Poll::Pending;
         };
-        self.hub.with(|state| {
+        self.hub.with_state(|state| {
             let all = &state.broker.subscriptions;
             let entry = all.get(id);
             match entry.closed {
@@ -151,7 +150,7 @@ impl Subscriber {
     }
 
     fn update<T>(&mut self, action: impl FnOnce(&mut Subscriptions, SubscriberId) -> T) -> T {
-        self.hub.with(|state| {
+        self.hub.with_state(|state| {
             let all = &mut state.broker.subscriptions;
             let id = *self.id.get_or_insert_with(|| all.add());
             let result = action(all, id);
@@ -166,7 +165,7 @@ impl Subscriber {
 impl Drop for Subscriber {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            self.hub.with(|state| {
+            self.hub.with_state(|state| {
                 state.broker.subscriptions.remove(id);
                 state.wakers.remove(&id);
             });

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use tinykv_types::glob;
-use tinykv_types::reply::Protocol;
+use tinykv_types::reply::{Protocol, Reply};
 use tinykv_types::unit::Message;
 
 use super::frame::{Answer, Kind, listed_bytes};
@@ -12,9 +12,8 @@ use super::limits::{
     LISTING_BYTES_MAX, MAILBOX_BYTES_MAX, MATCH_STEPS_MAX, NAME_BYTES_MAX, PATTERNS_MAX, Refusal,
     SUBSCRIPTIONS_MAX, UNREAD_BYTES_MIN,
 };
-use super::listeners::{Listeners, Reload, is_notified};
-use super::mailbox::{Closed, Mailbox, Push};
-use crate::reply::Reply;
+use super::listeners::{Listeners, Reload, matches_notifications};
+use super::mailbox::{CloseReason, Mailbox, Push};
 
 /// The memory of a subscription apart from its name.
 const SUBSCRIPTION_COST_BYTES: usize = 256;
@@ -39,7 +38,7 @@ pub(super) struct Subscriptions {
     bytes_max: usize,
     /// The subscribers that were closed or admitted, or whose mailbox is no longer empty.
     woken: Vec<SubscriberId>,
-    /// The number of subscribers closed so far, by [`Closed`].
+    /// The number of subscribers closed so far, by [`CloseReason`].
     closed: [u64; 3],
 }
 
@@ -52,7 +51,7 @@ pub(super) struct Entry {
     pub(super) notified: usize,
     pub(super) mailbox: Mailbox,
     /// Once this is set, the subscriber has no subscriptions and gets no pushes.
-    pub(super) closed: Option<Closed>,
+    pub(super) closed: Option<CloseReason>,
 }
 
 impl Entry {
@@ -98,7 +97,7 @@ impl Subscriptions {
             // A copy does not keep the command's buffer alive.
             let copy = Bytes::copy_from_slice(name);
             if entry.closed.is_none() && entry.names[kind as usize].insert(copy.clone()) {
-                entry.notified += usize::from(is_notified(kind, name));
+                entry.notified += usize::from(matches_notifications(kind, name));
                 self.name_bytes += subscription_bytes(name);
                 self.names[kind as usize]
                     .entry(copy)
@@ -175,7 +174,7 @@ impl Subscriptions {
             }
         }
         slow.into_iter()
-            .for_each(|id| self.close(id, Closed::SlowPattern));
+            .for_each(|id| self.close(id, CloseReason::SlowPattern));
         for pattern in &matching {
             count += self.push(
                 Kind::Pattern,
@@ -191,14 +190,14 @@ impl Subscriptions {
     pub(super) fn on_gap(&mut self) {
         let subscribed = self.subscribers.iter().filter(|(_, it)| it.count() > 0);
         for id in subscribed.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.close(id, Closed::Gap);
+            self.close(id, CloseReason::Gap);
         }
     }
 
     /// Closes every connection that expects keyspace notifications.
     pub(super) fn close_listeners(&mut self) {
         for id in self.listeners.admitted() {
-            self.close(id, Closed::Gap);
+            self.close(id, CloseReason::Gap);
         }
     }
 
@@ -235,7 +234,7 @@ impl Subscriptions {
         self.unread_bytes
     }
 
-    pub(super) fn closed_count(&self, reason: Closed) -> u64 {
+    pub(super) fn closed_count(&self, reason: CloseReason) -> u64 {
         self.closed[reason as usize]
     }
 
@@ -319,11 +318,11 @@ impl Subscriptions {
         while let Some((bytes, id)) = sizes.pop()
             && (bytes > MAILBOX_BYTES_MAX || self.unread_bytes > self.bytes_max)
         {
-            self.close(id, Closed::Unread);
+            self.close(id, CloseReason::Unread);
         }
     }
 
-    fn close(&mut self, id: SubscriberId, reason: Closed) {
+    fn close(&mut self, id: SubscriberId, reason: CloseReason) {
         let entry = entry(&mut self.subscribers, id);
         if entry.closed.is_none() {
             entry.closed = Some(reason);
@@ -347,7 +346,7 @@ impl Subscriptions {
         if subscribers.is_empty() {
             names.remove(name);
         }
-        entry(&mut self.subscribers, id).notified -= usize::from(is_notified(kind, name));
+        entry(&mut self.subscribers, id).notified -= usize::from(matches_notifications(kind, name));
         self.name_bytes -= subscription_bytes(name);
     }
 }

@@ -13,11 +13,11 @@ use tinykv_command::value::PlacementTime;
 use crate::script::ScriptId;
 use crate::unit::{Grants, Search, Unit, UnitResult};
 
-pub use attempts::{Attempts, Next};
+pub use attempts::{Attempts, NextStep};
 pub use codec::Malformed;
 
 /// Time from the start of a call to its deadline, in milliseconds.
-pub const CALL_LIFE_MS: u64 = 60_000;
+pub const CALL_LIFETIME_MS: u64 = 60_000;
 
 /// A request to the leader of a region. Keys are raw keys.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -22,17 +22,17 @@ use crate::failure::Outcome;
 use crate::tree::{Direction, Entry, Tree};
 
 /// The length of the section byte and the hash, which precede a member.
-pub(crate) const HASHED_PREFIX: usize = 7;
+pub(crate) const HASHED_PREFIX_LEN: usize = 7;
 
 /// The number of different hashes.
-const HASHES: u64 = 1 << 48;
+const HASH_COUNT: u64 = 1 << 48;
 
 /// Up to this many elements are returned in the order of Redis's compact encodings.
 pub(crate) const ORDERED_LEN_MAX: usize = 512;
 
 /// Returns the name of a member in the hashed section.
 fn hashed_name(member: &[u8]) -> Vec<u8> {
-    [&(xxh3_64(member) % HASHES).to_be_bytes()[1..], member].concat()
+    [&(xxh3_64(member) % HASH_COUNT).to_be_bytes()[1..], member].concat()
 }
 
 /// Returns the name of a member in section 1, which is ordered by a number.
@@ -41,7 +41,11 @@ fn numbered_name(number: u64, member: &[u8]) -> Vec<u8> {
 }
 
 /// Decodes a [`numbered_name`].
-fn numbered(cx: &mut Context<'_>, tree: &Tree, entry: Entry<'_>) -> Outcome<(u64, Bytes)> {
+fn parse_numbered_name(
+    cx: &mut Context<'_>,
+    tree: &Tree,
+    entry: Entry<'_>,
+) -> Outcome<(u64, Bytes)> {
     let number = entry
         .name
         .inline
@@ -55,7 +59,7 @@ fn numbered(cx: &mut Context<'_>, tree: &Tree, entry: Entry<'_>) -> Outcome<(u64
 
 /// Checks that an entry of the hashed section has the hash of its member, and returns the member.
 fn checked_member(cx: &mut Context<'_>, tree: &Tree, entry: Entry<'_>) -> Outcome<Bytes> {
-    let member = tree.read(cx, entry.name, HASHED_PREFIX)?;
+    let member = tree.read(cx, entry.name, HASHED_PREFIX_LEN)?;
     tree.expect(cx, hashed_name(&member).starts_with(entry.name.inline))?;
     Ok(member)
 }
@@ -70,14 +74,14 @@ pub(crate) fn scan(
     count: u64,
 ) -> Outcome<(Range<u64>, u64)> {
     const PAGE_BYTES_MAX: usize = 4 << 20;
-    let start = tree.rank(cx, &cursor.min(HASHES).to_be_bytes()[1..])?;
+    let start = tree.rank(cx, &cursor.min(HASH_COUNT).to_be_bytes()[1..])?;
     let (mut page, mut previous, mut bytes) = ((start..len, 0), 0, 0);
     tree.visit(
         cx,
         start..len,
         Direction::Forward,
         &mut |cx, position, entry| {
-            let prefix = tree.require(cx, entry.name.inline.get(..HASHED_PREFIX))?;
+            let prefix = tree.require(cx, entry.name.inline.get(..HASHED_PREFIX_LEN))?;
             let hash = prefix
                 .iter()
                 .fold(0, |hash, byte| hash << 8 | u64::from(*byte));

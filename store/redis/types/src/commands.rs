@@ -1,4 +1,4 @@
-//! The commands that units can execute.
+//! The table of all Redis commands, and the implementations of those that units execute.
 //!
 //! A command is a function of its words, whose number has been checked. It validates its arguments and
 //! keys in the same order as Redis 7.0. It may fail at any point, because its writes are then undone.
@@ -32,12 +32,12 @@ use tinykv_keys::Database;
 
 use crate::context::Context;
 use crate::context::session::{Access, Session, raw_key};
-use crate::failure::{Failure, Outcome, coded, error};
+use crate::failure::{Failure, Outcome, error, error_with_code};
 use crate::meter::COMMAND_WORK;
 use crate::number;
 use crate::reply::Reply;
-use arguments::{keyword, shown};
-use table::Command;
+use arguments::{excerpt, keyword};
+use table::{Audience, Command};
 
 pub(crate) use table::lookup;
 
@@ -88,11 +88,14 @@ impl Spec {
         fixed.chain(movable).collect()
     }
 
+    /// Returns whether the number of words is right, whatever the subcommand.
+    pub fn accepts_count(&self, words: &[Bytes]) -> bool {
+        fits(self.arity, words)
+    }
+
     /// Returns Redis's error, with its code, if the number of words or the subcommand is wrong.
     pub fn check_arity(&self, words: &[Bytes]) -> Result<(), String> {
-        let fits =
-            |arity: i64| words.len() as i64 == arity || (arity < 0 && words.len() as i64 >= -arity);
-        if !fits(self.arity) {
+        if !self.accepts_count(words) {
             return Err(wrong_arity(self.name));
         }
         let (subcommands @ [_, ..], Some(word)) = (table::subcommands(self.name), words.get(1))
@@ -103,11 +106,11 @@ impl Spec {
             .iter()
             .find(|(name, _)| word.eq_ignore_ascii_case(name.as_bytes()))
         {
-            Some((_, arity)) if fits(*arity) => Ok(()),
+            Some((_, arity)) if fits(*arity, words) => Ok(()),
             Some((name, _)) => Err(wrong_arity(&format!("{}|{name}", self.name))),
             None => Err(format!(
                 "ERR unknown subcommand '{}'. Try {} HELP.",
-                shown(word),
+                excerpt(word),
                 self.name.to_ascii_uppercase()
             )),
         }
@@ -142,6 +145,12 @@ pub fn find(name: &[u8]) -> Option<&'static Spec> {
 /// Returns all commands that clients may send.
 pub fn all() -> impl Iterator<Item = &'static Spec> {
     table::all().filter_map(Command::public_spec)
+}
+
+/// Returns the commands that a unit executes for clients.
+pub fn of_units() -> impl Iterator<Item = &'static Spec> {
+    let commands = table::all().filter(|it| it.audience == Audience::Clients);
+    commands.map(|it| &it.spec)
 }
 
 /// Returns the valid raw keys that a command names, and whether it may write each.
@@ -198,15 +207,14 @@ fn dispatch(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     cx.meter.spend(COMMAND_WORK)?;
     for word in words {
         tinykv_keys::check_value(word).map_err(|limit| error(&limit.to_string()))?;
-        cx.meter.pass(word.len())?;
+        cx.meter.charge_pass(word.len())?;
     }
     let name = words.first().map_or(&[][..], |name| name);
-    let command =
-        lookup(name).ok_or_else(|| error(&format!("unknown command '{}'", shown(name))))?;
+    let command = lookup(name).ok_or_else(|| unknown(name))?;
     command
         .spec
         .check_arity(words)
-        .map_err(|text| coded(&text))?;
+        .map_err(|text| error_with_code(&text))?;
     check_grants(&cx.session, &command.spec, words)?;
     let reply = (command.run)(cx, words)?;
     if !cx.state.changed_keys().is_empty() {
@@ -227,6 +235,15 @@ fn check_grants(session: &Session<'_>, spec: &Spec, words: &[Bytes]) -> Outcome<
             .iter()
             .try_for_each(|(key, access)| session.check(*access, key)),
     }
+}
+
+fn unknown(name: &[u8]) -> Box<Failure> {
+    error(&format!("unknown command '{}'", excerpt(name)))
+}
+
+/// Returns whether the number of words matches an [arity](Spec::arity).
+fn fits(arity: i64, words: &[Bytes]) -> bool {
+    words.len() as i64 == arity || (arity < 0 && words.len() as i64 >= -arity)
 }
 
 fn wrong_arity(name: &str) -> String {

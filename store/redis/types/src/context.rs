@@ -12,7 +12,7 @@ use tinykv_command::value::PlacementTime;
 use crate::failure::{Failure, Outcome};
 use crate::glob;
 use crate::meter::{Meter, NODE_WORK, READ_WORK};
-use crate::source::{Need, Source};
+use crate::source::{Source, ValuePart};
 use crate::state::{Key, Page, State, UNDO_BYTES, Value};
 use crate::tree::{Node, Tree};
 use crate::unit::{Budget, Limit, Stop};
@@ -57,15 +57,17 @@ impl<'a> Context<'a> {
         self.session.check(Access::Read, raw_key)?;
         let (key, is_first) = self.state.touch(raw_key);
         match is_first {
-            true => self.meter.retain(KEY_OVERHEAD_BYTES + raw_key.len())?,
-            false => self.meter.pass(raw_key.len())?,
+            true => self
+                .meter
+                .charge_for_unit(KEY_OVERHEAD_BYTES + raw_key.len())?,
+            false => self.meter.charge_pass(raw_key.len())?,
         }
         Ok(key)
     }
 
     /// Returns a key's value, and reads it from the source if needed.
-    pub(crate) fn value(&mut self, key: Key, need: Need) -> Outcome<&Value> {
-        if let (Value::Unread, _) | (Value::String { payload: None, .. }, Need::Payload) =
+    pub(crate) fn value(&mut self, key: Key, need: ValuePart) -> Outcome<&Value> {
+        if let (Value::Unread, _) | (Value::String { payload: None, .. }, ValuePart::Payload) =
             (self.state.value(key), need)
         {
             let value = self.read_value(key, need)?;
@@ -76,9 +78,9 @@ impl<'a> Context<'a> {
 
     /// Returns a key with the digest of its current value.
     pub(crate) fn observe(&mut self, key: Key) -> Outcome<Check> {
-        let stored = self.value(key, Need::Payload)?.to_stored();
+        let stored = self.value(key, ValuePart::Payload)?.to_stored();
         self.meter
-            .pass(stored.as_ref().map_or(0, |stored| stored.payload.len()))?;
+            .charge_pass(stored.as_ref().map_or(0, |stored| stored.payload.len()))?;
         Ok(Check {
             key: self.state.raw_key(key).clone(),
             digest: stored.map(|stored| stored.digest()),
@@ -90,7 +92,7 @@ impl<'a> Context<'a> {
         self.meter.spend(NODE_WORK)?;
         match self.state.changed_page(key, id) {
             Some(Page::Node(node)) => return Ok(Arc::clone(node)),
-            Some(_) => return Err(self.damaged(key)),
+            Some(_) => return Err(self.damage_failure(key)),
             None => {}
         }
         if let Some(node) = self.state.cached_node(key, id) {
@@ -98,7 +100,7 @@ impl<'a> Context<'a> {
         }
         let stored = self.read_page(key, id)?;
         self.meter.spend(stored.len() as u64)?;
-        let node = Arc::new(Node::decode(&stored).ok_or_else(|| self.damaged(key))?);
+        let node = Arc::new(Node::decode(&stored).ok_or_else(|| self.damage_failure(key))?);
         self.state.cache_node(key, id, Arc::clone(&node));
         Ok(node)
     }
@@ -107,17 +109,17 @@ impl<'a> Context<'a> {
     pub(crate) fn long_part(&mut self, key: Key, id: PageId) -> Outcome<Bytes> {
         let bytes = match self.state.changed_page(key, id) {
             Some(Page::LongPart(bytes)) => bytes.clone(),
-            Some(_) => return Err(self.damaged(key)),
+            Some(_) => return Err(self.damage_failure(key)),
             None => self.read_page(key, id)?,
         };
-        self.meter.pass(bytes.len())?;
+        self.meter.charge_pass(bytes.len())?;
         Ok(bytes)
     }
 
     /// Sets the change of a page, or withdraws it.
     pub(crate) fn change_page(&mut self, key: Key, id: PageId, page: Option<Page>) -> Outcome<()> {
         if self.state.change_page(key, id, page) {
-            self.meter.retain(UNDO_BYTES)?;
+            self.meter.charge_for_unit(UNDO_BYTES)?;
         }
         self.meter.spend(NODE_WORK)?;
         self.check_written()
@@ -125,7 +127,7 @@ impl<'a> Context<'a> {
 
     /// Returns the failure for a key with a missing or malformed record.
     #[cold]
-    pub(crate) fn damaged(&self, key: Key) -> Box<Failure> {
+    pub(crate) fn damage_failure(&self, key: Key) -> Box<Failure> {
         Stop::Damaged(self.state.raw_key(key).clone()).into()
     }
 
@@ -155,19 +157,20 @@ impl<'a> Context<'a> {
         Ok(verdict.ok_or(Stop::Exceeded(Limit::Work))?)
     }
 
-    fn read_value(&mut self, key: Key, need: Need) -> Outcome<Value> {
+    fn read_value(&mut self, key: Key, need: ValuePart) -> Outcome<Value> {
         self.meter.spend(READ_WORK)?;
         let stored = self.source.value(self.state.raw_key(key), need);
         let Some(stored) = stored.map_err(|_| Stop::Unavailable)? else {
             return Ok(Value::Missing);
         };
         if stored.collection.is_some() {
-            self.meter.retain(stored.payload.len())?;
-            let tree = Tree::decode(key, &stored).ok_or_else(|| self.damaged(key))?;
+            self.meter.charge_for_unit(stored.payload.len())?;
+            let tree = Tree::decode(key, &stored).ok_or_else(|| self.damage_failure(key))?;
             return Ok(Value::Collection(Box::new(tree)));
         }
-        let payload = (need == Need::Payload).then_some(stored.payload);
-        self.meter.retain(payload.as_ref().map_or(0, Bytes::len))?;
+        let payload = (need == ValuePart::Payload).then_some(stored.payload);
+        self.meter
+            .charge_for_unit(payload.as_ref().map_or(0, Bytes::len))?;
         Ok(Value::String {
             payload,
             expires_at: stored.expires_at,
@@ -178,7 +181,7 @@ impl<'a> Context<'a> {
         self.meter.spend(READ_WORK)?;
         let page = self.source.page(self.state.raw_key(key), id);
         page.map_err(|_| Stop::Unavailable)?
-            .ok_or_else(|| self.damaged(key))
+            .ok_or_else(|| self.damage_failure(key))
     }
 
     /// Stops the unit if its changes exceed its budget.

@@ -26,14 +26,14 @@ impl From<Stop> for Box<Failure> {
 
 /// Creates an error from a text that begins with its code.
 #[cold]
-pub(crate) fn coded(text: &str) -> Box<Failure> {
+pub(crate) fn error_with_code(text: &str) -> Box<Failure> {
     Box::new(Failure::Error(Bytes::copy_from_slice(text.as_bytes())))
 }
 
 /// Creates an error with the code `ERR`.
 #[cold]
 pub(crate) fn error(message: &str) -> Box<Failure> {
-    coded(&format!("ERR {message}"))
+    error_with_code(&format!("ERR {message}"))
 }
 
 /// Fails with the code `ERR` unless the condition holds.
@@ -53,5 +53,5 @@ pub(crate) fn syntax_error() -> Box<Failure> {
 }
 
 pub(crate) fn wrong_type() -> Box<Failure> {
-    coded("WRONGTYPE Operation against a key holding the wrong kind of value")
+    error_with_code("WRONGTYPE Operation against a key holding the wrong kind of value")
 }

@@ -29,7 +29,7 @@ pub fn matches_within(pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bo
         match text.get(seen) {
             None => return Some(at == pattern.len()),
             Some(byte) => {
-                if let Some(next) = one(pattern, at, *byte, steps) {
+                if let Some(next) = match_element(pattern, at, *byte, steps) {
                     (at, seen) = (next, seen + 1);
                     continue;
                 }
@@ -60,7 +60,7 @@ pub fn prefix(pattern: &[u8]) -> Bytes {
 
 /// Returns the exclusive end of the key range with `prefix`, or an empty key if the range is
 /// unbounded.
-pub fn behind(prefix: &[u8]) -> Bytes {
+pub fn prefix_end(prefix: &[u8]) -> Bytes {
     let end = prefix.iter().rposition(|byte| *byte != 0xFF);
     let Some(end) = end else {
         return Bytes::new();
@@ -72,12 +72,12 @@ pub fn behind(prefix: &[u8]) -> Bytes {
 
 /// Matches `byte` against the pattern element at `at`, which must not be `*`. Returns the offset of
 /// the next element on a match.
-fn one(pattern: &[u8], at: usize, byte: u8, steps: &mut u64) -> Option<usize> {
+fn match_element(pattern: &[u8], at: usize, byte: u8, steps: &mut u64) -> Option<usize> {
     match &pattern[at..] {
         [] => None,
         [b'?', ..] => Some(at + 1),
         [b'[', class @ ..] => {
-            let (found, length) = class_has(class, byte);
+            let (found, length) = match_class(class, byte);
             *steps = steps.saturating_sub(length as u64);
             found.then_some(at + 1 + length)
         }
@@ -88,7 +88,7 @@ fn one(pattern: &[u8], at: usize, byte: u8, steps: &mut u64) -> Option<usize> {
 
 /// Returns whether a character class matches `byte`, and the length of the class. `class` starts
 /// after the `[`. An unclosed class extends to the end of the pattern, as in Redis.
-fn class_has(class: &[u8], byte: u8) -> (bool, usize) {
+fn match_class(class: &[u8], byte: u8) -> (bool, usize) {
     let (mut rest, negated) = match class {
         [b'^', rest @ ..] => (rest, true),
         _ => (class, false),
@@ -173,9 +173,9 @@ mod tests {
         ] {
             assert_eq!(prefix(pattern.as_bytes()), expected.as_bytes());
         }
-        assert_eq!(behind(b"ab"), b"ac".as_slice());
-        assert_eq!(behind(b"a\xFF\xFF"), b"b".as_slice());
-        assert_eq!(behind(b"\xFF"), b"".as_slice());
-        assert_eq!(behind(b""), b"".as_slice());
+        assert_eq!(prefix_end(b"ab"), b"ac".as_slice());
+        assert_eq!(prefix_end(b"a\xFF\xFF"), b"b".as_slice());
+        assert_eq!(prefix_end(b"\xFF"), b"".as_slice());
+        assert_eq!(prefix_end(b""), b"".as_slice());
     }
 }

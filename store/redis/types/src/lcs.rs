@@ -8,7 +8,7 @@ pub(crate) const CELLS_MAX: usize = 4 << 20;
 
 /// The options of `LCS`, which select the content of the reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct LcsOptions {
     /// Whether to return only the length.
     pub length: bool,
     /// Whether to return the positions of the matches in both values, from last to first.
@@ -27,7 +27,7 @@ struct Match {
 }
 
 /// Returns the reply of `LCS`, which is an error if the values are too long.
-pub fn answer(left: &[u8], right: &[u8], wanted: Wanted) -> Reply {
+pub fn answer(left: &[u8], right: &[u8], wanted: LcsOptions) -> Reply {
     let cells = (left.len() + 1).checked_mul(right.len() + 1);
     if cells.is_none_or(|cells| cells > CELLS_MAX) {
         let text = format!(
@@ -35,12 +35,12 @@ pub fn answer(left: &[u8], right: &[u8], wanted: Wanted) -> Reply {
         );
         return Reply::Error(text.into());
     }
-    let lengths = lengths(left, right);
+    let lengths = build_length_table(left, right);
     let length = lengths[lengths.len() - 1];
     if wanted.length {
         return Reply::count(length.into());
     }
-    let (common, matches) = trace(left, right, &lengths);
+    let (common, matches) = backtrack(left, right, &lengths);
     if !wanted.matches {
         return Reply::Bulk(common.into());
     }
@@ -66,7 +66,7 @@ pub fn answer(left: &[u8], right: &[u8], wanted: Wanted) -> Reply {
 
 /// Returns the table of subsequence lengths for every pair of prefixes of `left` and `right`, in
 /// row-major order.
-fn lengths(left: &[u8], right: &[u8]) -> Vec<u32> {
+fn build_length_table(left: &[u8], right: &[u8]) -> Vec<u32> {
     let width = right.len() + 1;
     let mut lengths = vec![0_u32; (left.len() + 1) * width];
     for (row, from_left) in left.iter().enumerate() {
@@ -82,7 +82,7 @@ fn lengths(left: &[u8], right: &[u8]) -> Vec<u32> {
 }
 
 /// Backtracks from the ends of both values to recover the subsequence and its matches.
-fn trace(left: &[u8], right: &[u8], lengths: &[u32]) -> (Vec<u8>, Vec<Match>) {
+fn backtrack(left: &[u8], right: &[u8], lengths: &[u32]) -> (Vec<u8>, Vec<Match>) {
     let width = right.len() + 1;
     let (mut row, mut column) = (left.len(), right.len());
     let (mut common, mut matches) = (Vec::new(), Vec::<Match>::new());

@@ -6,7 +6,6 @@
 
 pub mod call;
 pub mod commands;
-pub mod decimal;
 pub mod glob;
 pub mod lcs;
 pub mod memory;

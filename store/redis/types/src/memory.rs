@@ -10,7 +10,7 @@ use tinykv_keys::Database;
 use crate::glob;
 use crate::reply::Reply;
 use crate::script::{Host, Interpreter, Invocation};
-use crate::source::{Need, Source, Unavailable};
+use crate::source::{Source, Unavailable, ValuePart};
 use crate::unit::{Budget, Search, Stop, Unit, UnitResult};
 use crate::workspace::{Changes, Environment, Workspace};
 
@@ -96,7 +96,7 @@ impl Memory {
 }
 
 impl Source for Memory {
-    fn value(&mut self, key: &Bytes, need: Need) -> Result<Option<StoredValue>, Unavailable> {
+    fn value(&mut self, key: &Bytes, need: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
         self.reads += 1;
         let mut value = self
             .values
@@ -104,7 +104,7 @@ impl Source for Memory {
             .filter(|value| !value.expired_at(self.now))
             .cloned();
         if let Some(value) = &mut value
-            && need == Need::Metadata
+            && need == ValuePart::Metadata
             && value.collection.is_none()
         {
             value.payload.clear();

@@ -46,32 +46,32 @@ impl Meter {
     }
 
     /// Charges the work of one pass over an element of `len` bytes.
-    pub(crate) fn pass(&mut self, len: usize) -> Outcome<()> {
+    pub(crate) fn charge_pass(&mut self, len: usize) -> Outcome<()> {
         self.spend(ELEMENT_WORK + (len / BYTES_PER_WORK) as u64)
     }
 
     /// Charges the work of sorting `count` elements that have `bytes` bytes in total.
-    pub(crate) fn sort(&mut self, count: usize, bytes: usize) -> Outcome<()> {
+    pub(crate) fn charge_sort(&mut self, count: usize, bytes: usize) -> Outcome<()> {
         let round = count as u64 * ELEMENT_WORK / 2 + bytes as u64 / 16;
         self.spend(round * u64::from(count.max(1).ilog2()))
     }
 
     /// Charges an element of an intermediate result or a reply, until the command ends.
-    pub(crate) fn hold(&mut self, len: usize) -> Outcome<()> {
+    pub(crate) fn charge_for_command(&mut self, len: usize) -> Outcome<()> {
         self.temporary = self.temporary.saturating_add(len.max(size_of::<Reply>()));
         self.check_memory()?;
-        self.pass(len)
+        self.charge_pass(len)
     }
 
     /// Charges memory until the unit ends.
-    pub(crate) fn retain(&mut self, len: usize) -> Outcome<()> {
+    pub(crate) fn charge_for_unit(&mut self, len: usize) -> Outcome<()> {
         self.retained = self.retained.saturating_add(len);
         self.check_memory()?;
-        self.pass(len)
+        self.charge_pass(len)
     }
 
     /// Charges an encoded reply or a message.
-    pub(crate) fn output(&mut self, len: usize) -> Outcome<()> {
+    pub(crate) fn charge_output(&mut self, len: usize) -> Outcome<()> {
         self.output = self.output.saturating_add(len);
         check(self.output <= self.budget.memory_bytes, Limit::Memory)?;
         self.spend(len as u64)
@@ -82,7 +82,7 @@ impl Meter {
         self.temporary
     }
 
-    /// Releases what was [held](Meter::hold) since the mark.
+    /// Releases what was [held](Meter::charge_for_command) since the mark.
     pub(crate) fn release(&mut self, mark: usize) {
         self.temporary = mark;
     }

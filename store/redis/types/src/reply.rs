@@ -1,5 +1,8 @@
 //! The replies of commands, and their encoding in RESP2 and RESP3.
 
+use std::borrow::Cow;
+use std::fmt::Display;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::number::print_float;
@@ -12,6 +15,16 @@ pub enum Protocol {
     Resp2,
     /// The version selected by `HELLO 3`.
     Resp3,
+}
+
+impl Protocol {
+    /// Returns the version number used in `HELLO`.
+    pub fn version(self) -> i64 {
+        match self {
+            Protocol::Resp2 => 2,
+            Protocol::Resp3 => 3,
+        }
+    }
 }
 
 /// The reply to a command. RESP2 encodes the types that it lacks as Redis does.
@@ -43,16 +56,20 @@ pub enum Reply {
     BigNumber(Bytes),
     /// A format, such as `txt`, and text in it; a string in RESP2.
     Verbatim([u8; 3], Bytes),
+    /// A reply that a leader has already encoded. No command returns it.
+    Encoded(Bytes),
 }
 
 impl Reply {
-    pub(crate) const OK: Reply = Reply::simple("OK");
+    /// The simple string `OK`.
+    pub const OK: Reply = Reply::simple("OK");
     pub(crate) const EMPTY: Reply = Reply::Array(Vec::new());
 
     /// Appends the reply's wire encoding to `out`.
     pub fn encode(&self, protocol: Protocol, out: &mut BytesMut) {
         use Protocol::{Resp2, Resp3};
         match (self, protocol) {
+            (Reply::Encoded(bytes), _) => out.put_slice(bytes),
             (Reply::Simple(text), _) => put_line(out, b'+', text),
             (Reply::Error(text), _) => put_line(out, b'-', text),
             (Reply::Integer(number), _) => put_number(out, b':', *number),
@@ -91,6 +108,27 @@ impl Reply {
         }
     }
 
+    /// Returns the approximate memory of the reply in bytes.
+    pub fn size(&self) -> usize {
+        const FRAME_BYTES: usize = 32;
+        let contents = match self {
+            Reply::Error(bytes)
+            | Reply::Bulk(bytes)
+            | Reply::BigNumber(bytes)
+            | Reply::Verbatim(_, bytes)
+            | Reply::Encoded(bytes) => bytes.len(),
+            Reply::Array(items) | Reply::Set(items) => items.iter().map(Reply::size).sum(),
+            Reply::Map(pairs) => pairs.iter().map(|(key, it)| key.size() + it.size()).sum(),
+            Reply::Simple(_)
+            | Reply::Integer(_)
+            | Reply::Null
+            | Reply::NullArray
+            | Reply::Double(_)
+            | Reply::Boolean(_) => 0,
+        };
+        FRAME_BYTES + contents
+    }
+
     /// Returns an upper bound for the length of the encoding in either protocol.
     pub(crate) fn encoded_len_max(&self) -> usize {
         let header = |len: usize| 4 + len.max(1).ilog10() as usize;
@@ -99,6 +137,7 @@ impl Reply {
             | Reply::Error(bytes)
             | Reply::Bulk(bytes)
             | Reply::BigNumber(bytes) => header(bytes.len()) + bytes.len() + 2,
+            Reply::Encoded(bytes) => bytes.len(),
             Reply::Verbatim(_, text) => header(text.len() + 4) + text.len() + 6,
             Reply::Null | Reply::NullArray | Reply::Boolean(_) => 5,
             Reply::Integer(_) | Reply::Double(_) => 31,
@@ -129,30 +168,62 @@ impl Reply {
         }
     }
 
-    pub(crate) const fn simple(text: &'static str) -> Reply {
+    /// Creates a simple string.
+    pub const fn simple(text: &'static str) -> Reply {
         Reply::Simple(Bytes::from_static(text.as_bytes()))
     }
 
+    /// Creates an error with the generic code `ERR`.
+    pub fn error(message: impl AsRef<str>) -> Reply {
+        Reply::coded_error(format!("ERR {}", message.as_ref()))
+    }
+
+    /// Creates an error from text that begins with its code.
+    pub fn coded_error(text: impl Into<Bytes>) -> Reply {
+        Reply::Error(text.into())
+    }
+
+    /// Returns the code and the message of an error that is not encoded yet.
+    pub fn error_text(&self) -> Option<Cow<'_, str>> {
+        match self {
+            Reply::Error(text) => Some(String::from_utf8_lossy(text)),
+            _ => None,
+        }
+    }
+
     /// Creates a bulk string from anything printable.
-    pub(crate) fn text(text: &dyn std::fmt::Display) -> Reply {
+    pub fn text(text: impl Display) -> Reply {
         Reply::Bulk(text.to_string().into())
     }
 
-    pub(crate) fn count(count: u64) -> Reply {
+    /// Creates text for people, which may span several lines.
+    pub fn verbatim(text: String) -> Reply {
+        Reply::Verbatim(*b"txt", text.into())
+    }
+
+    /// Creates an integer from a count.
+    pub fn count(count: u64) -> Reply {
         Reply::Integer(count as i64)
     }
 
     /// Creates the integer 1 or 0.
-    pub(crate) fn flag(flag: bool) -> Reply {
+    pub fn flag(flag: bool) -> Reply {
         Reply::Integer(flag.into())
     }
 
-    pub(crate) fn optional(bytes: Option<Bytes>) -> Reply {
+    /// Creates a bulk string, or null for `None`.
+    pub fn optional(bytes: Option<Bytes>) -> Reply {
         bytes.map_or(Reply::Null, Reply::Bulk)
     }
 
-    pub(crate) fn strings(strings: Vec<Bytes>) -> Reply {
+    /// Creates an array of bulk strings.
+    pub fn strings(strings: Vec<Bytes>) -> Reply {
         Reply::Array(strings.into_iter().map(Reply::Bulk).collect())
+    }
+
+    /// Creates an array of bulk strings from fixed names.
+    pub fn names(names: impl IntoIterator<Item = &'static str>) -> Reply {
+        Reply::strings(names.into_iter().map(Bytes::from).collect())
     }
 
     pub(crate) fn pair(first: Reply, second: Reply) -> Reply {
@@ -172,7 +243,7 @@ impl Reply {
     }
 
     /// Creates a map with fixed names.
-    pub(crate) fn record(fields: Vec<(&'static str, Reply)>) -> Reply {
+    pub fn record(fields: Vec<(&'static str, Reply)>) -> Reply {
         Reply::Map(
             fields
                 .into_iter()
@@ -195,7 +266,8 @@ fn put_line(out: &mut BytesMut, marker: u8, text: &[u8]) {
     out.put_slice(b"\r\n");
 }
 
-fn put_number(out: &mut BytesMut, marker: u8, number: i64) {
+/// Appends an integer, or the header of an aggregate. `marker` is the type byte.
+pub fn put_number(out: &mut BytesMut, marker: u8, number: i64) {
     let mut digits = [b'-'; 20];
     let (mut start, mut rest) = (digits.len(), number.unsigned_abs());
     while rest > 0 || start == digits.len() {
@@ -206,8 +278,61 @@ fn put_number(out: &mut BytesMut, marker: u8, number: i64) {
     put_line(out, marker, &digits[start - usize::from(number < 0)..]);
 }
 
-fn put_bulk(out: &mut BytesMut, marker: u8, bytes: &[u8]) {
+/// Appends a string with its length. `marker` is the type byte.
+pub fn put_bulk(out: &mut BytesMut, marker: u8, bytes: &[u8]) {
     put_number(out, marker, bytes.len() as i64);
     out.put_slice(bytes);
     out.put_slice(b"\r\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encoded(reply: &Reply, protocol: Protocol) -> String {
+        let mut out = BytesMut::new();
+        reply.encode(protocol, &mut out);
+        out.escape_ascii().to_string()
+    }
+
+    #[test]
+    fn replies_are_encoded_in_resp2_and_resp3() {
+        let map = Reply::record(vec![("a", Reply::Integer(1)), ("b", Reply::Null)]);
+        for (reply, resp2, resp3) in [
+            (Reply::OK, r"+OK\r\n", r"+OK\r\n"),
+            (
+                Reply::error("two\r\nlines"),
+                r"-ERR two  lines\r\n",
+                r"-ERR two  lines\r\n",
+            ),
+            (Reply::Integer(-7), r":-7\r\n", r":-7\r\n"),
+            (
+                Reply::Bulk(Bytes::from_static(b"\r\n\0")),
+                r"$3\r\n\r\n\x00\r\n",
+                r"$3\r\n\r\n\x00\r\n",
+            ),
+            (Reply::text(""), r"$0\r\n\r\n", r"$0\r\n\r\n"),
+            (
+                Reply::verbatim("x\n".to_owned()),
+                r"$2\r\nx\n\r\n",
+                r"=6\r\ntxt:x\n\r\n",
+            ),
+            (Reply::Null, r"$-1\r\n", r"_\r\n"),
+            (Reply::NullArray, r"*-1\r\n", r"_\r\n"),
+            (
+                Reply::names(["a", "b"]),
+                r"*2\r\n$1\r\na\r\n$1\r\nb\r\n",
+                r"*2\r\n$1\r\na\r\n$1\r\nb\r\n",
+            ),
+            (Reply::Array(vec![]), r"*0\r\n", r"*0\r\n"),
+            (
+                map,
+                r"*4\r\n$1\r\na\r\n:1\r\n$1\r\nb\r\n$-1\r\n",
+                r"%2\r\n$1\r\na\r\n:1\r\n$1\r\nb\r\n_\r\n",
+            ),
+        ] {
+            assert_eq!(encoded(&reply, Protocol::Resp2), resp2);
+            assert_eq!(encoded(&reply, Protocol::Resp3), resp3);
+        }
+    }
 }

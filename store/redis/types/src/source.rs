@@ -7,7 +7,7 @@ use tinykv_command::value::StoredValue;
 /// Reads single records of one consistent state. Keys are raw keys.
 pub trait Source {
     /// Returns a key's value, or `None` if it has none or has expired by the workspace's time.
-    fn value(&mut self, key: &Bytes, need: Need) -> Result<Option<StoredValue>, Unavailable>;
+    fn value(&mut self, key: &Bytes, need: ValuePart) -> Result<Option<StoredValue>, Unavailable>;
 
     /// Returns a page of a key whose head was read before, or `None` if there is no such page.
     fn page(&mut self, key: &Bytes, id: PageId) -> Result<Option<Bytes>, Unavailable>;
@@ -15,7 +15,7 @@ pub trait Source {
 
 /// The part of a value that a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Need {
+pub enum ValuePart {
     /// A string's payload may be left empty. The head of a collection is always whole.
     Metadata,
     /// The whole value.

@@ -322,7 +322,7 @@ impl State {
     }
 
     /// Notes that a result depends on whether this time has passed.
-    pub(crate) fn depend_on(&mut self, time: PlacementTime) {
+    pub(crate) fn record_time_dependency(&mut self, time: PlacementTime) {
         let (from, until) = &mut self.validity;
         match time <= self.now {
             true => *from = Some(time).max(*from),

@@ -7,8 +7,8 @@
 
 use tinykv_command::value::PlacementTime;
 
-/// During a correction, placement time runs faster or slower by `1 / SLEW`.
-const SLEW: i64 = 20;
+/// During a correction, placement time runs faster or slower by `1 / SLEW_DIVISOR`.
+const SLEW_DIVISOR: i64 = 20;
 
 /// Clock differences up to this size are ignored, so that `EXPIRETIME` returns exactly the time
 /// given to `EXPIREAT`.
@@ -35,14 +35,14 @@ impl Times {
     /// Returns the placement time at which the wall clock will show `unix_ms`.
     pub fn to_placement(self, unix_ms: u64) -> PlacementTime {
         let left = difference(unix_ms, self.wall_ms);
-        let left = left.saturating_add(self.correction(left / SLEW));
+        let left = left.saturating_add(self.correction(left / SLEW_DIVISOR));
         PlacementTime(self.placement.0.saturating_add_signed(left))
     }
 
     /// The inverse of [`Times::to_placement`].
     pub fn to_unix_ms(self, time: PlacementTime) -> u64 {
         let left = difference(time.0, self.placement.0);
-        let pace = SLEW + difference(self.wall_ms, self.placement.0).signum();
+        let pace = SLEW_DIVISOR + difference(self.wall_ms, self.placement.0).signum();
         self.wall_ms
             .saturating_add_signed(left.saturating_sub(self.correction(left / pace)))
     }

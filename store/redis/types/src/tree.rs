@@ -106,7 +106,7 @@ impl Tree {
             stored_pages: next_page,
             root: Arc::new(Node::decode(input)?),
         };
-        (next_page < 1 << 63 && !tree.is_void()).then_some(tree)
+        (next_page < 1 << 63 && !tree.is_absent()).then_some(tree)
     }
 
     /// Encodes the head.
@@ -143,13 +143,13 @@ impl Tree {
     }
 
     /// Returns whether the tree stands for a missing key. Only a stream exists without entries.
-    pub(crate) fn is_void(&self) -> bool {
+    pub(crate) fn is_absent(&self) -> bool {
         self.len() == 0 && self.collection.kind != CollectionKind::Stream
     }
 
     /// Unwraps something that a whole tree has, and reports damage if it is missing.
     pub(crate) fn require<T>(&self, cx: &Context<'_>, found: Option<T>) -> Outcome<T> {
-        found.ok_or_else(|| cx.damaged(self.key))
+        found.ok_or_else(|| cx.damage_failure(self.key))
     }
 
     /// Reports damage unless a condition holds that is true of every whole tree.

@@ -1,12 +1,12 @@
 //! Unsigned LEB128 integers.
 
 /// Appends an integer, in 1 to 10 bytes.
-pub(crate) fn put(out: &mut Vec<u8>, mut number: u64) {
+pub(crate) fn put(out: &mut impl Extend<u8>, mut number: u64) {
     while number >= 0x80 {
-        out.push(number as u8 | 0x80);
+        out.extend([number as u8 | 0x80]);
         number >>= 7;
     }
-    out.push(number as u8);
+    out.extend([number as u8]);
 }
 
 /// Encodes integers, followed by `rest`.

@@ -12,7 +12,7 @@ use crate::collections::sorted_set::SortedSet;
 use crate::collections::stream::Stream;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::source::{Need, Source};
+use crate::source::{Source, ValuePart};
 use crate::state::{State, Value};
 use crate::unit::{Budget, Stop};
 use crate::workspace::PAGE_BYTES;
@@ -47,7 +47,7 @@ pub fn verify(source: &mut dyn Source, key: &Bytes) -> Result<BTreeSet<PageId>, 
     let (key, _) = state.touch(key);
     let cx = &mut Context::new(&mut state, source, Budget::UNLIMITED);
     let value = cx
-        .value(key, Need::Metadata)
+        .value(key, ValuePart::Metadata)
         .map_err(blame(VerifyError::Head))?;
     let Value::Collection(tree) = value.clone() else {
         return Ok(BTreeSet::new());

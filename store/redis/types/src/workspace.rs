@@ -71,7 +71,7 @@ impl Workspace {
 
     /// Declares that `now` is only a lower bound for the present. Keys then expire late, and a unit that
     /// sets an expiry or reads the clock stops with [`Stop::NeedsTime`].
-    pub fn forget_time(&mut self) {
+    pub fn mark_time_unknown(&mut self) {
         self.knows_time = false;
     }
 
@@ -135,7 +135,7 @@ fn evaluate(cx: &mut Context<'_>, unit: &Unit) -> Outcome<UnitResult> {
     for words in &unit.commands {
         let reply = commands::execute(cx, words)?;
         let len = reply.encoded_len_max();
-        cx.meter.output(len)?;
+        cx.meter.charge_output(len)?;
         let mut out = BytesMut::with_capacity(len);
         reply.encode(unit.protocol, &mut out);
         result.replies.push(out.freeze());

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tinykv_backup::{Error, file};
 use tinykv_command::value::PlacementTime;
 use tinykv_proto::backup::{Cursor, Likeness, Pair, RestoreFileRequest, Tally};
-use tinykv_types::call::{Attempts, Next};
+use tinykv_types::call::{Attempts, NextStep};
 use tinykv_types::portable::{Answer, Chunk, Request};
 
 use super::BackupService;
@@ -113,13 +113,13 @@ impl BackupService {
                 };
                 let response = self.until_admitted(to, run).await?;
                 match attempts.on_response(response) {
-                    Next::Done(results) => break results,
-                    Next::Send => {}
+                    NextStep::Done(results) => break results,
+                    NextStep::Send => {}
                     _ => return Err(RegionError::StaleCommand.into()),
                 }
             };
             for (piece, result) in left.iter().zip(&results) {
-                answers.push(Answer::of(result).map_err(|it| refused(piece.pair, &it))?);
+                answers.push(Answer::from_result(result).map_err(|it| refused(piece.pair, &it))?);
             }
         }
         Ok(answers)

@@ -11,7 +11,7 @@ use tinykv_client::Address;
 use tinykv_process::failure::Failure;
 use tinykv_process::reachable::{is_unspecified, reachable_address};
 use tinykv_process::settings::CommonArgs;
-use tinykv_redis::Multi;
+use tinykv_redis::MultiMode;
 
 use crate::regions::load_split::watch::Thresholds;
 
@@ -59,8 +59,8 @@ pub struct Settings {
 
     /// Handling of a Redis EXEC with keys in several regions, below cluster version 6: `whole` locks
     /// them and changes them atomically; `by-region` makes it atomic only within each region
-    #[arg(long, value_name = "whole|by-region", value_enum, default_value_t = Multi::Whole)]
-    pub resp_multi: Multi,
+    #[arg(long, value_name = "whole|by-region", value_enum, default_value_t = MultiMode::Whole)]
+    pub resp_multi: MultiMode,
 
     /// Members of the placement driver, separated by commas
     #[arg(

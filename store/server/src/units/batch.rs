@@ -11,7 +11,7 @@ use tinykv_command::value::PlacementTime;
 use tinykv_machine::probe;
 use tinykv_machine::raw::read::Unanswered;
 use tinykv_mutants::{Mutant, planted};
-use tinykv_types::call::{CALL_LIFE_MS, Call, Response};
+use tinykv_types::call::{CALL_LIFETIME_MS, Call, Response};
 use tinykv_types::source::Source;
 use tinykv_types::unit::{Budget, Ending, Limit, Stop, UnitResult};
 use tinykv_types::workspace::{Changes, Environment, Workspace};
@@ -157,7 +157,7 @@ impl<'a> Evaluation<'a> {
         let mut workspace = Workspace::new(now, seed, options.page_bytes);
         if !records.knows_time() {
             probe::hit("units_without_time");
-            workspace.forget_time();
+            workspace.mark_time_unknown();
         }
         Evaluation {
             options,
@@ -222,7 +222,8 @@ impl<'a> Evaluation<'a> {
     fn recall(&mut self, call: &Call) -> Option<Step> {
         let deadline = call.id.deadline;
         // Receipts expire by the region's time, so they are safe however far that is behind.
-        let is_too_far = self.records.knows_time() && deadline > self.now.plus_ms(2 * CALL_LIFE_MS);
+        let is_too_far =
+            self.records.knows_time() && deadline > self.now.plus_ms(2 * CALL_LIFETIME_MS);
         if deadline <= self.now || is_too_far {
             return Some(Step::Answer(Response::WrongDeadline(self.now).encode()));
         }

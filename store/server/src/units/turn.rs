@@ -13,7 +13,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::traffic::Traffic;
 use tinykv_node::regions::traffic::reservoir::Span;
 use tinykv_types::call::Call;
-use tinykv_types::source::{Need, Source, Unavailable};
+use tinykv_types::source::{Source, Unavailable, ValuePart};
 use tinykv_types::unit::Unit;
 
 use super::batch::{Batch, Evaluation, Outcome, Pace, Records, Step};
@@ -218,7 +218,7 @@ impl RegionRecords<'_> {
 }
 
 impl Source for RegionRecords<'_> {
-    fn value(&mut self, key: &Bytes, _: Need) -> Result<Option<StoredValue>, Unavailable> {
+    fn value(&mut self, key: &Bytes, _: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
         if !Space::Plain.contains(self.view.region, key) {
             return Err(self.stop(Step::NeedsLocks));
         }

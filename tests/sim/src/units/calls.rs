@@ -12,7 +12,7 @@ use tinykv_command::value::PlacementTime;
 use tinykv_keys::KeyView;
 use tinykv_machine::probe;
 use tinykv_proto::store::RawUnitsRequest;
-use tinykv_types::call::{Attempts, CALL_LIFE_MS, Next, Request, Response};
+use tinykv_types::call::{Attempts, CALL_LIFETIME_MS, NextStep, Request, Response};
 use tinykv_types::unit::{Ending, Grants, Unit, UnitResult};
 
 use super::history::Operation;
@@ -119,7 +119,7 @@ impl Application {
         if self.net.chance(20) && self.state().history.allows_unknown() {
             now.0 = now
                 .0
-                .saturating_sub(CALL_LIFE_MS - self.net.below(LATE_MS_MAX / 2));
+                .saturating_sub(CALL_LIFETIME_MS - self.net.below(LATE_MS_MAX / 2));
         }
         let mut attempts = Attempts::new(
             units,
@@ -146,7 +146,7 @@ impl Application {
             {
                 Ok(response) => response,
                 Err(error) if error.is_undetermined() || call.is_repeated => {
-                    attempts.on_doubt();
+                    attempts.on_undetermined();
                     self.pause(10).await;
                     continue;
                 }
@@ -165,11 +165,11 @@ impl Application {
                 _ => {}
             }
             match attempts.on_response(response) {
-                Next::Done(results) => return Some(results),
-                Next::Undetermined => return None,
-                Next::Send => {}
-                Next::AddScript(id) => attempts.call.scripts.push(scripts::text(id).into()),
-                Next::AddListing(search) => panic!("no command needs {search:?}"),
+                NextStep::Done(results) => return Some(results),
+                NextStep::Undetermined => return None,
+                NextStep::Send => {}
+                NextStep::AddScript(id) => attempts.call.scripts.push(scripts::text(id).into()),
+                NextStep::AddListing(search) => panic!("no command needs {search:?}"),
             }
         }
     }

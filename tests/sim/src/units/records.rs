@@ -7,7 +7,7 @@ use tinykv_command::effects::PageId;
 use tinykv_command::value::StoredValue;
 use tinykv_keys::engine::{self, Kind};
 use tinykv_machine::probe;
-use tinykv_types::source::{Need, Source, Unavailable};
+use tinykv_types::source::{Source, Unavailable, ValuePart};
 use tinykv_types::verify::verify;
 
 /// The records of a region that have not expired, by engine key.
@@ -40,7 +40,7 @@ pub(crate) fn problem_of_records(pairs: &[(Bytes, Bytes)]) -> Option<String> {
 }
 
 impl Source for Records {
-    fn value(&mut self, key: &Bytes, _: Need) -> Result<Option<StoredValue>, Unavailable> {
+    fn value(&mut self, key: &Bytes, _: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
         let stored = self.0.get(&engine::raw(key)[..]);
         stored
             .map(StoredValue::decode)

@@ -42,7 +42,7 @@ const SCRIPTS: [(&str, &str); 6] = [
 ];
 
 static IDS: LazyLock<[ScriptId; SCRIPTS.len()]> =
-    LazyLock::new(|| SCRIPTS.map(|(_, text)| tinykv_lua::id_of(text.as_bytes())));
+    LazyLock::new(|| SCRIPTS.map(|(_, text)| tinykv_lua::script_id(text.as_bytes())));
 
 pub(super) fn id(name: &str) -> ScriptId {
     let index = SCRIPTS.iter().position(|(it, _)| *it == name);

@@ -45,5 +45,6 @@ pub(super) fn unit(key: &Bytes, request: Request) -> Unit {
 
 /// Returns the answer in a result, or an error that names the key.
 pub(super) fn answer(key: &[u8], result: &UnitResult) -> Result<Answer, SendError> {
-    Answer::of(result).map_err(|reason| SendError::Refused(format!("`{}`: {reason}", escaped(key))))
+    Answer::from_result(result)
+        .map_err(|reason| SendError::Refused(format!("`{}`: {reason}", escaped(key))))
 }

@@ -3,8 +3,10 @@
 use std::borrow::Cow;
 
 use super::Member::{Guarded, Rust, Text};
-use super::read_only::{reads, writes};
-use super::{CONSTANT, LINEAR, Members, charge_strings, excerpt, return_number, return_string};
+use super::read_only::{guard_read, guard_write};
+use super::{
+    CONSTANT_COST, LINEAR_COST, Members, charge_strings, excerpt, return_number, return_string,
+};
 use crate::vm::frame::{Frame, Kind};
 use crate::vm::{Error, Result};
 
@@ -21,27 +23,27 @@ pub(super) const MEMBERS: Members = &[
         }),
     ),
     ("collectgarbage", Rust(collect_garbage)),
-    ("error", LINEAR),
+    ("error", LINEAR_COST),
     (
         "gcinfo",
         Rust(|frame| return_number(frame, (frame.memory_bytes() / 1024) as f64)),
     ),
-    ("getmetatable", Guarded(reads)),
+    ("getmetatable", Guarded(guard_read)),
     ("ipairs", Guarded(next_position)),
-    ("next", Guarded(reads)),
-    ("pairs", Guarded(reads)),
+    ("next", Guarded(guard_read)),
+    ("pairs", Guarded(guard_read)),
     ("pcall", Rust(pcall)),
-    ("rawequal", CONSTANT),
-    ("rawget", Guarded(reads)),
-    ("rawset", Guarded(writes)),
+    ("rawequal", CONSTANT_COST),
+    ("rawget", Guarded(guard_read)),
+    ("rawset", Guarded(guard_write)),
     (
         "select",
         Guarded(|frame| frame.spend(frame.string(1).map_or(0, <[u8]>::len))),
     ),
-    ("setmetatable", Guarded(writes)),
-    ("tonumber", LINEAR),
+    ("setmetatable", Guarded(guard_write)),
+    ("tonumber", LINEAR_COST),
     ("tostring", Rust(to_string)),
-    ("type", CONSTANT),
+    ("type", CONSTANT_COST),
     ("unpack", Rust(unpack)),
     ("xpcall", Rust(xpcall)),
 ];
@@ -118,7 +120,7 @@ fn pcall(frame: &mut Frame<'_>) -> Result<usize> {
     frame.require_any(1)?;
     frame.push_boolean(true)?;
     frame.insert(1);
-    if try_call(frame, frame.count() - 1, None)? {
+    if try_call(frame, frame.argument_count() - 1, None)? {
         return Ok(frame.top() as usize);
     }
     if frame.kind(2) == Kind::Table

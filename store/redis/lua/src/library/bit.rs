@@ -14,11 +14,14 @@ pub(super) const MEMBERS: Members = &[
         "band",
         Rust(|frame| fold(frame, |left, right| left & right)),
     ),
-    ("bnot", Rust(|frame| return_bits(frame, !bits(frame, 1)?))),
+    (
+        "bnot",
+        Rust(|frame| return_bits(frame, !bits_argument(frame, 1)?)),
+    ),
     ("bor", Rust(|frame| fold(frame, |left, right| left | right))),
     (
         "bswap",
-        Rust(|frame| return_bits(frame, bits(frame, 1)?.swap_bytes())),
+        Rust(|frame| return_bits(frame, bits_argument(frame, 1)?.swap_bytes())),
     ),
     (
         "bxor",
@@ -28,28 +31,34 @@ pub(super) const MEMBERS: Members = &[
     ("rol", Rust(|frame| shift(frame, u32::rotate_left))),
     ("ror", Rust(|frame| shift(frame, u32::rotate_right))),
     ("rshift", Rust(|frame| shift(frame, u32::wrapping_shr))),
-    ("tobit", Rust(|frame| return_bits(frame, bits(frame, 1)?))),
+    (
+        "tobit",
+        Rust(|frame| return_bits(frame, bits_argument(frame, 1)?)),
+    ),
     ("tohex", Rust(to_hex)),
 ];
 
 fn fold(frame: &Frame<'_>, operation: fn(u32, u32) -> u32) -> Result<usize> {
-    let mut result = bits(frame, 1)?;
-    for index in (2..=frame.count()).rev() {
-        result = operation(result, bits(frame, index)?);
+    let mut result = bits_argument(frame, 1)?;
+    for index in (2..=frame.argument_count()).rev() {
+        result = operation(result, bits_argument(frame, index)?);
     }
     return_bits(frame, result)
 }
 
 fn shift(frame: &Frame<'_>, operation: fn(u32, u32) -> u32) -> Result<usize> {
-    return_bits(frame, operation(bits(frame, 1)?, bits(frame, 2)? % 32))
+    return_bits(
+        frame,
+        operation(bits_argument(frame, 1)?, bits_argument(frame, 2)? % 32),
+    )
 }
 
 fn to_hex(frame: &mut Frame<'_>) -> Result<usize> {
-    let value = bits(frame, 1)?;
-    let digits = if frame.count() < 2 {
+    let value = bits_argument(frame, 1)?;
+    let digits = if frame.argument_count() < 2 {
         8
     } else {
-        bits(frame, 2)? as i32
+        bits_argument(frame, 2)? as i32
     };
     let text = if digits < 0 {
         format!("{value:08X}")
@@ -62,7 +71,7 @@ fn to_hex(frame: &mut Frame<'_>) -> Result<usize> {
     )
 }
 
-fn bits(frame: &Frame<'_>, index: i32) -> Result<u32> {
+fn bits_argument(frame: &Frame<'_>, index: i32) -> Result<u32> {
     // The addition rounds the number and moves its integer part to the lowest bits.
     Ok((frame.number(index)? + (3_u64 << 51) as f64).to_bits() as u32)
 }

@@ -31,7 +31,7 @@ pub(super) fn format(frame: &mut Frame<'_>) -> Result<usize> {
             continue;
         }
         index += 1;
-        if index > frame.count() {
+        if index > frame.argument_count() {
             return Err(Error::argument(index, "no value"));
         }
         let directive = Directive::parse(rest)?;

@@ -147,14 +147,14 @@ pub(super) fn new(frame: &mut Frame<'_>) -> Result<usize> {
 
 /// Changes the settings for which there is an argument, and returns all of them.
 fn configure(frame: &mut Frame<'_>, settings: &[Setting]) -> Result<usize> {
-    if frame.count() as usize > settings.len() {
+    if frame.argument_count() as usize > settings.len() {
         return Err(Error::argument(
             settings.len() as i32 + 1,
             "found too many arguments",
         ));
     }
     for (index, setting) in (1..).zip(settings) {
-        if index <= frame.count() && !frame.is_absent(index) {
+        if index <= frame.argument_count() && !frame.is_absent(index) {
             setting.set(frame, index)?;
         }
         match (setting.get(frame)?, setting.definition().1) {
@@ -167,7 +167,7 @@ fn configure(frame: &mut Frame<'_>, settings: &[Setting]) -> Result<usize> {
 }
 
 fn require_one_argument(frame: &Frame<'_>) -> Result<()> {
-    if frame.count() == 1 {
+    if frame.argument_count() == 1 {
         Ok(())
     } else {
         Err(Error::argument(1, "expected 1 argument"))

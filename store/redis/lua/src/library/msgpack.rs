@@ -42,11 +42,11 @@ enum Head {
 }
 
 fn pack(frame: &mut Frame<'_>) -> Result<usize> {
-    if frame.count() == 0 {
+    if frame.argument_count() == 0 {
         return Err(Error::argument(0, "MessagePack pack needs input."));
     }
     let mut out = Vec::new();
-    for index in 1..=frame.count() {
+    for index in 1..=frame.argument_count() {
         frame.push_copy(index)?;
         encode(frame, 0, &mut out)?;
     }
@@ -81,7 +81,7 @@ fn encode(frame: &mut Frame<'_>, depth: usize, out: &mut Vec<u8>) -> Result<()> 
 
 /// Returns the tag, the size and the bits of a number's shortest encoding.
 fn number_head(value: f64) -> (u8, usize, u64) {
-    let integer = number::signed(value);
+    let integer = number::to_signed(value);
     if integer as f64 != value {
         let single = value as f32;
         return if f64::from(single) == value {
@@ -105,7 +105,7 @@ fn number_head(value: f64) -> (u8, usize, u64) {
 }
 
 fn encode_table(frame: &mut Frame<'_>, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    let (count, largest) = super::table::shape(frame)?;
+    let (count, largest) = super::table::measure_table(frame)?;
     let is_array = largest == Some(count);
     let (short, long) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
     let form = match count {

@@ -5,7 +5,7 @@
 use crate::vm::frame::Frame;
 use crate::vm::{Error, Result};
 
-const REFUSAL: &str = "Attempt to modify a readonly table";
+const READ_ONLY_ERROR: &str = "Attempt to modify a readonly table";
 
 /// Replaces the table on top by a proxy.
 pub(super) fn protect(frame: &mut Frame<'_>) -> Result<()> {
@@ -14,7 +14,7 @@ pub(super) fn protect(frame: &mut Frame<'_>) -> Result<()> {
     frame.push_table()?;
     frame.push_copy(contents)?;
     frame.set_field(-2, "__index")?;
-    frame.push_function(|_| Err(Error::new(REFUSAL)))?;
+    frame.push_function(|_| Err(Error::new(READ_ONLY_ERROR)))?;
     frame.set_field(-2, "__newindex")?;
     frame.set_metatable(-2);
     frame.insert(contents);
@@ -34,7 +34,7 @@ pub(super) fn set_fallback(frame: &mut Frame<'_>) -> Result<()> {
 }
 
 /// Guards a function that reads its first argument without metamethods, and does not return it.
-pub(super) fn reads(frame: &mut Frame<'_>) -> Result<()> {
+pub(super) fn guard_read(frame: &mut Frame<'_>) -> Result<()> {
     if frame.push_hidden(1)? {
         frame.replace(1);
     }
@@ -42,9 +42,9 @@ pub(super) fn reads(frame: &mut Frame<'_>) -> Result<()> {
 }
 
 /// Guards a function that changes its first argument without metamethods.
-pub(super) fn writes(frame: &mut Frame<'_>) -> Result<()> {
+pub(super) fn guard_write(frame: &mut Frame<'_>) -> Result<()> {
     if frame.push_hidden(1)? {
-        frame.push_string(REFUSAL.as_bytes())?;
+        frame.push_string(READ_ONLY_ERROR.as_bytes())?;
         return Err(Error::Thrown);
     }
     Ok(())

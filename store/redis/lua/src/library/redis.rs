@@ -89,7 +89,7 @@ fn check_command(frame: &mut Frame<'_>) -> Result<usize> {
 /// Pops the arguments and returns them as a command. Each word has its own allocation, because the host
 /// may keep any of them.
 fn take_words(frame: &mut Frame<'_>) -> Result<Vec<Bytes>> {
-    if frame.count() == 0 {
+    if frame.argument_count() == 0 {
         return Err(throw(
             frame,
             "Please specify at least one argument for this redis lib call",
@@ -97,13 +97,13 @@ fn take_words(frame: &mut Frame<'_>) -> Result<Vec<Bytes>> {
     }
     frame.spend(CALL_WORK)?;
     let mut words = Vec::new();
-    for index in 1..=frame.count() {
+    for index in 1..=frame.argument_count() {
         let text = frame.string(index);
         frame.hold(2 * size_of::<Bytes>() + text.map_or(0, <[u8]>::len))?;
         words.push(match text {
             Some(text) => Bytes::copy_from_slice(text),
             None if frame.kind(index) == Kind::Number => {
-                frame.digits(index, ARGUMENT_DIGITS)?.into()
+                frame.format_number(index, ARGUMENT_DIGITS)?.into()
             }
             None => {
                 return Err(throw(
@@ -120,7 +120,7 @@ fn take_words(frame: &mut Frame<'_>) -> Result<Vec<Bytes>> {
 fn error_reply(frame: &mut Frame<'_>) -> Result<usize> {
     let text = frame
         .string(1)
-        .filter(|_| frame.count() == 1)
+        .filter(|_| frame.argument_count() == 1)
         .unwrap_or(WRONG_ARGUMENTS);
     frame.hold(text.len())?;
     let text = until_nul(text.strip_prefix(b"-").unwrap_or(text));
@@ -134,7 +134,7 @@ fn error_reply(frame: &mut Frame<'_>) -> Result<usize> {
 }
 
 fn status_reply(frame: &mut Frame<'_>) -> Result<usize> {
-    if frame.count() == 1 && frame.kind(1) == Kind::String {
+    if frame.argument_count() == 1 && frame.kind(1) == Kind::String {
         push_tagged(frame, "ok", &frame.text(1)?)?;
     } else {
         push_tagged(frame, "err", WRONG_ARGUMENTS)?;
@@ -143,20 +143,20 @@ fn status_reply(frame: &mut Frame<'_>) -> Result<usize> {
 }
 
 fn sha1_hex(frame: &mut Frame<'_>) -> Result<usize> {
-    if frame.count() != 1 {
+    if frame.argument_count() != 1 {
         return Err(throw(frame, "wrong number of arguments"));
     }
     let text = frame.coerce(1)?.unwrap_or_default();
     frame.spend(1_000 + 4 * text.len())?;
-    return_string(frame, crate::id_of(&text).to_string().as_bytes())
+    return_string(frame, crate::script_id(&text).to_string().as_bytes())
 }
 
 /// Checks the arguments and discards the message, since a script may be evaluated more than once.
 fn log(frame: &mut Frame<'_>) -> Result<usize> {
-    if frame.count() < 2 {
+    if frame.argument_count() < 2 {
         return Err(throw(frame, "redis.log() requires two arguments or more."));
     }
-    match option(frame)? {
+    match numeric_argument(frame)? {
         Some(0..=3) => Ok(0),
         Some(_) => Err(throw(frame, "Invalid debug level.")),
         None => Err(throw(frame, "First argument must be a number (log level).")),
@@ -165,10 +165,10 @@ fn log(frame: &mut Frame<'_>) -> Result<usize> {
 
 /// Checks the argument. Every write is replicated regardless.
 fn set_replication(frame: &mut Frame<'_>) -> Result<usize> {
-    if frame.count() != 1 {
+    if frame.argument_count() != 1 {
         return Err(throw(frame, "redis.set_repl() requires two arguments."));
     }
-    match option(frame)? {
+    match numeric_argument(frame)? {
         None | Some(0..=3) => Ok(0),
         Some(_) => Err(throw(
             frame,
@@ -178,10 +178,10 @@ fn set_replication(frame: &mut Frame<'_>) -> Result<usize> {
 }
 
 fn set_protocol(frame: &mut Frame<'_>) -> Result<usize> {
-    if frame.count() != 1 {
+    if frame.argument_count() != 1 {
         return Err(throw(frame, "redis.setresp() requires one argument."));
     }
-    let protocol = match option(frame)? {
+    let protocol = match numeric_argument(frame)? {
         Some(2) => Protocol::Resp2,
         Some(3) => Protocol::Resp3,
         _ => return Err(throw(frame, "RESP version must be 2 or 3.")),
@@ -191,7 +191,7 @@ fn set_protocol(frame: &mut Frame<'_>) -> Result<usize> {
 }
 
 /// Returns the first argument if it is a number.
-fn option(frame: &Frame<'_>) -> Result<Option<i64>> {
+fn numeric_argument(frame: &Frame<'_>) -> Result<Option<i64>> {
     match frame.integer(1) {
         Err(Error::Message(_)) => Ok(None),
         result => result.map(Some),

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::pattern::{Capture, Matcher};
-use super::string::from_start;
+use super::string::absolute_position;
 use crate::convert::until_nul;
 use crate::vm::frame::{Frame, Kind};
 use crate::vm::{Error, Result};
@@ -85,7 +85,7 @@ pub(super) fn gsub(frame: &mut Frame<'_>) -> Result<usize> {
         frame.append(&mut out, &subject[copied..found.start])?;
         match &template {
             Some(template) => expand(frame, &matcher, &found, template, &mut out)?,
-            None => look_up(frame, &matcher, &found, &mut out)?,
+            None => append_replacement(frame, &matcher, &found, &mut out)?,
         }
         (count, start, copied) = (count + 1, found.end.max(found.start + 1), found.end);
     }
@@ -120,7 +120,7 @@ fn expand(
 }
 
 /// Appends the replacement that the third argument, a table or a function, gives.
-fn look_up(
+fn append_replacement(
     frame: &mut Frame<'_>,
     matcher: &Matcher<'_>,
     found: &Range<usize>,
@@ -149,7 +149,7 @@ fn look_up(
 }
 
 fn start_offset(frame: &Frame<'_>, subject: &[u8]) -> Result<usize> {
-    Ok(from_start(frame.integer_or(3, 1)?, subject.len())
+    Ok(absolute_position(frame.integer_or(3, 1)?, subject.len())
         .saturating_sub(1)
         .min(subject.len()))
 }

@@ -1,19 +1,19 @@
 //! The library `string`.
 
 use super::Member::{Guarded, Rust};
-use super::{CONSTANT, LINEAR, Members, format, return_buffer, return_string, search};
+use super::{CONSTANT_COST, LINEAR_COST, Members, format, return_buffer, return_string, search};
 use crate::vm::Result;
 use crate::vm::frame::Frame;
 
 pub(super) const MEMBERS: Members = &[
     ("byte", Guarded(byte)),
-    ("char", LINEAR),
+    ("char", LINEAR_COST),
     ("find", Rust(search::find)),
     ("format", Rust(format::format)),
     ("gfind", Rust(search::gmatch)),
     ("gmatch", Rust(search::gmatch)),
     ("gsub", Rust(search::gsub)),
-    ("len", CONSTANT),
+    ("len", CONSTANT_COST),
     (
         "lower",
         Rust(|frame| transform(frame, <[u8]>::make_ascii_lowercase)),
@@ -29,7 +29,7 @@ pub(super) const MEMBERS: Members = &[
 ];
 
 /// Converts a position that counts from the end if it is negative to one that counts from 1.
-pub(super) fn from_start(position: i64, length: usize) -> usize {
+pub(super) fn absolute_position(position: i64, length: usize) -> usize {
     if position < 0 {
         (position + length as i64 + 1).max(0) as usize
     } else {
@@ -38,8 +38,8 @@ pub(super) fn from_start(position: i64, length: usize) -> usize {
 }
 
 fn slice(text: &[u8], first: i64, last: i64) -> &[u8] {
-    let start = from_start(first, text.len()).saturating_sub(1);
-    text.get(start..from_start(last, text.len()).min(text.len()))
+    let start = absolute_position(first, text.len()).saturating_sub(1);
+    text.get(start..absolute_position(last, text.len()).min(text.len()))
         .unwrap_or_default()
 }
 

@@ -164,7 +164,7 @@ fn pack(frame: &mut Frame<'_>) -> Result<usize> {
             b'x' => 0,
             b'f' => (frame.number(index)? as f32).to_bits().into(),
             b'd' => frame.number(index)?.to_bits(),
-            _ => number::unsigned(frame.number(index)?),
+            _ => number::to_unsigned(frame.number(index)?),
         };
         frame.append(&mut out, &format.reorder(&bits.to_le_bytes(), size)[..size])?;
     }
@@ -205,15 +205,15 @@ fn unpack(frame: &mut Frame<'_>) -> Result<usize> {
         at += size;
     }
     frame.push_number(at as i64 as f64 + 1.0)?;
-    Ok((frame.top() - frame.count()) as usize)
+    Ok((frame.top() - frame.argument_count()) as usize)
 }
 
 /// Pops the previous result as the size of a `c0`.
 fn pop_size(frame: &mut Frame<'_>) -> Result<usize> {
     match frame.number(-1) {
-        Ok(size) if frame.top() > frame.count() => {
+        Ok(size) if frame.top() > frame.argument_count() => {
             frame.pop();
-            Ok(number::unsigned(size) as usize)
+            Ok(number::to_unsigned(size) as usize)
         }
         Err(Error::Stopped) => Err(Error::Stopped),
         _ => Err(Error::new("format 'c0' needs a previous size")),

@@ -1,8 +1,8 @@
 //! The library `table`.
 
 use super::Member::{Guarded, Rust};
-use super::read_only::{reads, writes};
-use super::{CONSTANT, Members, return_buffer, return_number};
+use super::read_only::{guard_read, guard_write};
+use super::{CONSTANT_COST, Members, return_buffer, return_number};
 use crate::vm::frame::{Frame, Kind};
 use crate::vm::{Error, Result};
 
@@ -16,18 +16,18 @@ const LENGTH_MAX: i32 = 1 << 29;
 pub(super) const MEMBERS: Members = &[
     ("concat", Rust(concat)),
     // These two and `sort` call a function for each element, which is charged.
-    ("foreach", Guarded(reads)),
+    ("foreach", Guarded(guard_read)),
     ("foreachi", Guarded(|frame| length(frame).map(drop))),
-    ("getn", CONSTANT),
+    ("getn", CONSTANT_COST),
     ("insert", Guarded(insert)),
     ("maxn", Rust(largest_key)),
     ("remove", Guarded(remove)),
-    ("setn", CONSTANT),
+    ("setn", CONSTANT_COST),
     ("sort", Guarded(sort)),
 ];
 
 /// Returns the number of entries of the table on top, and its largest key if all are positive integers.
-pub(super) fn shape(frame: &mut Frame<'_>) -> Result<(i32, Option<i32>)> {
+pub(super) fn measure_table(frame: &mut Frame<'_>) -> Result<(i32, Option<i32>)> {
     let (mut count, mut largest) = (0, Some(0));
     frame.for_each(-1, &mut |frame| {
         let key = if frame.kind(-2) == Kind::Number {
@@ -84,9 +84,9 @@ fn largest_key(frame: &mut Frame<'_>) -> Result<usize> {
 }
 
 fn insert(frame: &mut Frame<'_>) -> Result<()> {
-    writes(frame)?;
+    guard_write(frame)?;
     let length = length(frame)?;
-    if frame.count() != 3 {
+    if frame.argument_count() != 3 {
         return Ok(());
     }
     let position = frame.integer(2)? as i32;

@@ -3,7 +3,7 @@
 use tinykv_types::reply::Reply;
 
 use super::run;
-use crate::id_of;
+use crate::script_id;
 
 #[test]
 fn script_replies_match_redis() {
@@ -22,7 +22,7 @@ fn script_replies_match_redis() {
                 .and_then(|line| line.strip_prefix("=> "))
                 .expect(line);
             let script = line.replace('⏎', "\n");
-            let id = id_of(script.as_bytes()).to_string();
+            let id = script_id(script.as_bytes()).to_string();
             let actual = render(&run(&script).expect(line)).replace(&id, "<sha>");
             if actual != expected {
                 differences.push(format!("{line}\n  Redis:  {expected}\n  TinyKV: {actual}"));
@@ -38,6 +38,7 @@ fn script_replies_match_redis() {
 fn render(reply: &Reply) -> String {
     let all = |items: &[Reply]| items.iter().map(render).collect::<String>();
     match reply {
+        Reply::Encoded(_) => panic!("a script returns no encoded reply"),
         Reply::Simple(text) => format!("+{}|", escape(text)),
         Reply::Error(text) => format!("-{}|", escape(text)),
         Reply::Integer(integer) => format!(":{integer}|"),

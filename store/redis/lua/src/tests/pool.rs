@@ -7,11 +7,11 @@ use tinykv_types::unit::Stop;
 
 use super::Mock;
 use crate::cache::Cache;
-use crate::{Runner, Scripts, id_of};
+use crate::{Runner, Scripts, script_id};
 
 fn run_cached(runner: &Runner<'_>, text: &[u8]) -> Result<Reply, Stop> {
     let invocation = Invocation {
-        id: id_of(text),
+        id: script_id(text),
         keys: &[],
         arguments: &[],
         seed: 0,
@@ -24,7 +24,7 @@ fn run_cached(runner: &Runner<'_>, text: &[u8]) -> Result<Reply, Stop> {
 fn a_script_stays_cached_until_evicted() {
     let scripts = Scripts::default();
     let texts = [Bytes::from("return 1")];
-    let unknown = Err(Stop::NeedsScript(id_of(&texts[0])));
+    let unknown = Err(Stop::NeedsScript(script_id(&texts[0])));
     assert_eq!(run_cached(&scripts.runner("a", &[]), &texts[0]), unknown);
     let owner = scripts.runner("a", &texts);
     assert_eq!(
@@ -48,7 +48,12 @@ fn each_user_keeps_one_small_interpreter() {
         );
     }
     for user in ["a", "b"] {
-        let take = || scripts.idle.lock().take(&(id_of(&texts[0]), user.into()));
+        let take = || {
+            scripts
+                .idle
+                .lock()
+                .take(&(script_id(&texts[0]), user.into()))
+        };
         let bytes = take().expect("the interpreter is idle").bytes();
         assert!((64 << 10..256 << 10).contains(&bytes), "{bytes} bytes");
         assert!(take().is_none());

@@ -24,7 +24,7 @@ impl<'a> Frame<'a> {
     }
 
     pub(crate) fn require_any(&self, index: i32) -> Result<()> {
-        if index <= self.count() {
+        if index <= self.argument_count() {
             Ok(())
         } else {
             Err(Error::argument(index, "value expected"))
@@ -66,15 +66,15 @@ impl<'a> Frame<'a> {
     /// Returns a string, or the text of a number.
     pub(crate) fn coerce(&self, index: i32) -> Result<Option<Cow<'_, [u8]>>> {
         if self.kind(index) == Kind::Number {
-            return Ok(Some(self.digits(index, number::LUA_DIGITS)?.into()));
+            return Ok(Some(self.format_number(index, number::LUA_DIGITS)?.into()));
         }
         Ok(self.string(index).map(Cow::Borrowed))
     }
 
     /// Formats a number with up to `count` significant digits.
-    pub(crate) fn digits(&self, index: i32, count: u32) -> Result<Vec<u8>> {
+    pub(crate) fn format_number(&self, index: i32, count: u32) -> Result<Vec<u8>> {
         self.spend(150)?;
-        Ok(number::general(self.number(index)?, count))
+        Ok(number::format_general(self.number(index)?, count))
     }
 
     /// Like [`Frame::coerce`], but requires the value and borrows it until the function returns.

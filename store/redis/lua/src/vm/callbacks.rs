@@ -26,7 +26,7 @@ const GUARDED_UPVALUE: c_int = ffi::lua_upvalueindex(3);
 const CALL_WORK: usize = 40;
 
 /// The text that is compiled between two checks of the meter.
-const PIECE_BYTES: usize = 1 << 10;
+const COMPILE_CHUNK_BYTES: usize = 1 << 10;
 
 /// The input of the compiler.
 pub(super) struct Reader<'a, 'host> {
@@ -60,7 +60,7 @@ pub(super) unsafe extern "C" fn allocate(
 pub(super) unsafe extern "C-unwind" fn hook(state: *mut lua_State, _: *mut ffi::lua_Debug) {
     // SAFETY: See the module's documentation.
     unsafe {
-        let is_stopped = Context::of(state).on_hook().is_err();
+        let is_stopped = Context::from_state(state).on_hook().is_err();
         if is_stopped {
             ffi::lua_pushnil(state);
             ffi::lua_error(state);
@@ -76,7 +76,9 @@ pub(super) unsafe extern "C-unwind" fn read(
     // SAFETY: The data is the reader that was given to `lua_load`, and `size` is valid for writing.
     let (reader, size) = unsafe { (&mut *data.cast::<Reader<'_, '_>>(), &mut *size) };
     let piece = reader.piece;
-    (reader.piece, reader.rest) = reader.rest.split_at(reader.rest.len().min(PIECE_BYTES));
+    (reader.piece, reader.rest) = reader
+        .rest
+        .split_at(reader.rest.len().min(COMPILE_CHUNK_BYTES));
     reader.meter.flush();
     *size = if reader.meter.is_stopped() {
         0
@@ -120,7 +122,7 @@ pub(super) unsafe extern "C-unwind" fn guarded(state: *mut lua_State) -> c_int {
 pub(super) unsafe extern "C-unwind" fn locate_error(state: *mut lua_State) -> c_int {
     // SAFETY: See the module's documentation. Zeroes are a valid `lua_Debug`.
     unsafe {
-        let line = &Context::of(state).session.error_line;
+        let line = &Context::from_state(state).session.error_line;
         let mut info: ffi::lua_Debug = mem::zeroed();
         let mut level = 1;
         while line.get().is_none()
@@ -167,7 +169,7 @@ unsafe fn dispatch(
     let held_bytes = context.held_bytes.get();
     context.may_fail.set(false);
     let result = catch_unwind(AssertUnwindSafe(|| {
-        frame.spend(CALL_WORK + 2 * frame.count() as usize)?;
+        frame.spend(CALL_WORK + 2 * frame.argument_count() as usize)?;
         // A loop in C, such as that of `table.sort`, makes garbage without reaching the hook.
         context.make_room(0)?;
         let count = action(&mut frame)?;

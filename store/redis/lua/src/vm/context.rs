@@ -78,7 +78,7 @@ impl<'a, 'host> Context<'a, 'host> {
     /// # Safety
     ///
     /// The state's [attached](Context::attach) context must be alive while the result is used.
-    pub(super) unsafe fn of(state: *mut ffi::lua_State) -> &'a Self {
+    pub(super) unsafe fn from_state(state: *mut ffi::lua_State) -> &'a Self {
         let mut data = ptr::null_mut();
         // SAFETY: `attach` has stored the context as the allocator's data.
         unsafe {

@@ -62,7 +62,7 @@ impl<'a> Frame<'a> {
     /// The state's attached context must outlive the frame, and the stack must have 16 free slots.
     pub(super) unsafe fn new(state: *mut ffi::lua_State) -> Self {
         // SAFETY: The caller guarantees it.
-        let (context, count) = unsafe { (Context::of(state), ffi::lua_gettop(state)) };
+        let (context, count) = unsafe { (Context::from_state(state), ffi::lua_gettop(state)) };
         Frame {
             state,
             context,
@@ -106,7 +106,7 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns the number of arguments.
-    pub(crate) fn count(&self) -> i32 {
+    pub(crate) fn argument_count(&self) -> i32 {
         self.count
     }
 
@@ -219,7 +219,7 @@ impl<'a> Frame<'a> {
     pub(crate) fn truncate(&mut self, top: i32) {
         if top < self.top() {
             // SAFETY: The position is checked.
-            unsafe { ffi::lua_settop(self.state, self.unborrowed(top + 1) - 1) };
+            unsafe { ffi::lua_settop(self.state, self.unborrowed_position(top + 1) - 1) };
         }
     }
 
@@ -230,13 +230,13 @@ impl<'a> Frame<'a> {
     /// Moves the top value to a position, and shifts the values from there up.
     pub(crate) fn insert(&mut self, index: i32) {
         // SAFETY: The position is checked.
-        unsafe { ffi::lua_insert(self.state, self.unborrowed(index)) };
+        unsafe { ffi::lua_insert(self.state, self.unborrowed_position(index)) };
     }
 
     /// Pops a value and stores it at a position.
     pub(crate) fn replace(&mut self, index: i32) {
         // SAFETY: The position is checked.
-        unsafe { ffi::lua_replace(self.state, self.unborrowed(index)) };
+        unsafe { ffi::lua_replace(self.state, self.unborrowed_position(index)) };
     }
 
     /// Makes room for `count` more values. Returns `false` if the frame would have over 8,000.
@@ -262,7 +262,7 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns the position of a value that is about to be removed or replaced.
-    pub(super) fn unborrowed(&self, index: i32) -> i32 {
+    pub(super) fn unborrowed_position(&self, index: i32) -> i32 {
         let position = self.position(index);
         assert!(
             position > self.borrowed.get(),

@@ -18,7 +18,7 @@ const CALL_DEPTH_MAX: u32 = 100;
 
 /// The positions of values in Lua's registry.
 #[derive(Clone, Copy)]
-pub(super) enum Registered {
+pub(super) enum RegistrySlot {
     LocateError = 1,
     LessThan,
     Index,
@@ -35,10 +35,10 @@ pub(super) enum Registered {
 /// The state must be new, and its allocations must not fail.
 pub(super) unsafe fn open(state: *mut ffi::lua_State) {
     let functions: [(_, ffi::lua_CFunction); 4] = [
-        (Registered::LocateError, callbacks::locate_error),
-        (Registered::LessThan, callbacks::less_than),
-        (Registered::Index, callbacks::index),
-        (Registered::RawSet, callbacks::raw_set),
+        (RegistrySlot::LocateError, callbacks::locate_error),
+        (RegistrySlot::LessThan, callbacks::less_than),
+        (RegistrySlot::Index, callbacks::index),
+        (RegistrySlot::RawSet, callbacks::raw_set),
     ];
     // SAFETY: These calls can fail only for lack of memory.
     unsafe {
@@ -59,7 +59,7 @@ pub(super) unsafe fn open(state: *mut ffi::lua_State) {
         ffi::lua_rawseti_(
             state,
             ffi::LUA_REGISTRYINDEX,
-            Registered::HandlerFailed as i32,
+            RegistrySlot::HandlerFailed as i32,
         );
     }
 }
@@ -100,14 +100,14 @@ impl Frame<'_> {
     /// Pops arguments and the function below them, calls it, and pushes up to one result or all of them.
     pub(crate) fn call(&mut self, arguments: i32, results: Option<i32>) -> Result<()> {
         assert!(arguments >= 0 && matches!(results, None | Some(0 | 1)));
-        let handler = self.unborrowed(-arguments - 1);
+        let handler = self.unborrowed_position(-arguments - 1);
         let depth = self.context.call_depth.get();
         if depth == CALL_DEPTH_MAX {
             self.truncate(handler - 1);
             self.push_string(b"C stack overflow")?;
             return Err(Error::Thrown);
         }
-        self.push_registered(Registered::LocateError)?;
+        self.push_registered(RegistrySlot::LocateError)?;
         self.insert(handler);
         self.context.call_depth.set(depth + 1);
         self.context.may_fail.set(true);
@@ -126,7 +126,7 @@ impl Frame<'_> {
     pub(crate) fn index(&mut self, table: i32) -> Result<()> {
         self.push_copy(table)?;
         self.insert(-2);
-        self.push_registered(Registered::Index)?;
+        self.push_registered(RegistrySlot::Index)?;
         self.insert(-3);
         self.call(2, Some(1))
     }
@@ -138,7 +138,7 @@ impl Frame<'_> {
 
     /// Pops a value, and pushes a function that has it as its [upvalue](Frame::push_upvalue).
     pub(crate) fn push_closure(&mut self, function: Function) -> Result<()> {
-        self.unborrowed(-1);
+        self.unborrowed_position(-1);
         self.reserve()?;
         // SAFETY: The stack has room, and the upvalues are those that the callback expects.
         unsafe {
@@ -158,13 +158,13 @@ impl Frame<'_> {
 
     /// Pushes a C function that compares two values with `<`.
     pub(crate) fn push_less_than(&self) -> Result<()> {
-        self.push_registered(Registered::LessThan)
+        self.push_registered(RegistrySlot::LessThan)
     }
 
     /// Replaces one of Lua's own functions on top by a function that calls `guard` first. The iterator that
     /// `pairs` or `ipairs` holds as its upvalue gets `guard` instead.
     pub(crate) fn guard(&mut self, guard: Guard) -> Result<()> {
-        let function = self.unborrowed(-1);
+        let function = self.unborrowed_position(-1);
         assert!(self.grow(3), "guards are made on a short stack");
         // SAFETY: The stack has room, and the upvalues are those that the callback expects.
         unsafe {
@@ -184,7 +184,7 @@ impl Frame<'_> {
         Ok(())
     }
 
-    pub(super) fn push_registered(&self, value: Registered) -> Result<()> {
+    pub(super) fn push_registered(&self, value: RegistrySlot) -> Result<()> {
         self.reserve()?;
         // SAFETY: The stack has room.
         unsafe { ffi::lua_rawgeti_(self.state, ffi::LUA_REGISTRYINDEX, value as i32) };

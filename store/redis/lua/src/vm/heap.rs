@@ -103,7 +103,7 @@ impl Heap {
     }
 
     fn allocate_block(&mut self, size: usize) -> *mut u8 {
-        let may_hold_nodes = large_nodes(size).is_some();
+        let may_hold_nodes = large_hash_node_count(size).is_some();
         let layout = layout(size);
         let header = Header {
             slot: self.blocks.len() as u32,
@@ -191,7 +191,8 @@ impl Heap {
     /// quadratic time within one instruction, which no hook can interrupt. The table that grows is not
     /// known here, so every block that may be a large hash part is examined.
     pub(super) fn rehash_work(&self, size: usize) -> u64 {
-        let Some(count) = large_nodes(size).filter(|&count| count > LARGE_NODES_MIN) else {
+        let Some(count) = large_hash_node_count(size).filter(|&count| count > LARGE_NODES_MIN)
+        else {
             return 0;
         };
         let (mut work, mut collisions_max) = (self.blocks.len() as u64, 0);
@@ -253,7 +254,7 @@ fn layout(size: usize) -> Layout {
 }
 
 /// Returns the number of nodes if `size` is that of a large hash part.
-fn large_nodes(size: usize) -> Option<usize> {
+fn large_hash_node_count(size: usize) -> Option<usize> {
     let count = size / size_of::<Node>();
     (count >= LARGE_NODES_MIN && count.is_power_of_two() && count * size_of::<Node>() == size)
         .then_some(count)

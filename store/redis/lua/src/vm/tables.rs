@@ -4,7 +4,7 @@ use mlua_sys as ffi;
 
 use super::Result;
 use super::frame::{Frame, Kind};
-use super::functions::Registered;
+use super::functions::RegistrySlot;
 
 impl Frame<'_> {
     pub(crate) fn push_table(&self) -> Result<()> {
@@ -24,7 +24,7 @@ impl Frame<'_> {
 
     /// Pops a table and makes it the globals of the code that is compiled next.
     pub(crate) fn set_globals(&mut self) {
-        self.unborrowed(self.table(-1));
+        self.unborrowed_position(self.table(-1));
         // SAFETY: The top value is a table.
         unsafe { ffi::lua_replace(self.state, ffi::LUA_GLOBALSINDEX) };
     }
@@ -58,7 +58,7 @@ impl Frame<'_> {
 
     /// Pops a value and stores it in an array that Rust code has created.
     pub(crate) fn set_item(&mut self, table: i32, position: i32) -> Result<()> {
-        self.unborrowed(-1);
+        self.unborrowed_position(-1);
         // SAFETY: The table and the value are checked.
         unsafe { ffi::lua_rawseti_(self.state, self.table(table), position) };
         self.context.make_room(0)
@@ -79,7 +79,7 @@ impl Frame<'_> {
     pub(crate) fn set(&mut self, table: i32) -> Result<()> {
         self.push_copy(self.table(table))?;
         self.insert(-3);
-        self.push_registered(Registered::RawSet)?;
+        self.push_registered(RegistrySlot::RawSet)?;
         self.insert(-4);
         self.call(3, Some(0))?;
         self.context.make_room(0)
@@ -97,7 +97,7 @@ impl Frame<'_> {
         let key = self.top();
         loop {
             self.reserve()?;
-            self.unborrowed(key);
+            self.unborrowed_position(key);
             // SAFETY: The stack has room, and the key is `nil` or the one that `lua_next` returned.
             if unsafe { ffi::lua_next(self.state, table) } == 0 {
                 return Ok(());
@@ -124,7 +124,7 @@ impl Frame<'_> {
 
     /// Pops a table and makes it a value's metatable.
     pub(crate) fn set_metatable(&mut self, index: i32) {
-        self.unborrowed(self.table(-1));
+        self.unborrowed_position(self.table(-1));
         // SAFETY: Both positions are checked.
         unsafe { ffi::lua_setmetatable(self.state, self.position(index)) };
     }

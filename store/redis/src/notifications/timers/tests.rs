@@ -36,7 +36,7 @@ struct World {
     page: Option<Page>,
     listings: usize,
     /// The keys that a read found missing, each with the number of records before that read.
-    missing: VecDeque<(Due, usize)>,
+    missing: VecDeque<(DueTimer, usize)>,
     /// The number of each key's expiries that have not been reported.
     unreported: BTreeMap<u8, usize>,
     reported: usize,
@@ -65,7 +65,7 @@ impl World {
                 _ => world.pass_time(),
             }
             assert!(world.timers.len() <= timers_max);
-            if world.timers.has_lost(world.now) {
+            if world.timers.may_have_missed_expiry(world.now) {
                 return None;
             }
         }
@@ -201,9 +201,9 @@ fn dropped_timers_are_listed_again_or_reported_as_lost() {
 fn the_feed_waits_for_a_slow_page() {
     let mut timers = Timers::new(0);
     timers.begin_page();
-    assert!(timers.takes_changes());
+    assert!(timers.can_accept_changes());
     timers.on_change(&vec![0; CHANGED_BYTES_MAX], None, PlacementTime(0));
-    assert!(!timers.takes_changes());
+    assert!(!timers.can_accept_changes());
     timers.on_page(Vec::new());
-    assert!(timers.takes_changes());
+    assert!(timers.can_accept_changes());
 }

@@ -80,7 +80,7 @@ impl Store {
 }
 
 impl World {
-    fn act(&mut self) {
+    fn random_action(&mut self) {
         let index = self.random.below(STORES as u64) as usize;
         let (store, random) = (&mut self.stores[index], &mut self.random);
         match random.below(200) {
@@ -119,7 +119,7 @@ impl World {
                 continue;
             }
             let is_due = store.broker.deadline().is_some_and(|it| it <= self.now);
-            let transmissions = store.broker.transmissions(self.now);
+            let transmissions = store.broker.take_due_batches(self.now);
             assert!(is_due || transmissions.is_empty(), "a timer is missing");
             assert!(
                 store.broker.deadline().is_none_or(|it| it > self.now),
@@ -243,7 +243,7 @@ fn run(seed: u64, configure: impl Fn(&mut World)) -> Result<(usize, usize), Stri
     };
     configure(&mut world);
     for _ in 0..400 {
-        world.act();
+        world.random_action();
         world.advance();
     }
     world.has_faults = false;

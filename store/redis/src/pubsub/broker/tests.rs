@@ -3,8 +3,8 @@ use tinykv_types::unit::Message;
 
 use super::*;
 use crate::pubsub::frame::Kind;
-use crate::pubsub::limits::{BACKLOG_AGE_MAX, SILENCE_MAX};
-use crate::pubsub::mailbox::Closed;
+use crate::pubsub::limits::{BACKLOG_AGE_MAX, RESPONSE_TIMEOUT};
+use crate::pubsub::mailbox::CloseReason;
 
 pub(super) const CHANNEL: Bytes = Bytes::from_static(b"news");
 
@@ -43,7 +43,7 @@ fn pair() -> (Broker, Broker, Transmission) {
     here.submit(&publish("first"));
     assert_eq!((here.next_answer(), here.deadline()), (None, None));
     here.on_stores(&list(0..2));
-    let sent = here.transmissions(START).remove(0);
+    let sent = here.take_due_batches(START).remove(0);
     (here, there, sent)
 }
 
@@ -59,7 +59,7 @@ fn exchange(
         Ok(there.on_batch(&sent.frame).expect("accepted")),
         now,
     );
-    here.transmissions(now).pop()
+    here.take_due_batches(now).pop()
 }
 
 fn answers(broker: &mut Broker) -> Vec<Answer> {
@@ -71,7 +71,7 @@ fn requests_queued_during_a_batch_are_sent_together() {
     let (mut here, mut there, first) = pair();
     for _ in 0..100 {
         here.submit(&publish("more"));
-        assert!(here.transmissions(START).is_empty());
+        assert!(here.take_due_batches(START).is_empty());
     }
     let second = exchange(&mut here, &mut there, &first, START).expect("a batch");
     assert!(exchange(&mut here, &mut there, &second, START).is_none());
@@ -80,25 +80,28 @@ fn requests_queued_during_a_batch_are_sent_together() {
 
 #[test]
 fn a_silent_store_is_skipped_and_loses_messages_only_after_a_long_pause() {
-    for (pause, closed) in [(2 * SILENCE_MAX, 0), (SILENCE_MAX + BACKLOG_AGE_MAX, 1)] {
+    for (pause, closed) in [
+        (2 * RESPONSE_TIMEOUT, 0),
+        (RESPONSE_TIMEOUT + BACKLOG_AGE_MAX, 1),
+    ] {
         let (mut here, mut there, first) = pair();
         assert_eq!(
             (here.next_answer(), here.deadline()),
-            (None, Some(SILENCE_MAX))
+            (None, Some(RESPONSE_TIMEOUT))
         );
-        here.transmissions(SILENCE_MAX);
+        here.take_due_batches(RESPONSE_TIMEOUT);
         here.submit(&Request::FlushScripts);
         here.submit(&publish("second"));
         assert_eq!(
             answers(&mut here),
             [Answer::Recipients(0), Answer::Done, Answer::Recipients(0)]
         );
-        here.transmissions(pause);
+        here.take_due_batches(pause);
         let second = exchange(&mut here, &mut there, &first, pause).expect("a batch");
         assert_eq!(second.frame.items[0], Request::FlushScripts);
         exchange(&mut here, &mut there, &second, pause);
-        assert_eq!(there.subscriptions.closed_count(Closed::Gap), closed);
-        assert_eq!(here.passed_over_count(), 0);
+        assert_eq!(there.subscriptions.closed_count(CloseReason::Gap), closed);
+        assert_eq!(here.skipped_store_count(), 0);
     }
 }
 
@@ -110,11 +113,14 @@ fn a_store_without_pubsub_is_skipped_until_it_sends_a_greeting() {
     assert_eq!((answers(&mut here).len(), here.deadline()), (2, None));
     let mut upgraded = broker(1, 2);
     upgraded.on_stores(&list(0..2));
-    let greeting = upgraded.transmissions(START).remove(0);
+    let greeting = upgraded.take_due_batches(START).remove(0);
     exchange(&mut upgraded, &mut here, &greeting, START);
     here.submit(&publish("third"));
     assert_eq!(here.next_answer(), None);
-    assert_eq!(here.transmissions(START)[0].frame.items, [publish("third")]);
+    assert_eq!(
+        here.take_due_batches(START)[0].frame.items,
+        [publish("third")]
+    );
 }
 
 #[test]
@@ -122,9 +128,9 @@ fn a_store_is_forgotten_once_it_is_unlisted_and_unreachable() {
     let (mut here, _, first) = pair();
     here.on_stores(&list(0..1));
     here.on_link(first.link, Err(LinkError::Broken), START);
-    assert_eq!(here.passed_over_count(), 1);
+    assert_eq!(here.skipped_store_count(), 1);
     here.on_stores(&list(0..1));
-    assert_eq!((here.passed_over_count(), here.deadline()), (0, None));
+    assert_eq!((here.skipped_store_count(), here.deadline()), (0, None));
 }
 
 #[test]

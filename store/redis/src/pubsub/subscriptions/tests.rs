@@ -97,7 +97,7 @@ fn the_slowest_subscribers_are_closed_at_either_limit() {
         assert!(
             stuck
                 .iter()
-                .all(|id| all.get(*id).closed == Some(Closed::Unread))
+                .all(|id| all.get(*id).closed == Some(CloseReason::Unread))
         );
         assert_eq!(
             read(&mut all, other, Protocol::Resp3),
@@ -142,7 +142,7 @@ fn a_too_expensive_pattern_closes_its_subscriber() {
     subscriber(&mut all, Kind::Pattern, "a*a");
     subscriber(&mut all, Kind::Channel, channel.clone());
     assert_eq!(all.deliver(&message(channel, "x")), 2);
-    assert_eq!(all.get(slow).closed, Some(Closed::SlowPattern));
+    assert_eq!(all.get(slow).closed, Some(CloseReason::SlowPattern));
     assert_eq!(
         all.list(Kind::Channel, Some(&pattern.into())),
         Answer::TooLarge

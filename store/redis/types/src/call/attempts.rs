@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tinykv_command::effects::CallId;
 use tinykv_command::value::PlacementTime;
 
-use super::{CALL_LIFE_MS, Call, Response};
+use super::{CALL_LIFETIME_MS, Call, Response};
 use crate::script::ScriptId;
 use crate::unit::{Grants, Search, Unit, UnitResult};
 
@@ -23,7 +23,7 @@ pub struct Attempts {
 
 /// The sender's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum NextStep {
     /// The call is finished. Units without a result need a new call.
     Done(Vec<UnitResult>),
     /// The call is to be sent again.
@@ -45,7 +45,7 @@ impl Attempts {
         nonce: u64,
     ) -> Attempts {
         let home = units.first().and_then(|unit| unit.declared_keys().next());
-        let deadline = now.plus_ms(CALL_LIFE_MS);
+        let deadline = now.plus_ms(CALL_LIFETIME_MS);
         let call = Call {
             id: CallId { deadline, nonce },
             may_move: home.is_none(),
@@ -59,29 +59,29 @@ impl Attempts {
 
     /// Records that the outcome of the latest copy is unknown. If the call is then
     /// [repeated](Call::is_repeated), a sender that gives up must report it as undetermined.
-    pub fn on_doubt(&mut self) {
+    pub fn on_undetermined(&mut self) {
         self.call.is_repeated = self.call.may_write();
         self.call.may_move = false;
     }
 
     /// Handles the response to the latest copy.
-    pub fn on_response(&mut self, response: Response) -> Next {
+    pub fn on_response(&mut self, response: Response) -> NextStep {
         let call = &mut self.call;
         match response {
             Response::Ran(results) if (1..=call.units.len()).contains(&results.len()) => {
-                Next::Done(results)
+                NextStep::Done(results)
             }
-            Response::NeedsScript(id) => Next::AddScript(id),
-            Response::NeedsListing(search) => Next::AddListing(search),
+            Response::NeedsScript(id) => NextStep::AddScript(id),
+            Response::NeedsListing(search) => NextStep::AddListing(search),
             Response::Moved(home) if call.may_move => {
                 (call.home, call.may_move) = (home, false);
-                Next::Send
+                NextStep::Send
             }
             Response::WrongDeadline(now) if !call.is_repeated => {
-                call.id.deadline = now.plus_ms(CALL_LIFE_MS);
-                Next::Send
+                call.id.deadline = now.plus_ms(CALL_LIFETIME_MS);
+                NextStep::Send
             }
-            _ => Next::Undetermined,
+            _ => NextStep::Undetermined,
         }
     }
 }

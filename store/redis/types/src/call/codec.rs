@@ -13,6 +13,7 @@ use crate::reply::Protocol;
 use crate::script::ScriptId;
 use crate::time::Times;
 use crate::unit::{Blocked, Ending, Grants, Message, Search, Unit, UnitResult};
+use crate::varint;
 
 const FORMAT: u8 = 1;
 
@@ -27,7 +28,7 @@ pub struct Malformed;
 impl Call {
     /// Encodes the call as a [`Request`].
     pub fn encode(&self) -> Bytes {
-        encode(|out| tagged(out, 0, self))
+        encode(|out| put_tagged(out, 0, self))
     }
 }
 
@@ -36,8 +37,8 @@ impl Request {
     pub fn encode(&self) -> Bytes {
         match self {
             Request::Call(call) => call.encode(),
-            Request::Wait(wait) => encode(|out| tagged(out, 1, wait)),
-            Request::Fetch(fetch) => encode(|out| tagged(out, 2, fetch)),
+            Request::Wait(wait) => encode(|out| put_tagged(out, 1, wait)),
+            Request::Fetch(fetch) => encode(|out| put_tagged(out, 2, fetch)),
         }
     }
 
@@ -61,15 +62,15 @@ impl Response {
     /// Encodes the response.
     pub fn encode(&self) -> Bytes {
         encode(|out| match self {
-            Response::Ran(results) => tagged(out, 0, results),
-            Response::NeedsScript(id) => tagged(out, 1, id),
-            Response::NeedsListing(search) => tagged(out, 2, search),
-            Response::Moved(home) => tagged(out, 3, home),
-            Response::WrongDeadline(time) => tagged(out, 4, time),
+            Response::Ran(results) => put_tagged(out, 0, results),
+            Response::NeedsScript(id) => put_tagged(out, 1, id),
+            Response::NeedsListing(search) => put_tagged(out, 2, search),
+            Response::Moved(home) => put_tagged(out, 3, home),
+            Response::WrongDeadline(time) => put_tagged(out, 4, time),
             Response::ResultsLost => out.put_u8(5),
-            Response::Woken(has_changed) => tagged(out, 6, has_changed),
+            Response::Woken(has_changed) => put_tagged(out, 6, has_changed),
             Response::Pages { pages, next } => {
-                tagged(out, 7, pages);
+                put_tagged(out, 7, pages);
                 next.put(out);
             }
         })
@@ -103,7 +104,7 @@ fn encode(put: impl FnOnce(&mut BytesMut)) -> Bytes {
 fn decode<T>(encoded: &Bytes, get: impl FnOnce(&mut Input) -> Option<T>) -> Result<T, Malformed> {
     let mut input = Input {
         rest: encoded.clone(),
-        room: LIST_BYTES_MAX,
+        bytes_left: LIST_BYTES_MAX,
     };
     input.byte().filter(|it| *it == FORMAT).ok_or(Malformed)?;
     get(&mut input)
@@ -111,7 +112,7 @@ fn decode<T>(encoded: &Bytes, get: impl FnOnce(&mut Input) -> Option<T>) -> Resu
         .ok_or(Malformed)
 }
 
-fn tagged(out: &mut BytesMut, tag: u8, value: &impl Wire) {
+fn put_tagged(out: &mut BytesMut, tag: u8, value: &impl Wire) {
     out.put_u8(tag);
     value.put(out);
 }
@@ -119,7 +120,7 @@ fn tagged(out: &mut BytesMut, tag: u8, value: &impl Wire) {
 struct Input {
     rest: Bytes,
     /// The memory that further lists may take.
-    room: usize,
+    bytes_left: usize,
 }
 
 impl Input {
@@ -145,24 +146,14 @@ trait Wire: Sized {
 
 impl Wire for u64 {
     fn put(&self, out: &mut BytesMut) {
-        let mut rest = *self;
-        while rest >= 0x80 {
-            out.put_u8(rest as u8 | 0x80);
-            rest >>= 7;
-        }
-        out.put_u8(rest as u8);
+        varint::put(out, *self);
     }
 
     fn get(input: &mut Input) -> Option<u64> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = input.byte()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(number);
-            }
-        }
-        None
+        let mut rest = &input.rest[..];
+        let number = varint::take(&mut rest)?;
+        input.rest.advance(input.rest.len() - rest.len());
+        Some(number)
     }
 }
 
@@ -198,7 +189,9 @@ impl<T: Wire> Wire for Vec<T> {
 
     fn get(input: &mut Input) -> Option<Vec<T>> {
         let len = input.len()?;
-        input.room = input.room.checked_sub(len.checked_mul(size_of::<T>())?)?;
+        input.bytes_left = input
+            .bytes_left
+            .checked_sub(len.checked_mul(size_of::<T>())?)?;
         let mut items = Vec::with_capacity(len);
         for _ in 0..len {
             items.push(input.get()?);
@@ -211,7 +204,7 @@ impl<T: Wire> Wire for Option<T> {
     fn put(&self, out: &mut BytesMut) {
         match self {
             None => out.put_u8(0),
-            Some(value) => tagged(out, 1, value),
+            Some(value) => put_tagged(out, 1, value),
         }
     }
 
@@ -239,8 +232,8 @@ impl Wire for Ending {
         match self {
             Ending::Done => out.put_u8(0),
             Ending::WatchFailed => out.put_u8(1),
-            Ending::Blocked(blocked) => tagged(out, 2, blocked),
-            Ending::Failed(error) => tagged(out, 3, error),
+            Ending::Blocked(blocked) => put_tagged(out, 2, blocked),
+            Ending::Failed(error) => put_tagged(out, 3, error),
         }
     }
 

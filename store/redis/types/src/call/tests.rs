@@ -55,11 +55,11 @@ fn the_format_of_receipts_is_stable() {
 fn a_call_with_an_unknown_outcome_keeps_its_id() {
     let mut attempts = attempts();
     let late = |ms| Response::WrongDeadline(PlacementTime(ms));
-    assert_eq!(attempts.on_response(late(100_000)), Next::Send);
-    attempts.on_doubt();
-    assert_eq!(attempts.on_response(late(200_000)), Next::Undetermined);
+    assert_eq!(attempts.on_response(late(100_000)), NextStep::Send);
+    attempts.on_undetermined();
+    assert_eq!(attempts.on_response(late(200_000)), NextStep::Undetermined);
     assert_eq!(
         attempts.call.id.deadline,
-        PlacementTime(100_000 + CALL_LIFE_MS)
+        PlacementTime(100_000 + CALL_LIFETIME_MS)
     );
 }

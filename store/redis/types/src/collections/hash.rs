@@ -14,7 +14,10 @@ use bytes::Bytes;
 use tinykv_command::value::{CollectionKind, PlacementTime};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{HASHED_PREFIX, ORDERED_LEN_MAX, checked_member, hashed_name, numbered, numbered_name};
+use super::{
+    HASHED_PREFIX_LEN, ORDERED_LEN_MAX, checked_member, hashed_name, numbered_name,
+    parse_numbered_name,
+};
 use crate::context::Context;
 use crate::failure::Outcome;
 use crate::state::UNDO_BYTES;
@@ -22,9 +25,9 @@ use crate::tree::{Direction, Entry, Tree};
 use crate::{sort, varint};
 
 /// The counter that holds the next sequence number.
-const SEQUENCE: usize = 0;
+const SEQUENCE_COUNTER: usize = 0;
 /// The counter that holds the length of section 1.
-const EXPIRING: usize = 1;
+const EXPIRING_COUNTER: usize = 1;
 
 /// The number of expired fields that a write removes, besides one for each field that it adds.
 const PURGED_FIELDS: u64 = 8;
@@ -61,7 +64,7 @@ pub(crate) enum Columns {
 impl Hash {
     pub(crate) fn open(cx: &mut Context<'_>, key: &Bytes) -> Outcome<Hash> {
         let tree = cx.tree(key, CollectionKind::Hash)?;
-        tree.expect(cx, tree.counters[EXPIRING] <= tree.len() / 2)?;
+        tree.expect(cx, tree.counters[EXPIRING_COUNTER] <= tree.len() / 2)?;
         Ok(Hash(tree))
     }
 
@@ -75,7 +78,7 @@ impl Hash {
         if let Some(time) = self.0.collection.empty_at
             && time <= cx.state.now
         {
-            cx.state.depend_on(time);
+            cx.state.record_time_dependency(time);
             self.0.remove(cx, 0..self.0.len())?;
         }
         cx.save(self.0)
@@ -83,27 +86,29 @@ impl Hash {
 
     /// Returns the number of positions, which includes expired fields.
     pub(crate) fn stored_len(&self) -> u64 {
-        self.0.len().saturating_sub(self.0.counters[EXPIRING])
+        self.0
+            .len()
+            .saturating_sub(self.0.counters[EXPIRING_COUNTER])
     }
 
     /// Returns the number of live fields.
     pub(crate) fn len(&self, cx: &mut Context<'_>) -> Outcome<u64> {
         /// Beyond this many expiries of the workspace itself, the next one counts as stored.
         const SKIPPED_MAX: u64 = 16;
-        let expired = self.expired(cx)?;
+        let expired = self.expired_positions(cx)?;
         let start = expired.start.max(expired.end.saturating_sub(1));
         self.0.visit(
             cx,
             start..self.0.len(),
             Direction::Forward,
             &mut |cx, position, entry| {
-                let (time, name) = numbered(cx, &self.0, entry)?;
+                let (time, name) = parse_numbered_name(cx, &self.0, entry)?;
                 let is_skipped = position - start < SKIPPED_MAX
                     && cx
                         .state
                         .is_own_expiry(self.0.key, xxh3_64_with_seed(&name, time));
                 if !is_skipped {
-                    cx.state.depend_on(PlacementTime(time));
+                    cx.state.record_time_dependency(PlacementTime(time));
                 }
                 Ok(is_skipped || position < expired.end)
             },
@@ -136,7 +141,7 @@ impl Hash {
         let mut fields = Vec::new();
         self.0
             .visit(cx, range, Direction::Forward, &mut |cx, _, entry| {
-                let name = self.0.read(cx, entry.name, HASHED_PREFIX)?;
+                let name = self.0.read(cx, entry.name, HASHED_PREFIX_LEN)?;
                 if let Some(field) = self.field(cx, name, entry, columns)? {
                     fields.push(field);
                 }
@@ -149,7 +154,7 @@ impl Hash {
     pub(crate) fn all(&self, cx: &mut Context<'_>, columns: Columns) -> Outcome<Vec<Field>> {
         let mut fields = self.range(cx, 0..self.stored_len(), columns)?;
         if fields.len() <= ORDERED_LEN_MAX {
-            cx.meter.sort(fields.len(), 0)?;
+            cx.meter.charge_sort(fields.len(), 0)?;
             sort::by(&mut fields, |left, right| {
                 left.header.sequence.cmp(&right.header.sequence)
             });
@@ -159,10 +164,10 @@ impl Hash {
 
     /// Converts indexes among the live fields to positions.
     pub(crate) fn skip_expired(&self, cx: &mut Context<'_>, indexes: &mut [u64]) -> Outcome<()> {
-        let (expired, mut gaps) = (self.expired(cx)?, Vec::new());
+        let (expired, mut gaps) = (self.expired_positions(cx)?, Vec::new());
         self.0
             .visit(cx, expired, Direction::Forward, &mut |cx, _, entry| {
-                let (_, name) = numbered(cx, &self.0, entry)?;
+                let (_, name) = parse_numbered_name(cx, &self.0, entry)?;
                 gaps.push(self.0.rank(cx, &hashed_name(&name))?);
                 Ok(true)
             })?;
@@ -187,7 +192,7 @@ impl Hash {
         let hashed = hashed_name(name);
         let (position, old) = self.find(cx, &hashed)?;
         let live = old.filter(|old| self.is_alive(cx, name, *old));
-        let sequence = live.map_or(self.0.counters[SEQUENCE], |old| old.sequence);
+        let sequence = live.map_or(self.0.counters[SEQUENCE_COUNTER], |old| old.sequence);
         let stored = varint::join(&[sequence, expires_at.map_or(0, |time| time.0)], value);
         match old {
             Some(_) => self.0.replace(cx, position, &stored)?,
@@ -195,7 +200,7 @@ impl Hash {
         }
         self.move_expiry(cx, name, old.and_then(|old| old.expires_at), expires_at)?;
         if live.is_none() {
-            self.0.counters[SEQUENCE] = sequence.wrapping_add(1);
+            self.0.counters[SEQUENCE_COUNTER] = sequence.wrapping_add(1);
             self.purge(cx, 1)?;
         }
         Ok(live.is_none())
@@ -231,7 +236,7 @@ impl Hash {
         let empty_at = self.empty_at(cx)?;
         self.0.expect(
             cx,
-            expiring == self.0.counters[EXPIRING] && empty_at == self.0.collection.empty_at,
+            expiring == self.0.counters[EXPIRING_COUNTER] && empty_at == self.0.collection.empty_at,
         )
     }
 
@@ -288,7 +293,7 @@ impl Hash {
             .state
             .is_own_expiry(self.0.key, xxh3_64_with_seed(name, time.0))
         {
-            cx.state.depend_on(time);
+            cx.state.record_time_dependency(time);
         }
         time > cx.state.now
     }
@@ -306,13 +311,13 @@ impl Hash {
         if let Some(time) = old {
             let existed = self.0.delete(cx, &numbered_name(time.0, name))?;
             self.0
-                .expect(cx, existed && self.0.counters[EXPIRING] > 0)?;
-            self.0.counters[EXPIRING] -= 1;
+                .expect(cx, existed && self.0.counters[EXPIRING_COUNTER] > 0)?;
+            self.0.counters[EXPIRING_COUNTER] -= 1;
         }
         if let Some(time) = new {
             self.0.put(cx, &numbered_name(time.0, name), &[])?;
-            self.0.counters[EXPIRING] += 1;
-            cx.meter.retain(UNDO_BYTES)?;
+            self.0.counters[EXPIRING_COUNTER] += 1;
+            cx.meter.charge_for_unit(UNDO_BYTES)?;
             cx.state
                 .add_own_expiry(self.0.key, xxh3_64_with_seed(name, time.0));
         }
@@ -320,9 +325,9 @@ impl Hash {
     }
 
     /// Returns the positions in section 1 of the fields that have expired.
-    fn expired(&self, cx: &mut Context<'_>) -> Outcome<Range<u64>> {
+    fn expired_positions(&self, cx: &mut Context<'_>) -> Outcome<Range<u64>> {
         let start = self.stored_len();
-        if self.0.counters[EXPIRING] == 0 {
+        if self.0.counters[EXPIRING_COUNTER] == 0 {
             return Ok(start..start);
         }
         let end = self
@@ -334,9 +339,9 @@ impl Hash {
     /// Removes up to `count` expired fields.
     fn purge(&mut self, cx: &mut Context<'_>, count: u64) -> Outcome<()> {
         let mark = cx.meter.mark();
-        for _ in Direction::Forward.window(self.expired(cx)?, 0, count) {
+        for _ in Direction::Forward.window(self.expired_positions(cx)?, 0, count) {
             let oldest = self.0.at(cx, self.stored_len())?;
-            let (_, name) = numbered(cx, &self.0, oldest.entry())?;
+            let (_, name) = parse_numbered_name(cx, &self.0, oldest.entry())?;
             self.remove(cx, &name)?;
             cx.meter.release(mark);
         }
@@ -345,10 +350,12 @@ impl Hash {
 
     /// Returns the last expiry, if all fields have one.
     fn empty_at(&self, cx: &mut Context<'_>) -> Outcome<Option<PlacementTime>> {
-        if self.0.len() == 0 || self.0.counters[EXPIRING] < self.stored_len() {
+        if self.0.len() == 0 || self.0.counters[EXPIRING_COUNTER] < self.stored_len() {
             return Ok(None);
         }
         let last = self.0.at(cx, self.0.len() - 1)?;
-        Ok(Some(PlacementTime(numbered(cx, &self.0, last.entry())?.0)))
+        Ok(Some(PlacementTime(
+            parse_numbered_name(cx, &self.0, last.entry())?.0,
+        )))
     }
 }

@@ -53,7 +53,7 @@ impl List {
             .visit(cx, range, direction, &mut |cx, position, entry| {
                 if entry.value.len == value.len() && self.0.compare(cx, entry.value, value)?.is_eq()
                 {
-                    cx.meter.hold(0)?;
+                    cx.meter.charge_for_command(0)?;
                     positions.push(position);
                 }
                 Ok((positions.len() as u64) < count)

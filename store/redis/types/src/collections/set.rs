@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use tinykv_command::value::CollectionKind;
 
-use super::{HASHED_PREFIX, ORDERED_LEN_MAX, checked_member, hashed_name};
+use super::{HASHED_PREFIX_LEN, ORDERED_LEN_MAX, checked_member, hashed_name};
 use crate::context::Context;
 use crate::failure::Outcome;
 use crate::tree::{Direction, Tree};
@@ -36,15 +36,15 @@ impl Set {
         let mut members = Vec::new();
         self.0
             .visit(cx, range, Direction::Forward, &mut |cx, _, entry| {
-                members.push(self.0.read(cx, entry.name, HASHED_PREFIX)?);
+                members.push(self.0.read(cx, entry.name, HASHED_PREFIX_LEN)?);
                 Ok(true)
             })?;
         Ok(members)
     }
 
-    /// Returns all members, [in Redis's order](order) if it has one.
+    /// Returns all members, [in Redis's order](sort_like_intset) if it has one.
     pub(crate) fn all(&self, cx: &mut Context<'_>) -> Outcome<Vec<Bytes>> {
-        self.range(cx, 0..self.len()).map(order)
+        self.range(cx, 0..self.len()).map(sort_like_intset)
     }
 
     /// Adds a member. Returns whether it is new.
@@ -78,7 +78,7 @@ impl Set {
 }
 
 /// Sorts a few members that are all integers, as Redis's `intset` encoding does.
-pub(crate) fn order(members: Vec<Bytes>) -> Vec<Bytes> {
+pub(crate) fn sort_like_intset(members: Vec<Bytes>) -> Vec<Bytes> {
     let integers = members
         .iter()
         .take(ORDERED_LEN_MAX)

@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use tinykv_command::value::CollectionKind;
 
-use super::{HASHED_PREFIX, checked_member, hashed_name, numbered, numbered_name};
+use super::{HASHED_PREFIX_LEN, checked_member, hashed_name, numbered_name, parse_numbered_name};
 use crate::context::Context;
 use crate::failure::Outcome;
 use crate::tree::{Direction, Entry, Tree};
@@ -22,7 +22,7 @@ const SIGN: u64 = 1 << 63;
 pub(crate) struct SortedSet(pub(crate) Tree);
 
 /// A member with its score.
-pub(crate) type Scored = (Bytes, f64);
+pub(crate) type ScoredMember = (Bytes, f64);
 
 /// The side of equal elements on which a range ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl SortedSet {
         while low < high {
             let middle = low.midpoint(high);
             let found = self.0.at(cx, self.len() + middle)?;
-            let (_, member) = numbered(cx, &self.0, found.entry())?;
+            let (_, member) = parse_numbered_name(cx, &self.0, found.entry())?;
             match member < bound || (side == Side::After && member == bound) {
                 true => low = middle + 1,
                 false => high = middle,
@@ -101,14 +101,14 @@ impl SortedSet {
         cx: &mut Context<'_>,
         ranks: Range<u64>,
         direction: Direction,
-    ) -> Outcome<Vec<Scored>> {
+    ) -> Outcome<Vec<ScoredMember>> {
         let mut members = Vec::new();
         self.0.visit(
             cx,
             self.len() + ranks.start..self.len() + ranks.end,
             direction,
             &mut |cx, _, entry| {
-                let (ordered, member) = numbered(cx, &self.0, entry)?;
+                let (ordered, member) = parse_numbered_name(cx, &self.0, entry)?;
                 let score = from_ordered(ordered);
                 self.0.expect(cx, !score.is_nan())?;
                 members.push((member, score));
@@ -123,12 +123,12 @@ impl SortedSet {
         &self,
         cx: &mut Context<'_>,
         range: Range<u64>,
-    ) -> Outcome<Vec<Scored>> {
+    ) -> Outcome<Vec<ScoredMember>> {
         let mut members = Vec::new();
         self.0
             .visit(cx, range, Direction::Forward, &mut |cx, _, entry| {
                 members.push((
-                    self.0.read(cx, entry.name, HASHED_PREFIX)?,
+                    self.0.read(cx, entry.name, HASHED_PREFIX_LEN)?,
                     self.score_of(cx, entry)?,
                 ));
                 Ok(true)

@@ -25,9 +25,9 @@ use crate::tree::{Direction, Entry, Tree};
 use crate::varint;
 
 /// The counter that holds the number of entries.
-const LENGTH: usize = 0;
+const LENGTH_COUNTER: usize = 0;
 /// The counter that holds the last number of a group or a consumer.
-const NUMBER: usize = 6;
+const LAST_NUMBER_COUNTER: usize = 6;
 
 /// A stream.
 pub(crate) struct Stream(pub(crate) Tree);
@@ -86,12 +86,12 @@ impl Stream {
     /// Opens a stream, or an empty one if the key is missing.
     pub(crate) fn open(cx: &mut Context<'_>, key: &Bytes) -> Outcome<Stream> {
         let tree = cx.tree(key, CollectionKind::Stream)?;
-        tree.expect(cx, tree.counters[LENGTH] <= tree.len())?;
+        tree.expect(cx, tree.counters[LENGTH_COUNTER] <= tree.len())?;
         Ok(Stream(tree))
     }
 
     /// Opens a stream, if the key exists.
-    pub(crate) fn existing(cx: &mut Context<'_>, key: &Bytes) -> Outcome<Option<Stream>> {
+    pub(crate) fn open_existing(cx: &mut Context<'_>, key: &Bytes) -> Outcome<Option<Stream>> {
         let stream = Stream::open(cx, key)?;
         Ok(cx.exists(stream.0.key)?.then_some(stream))
     }
@@ -101,7 +101,7 @@ impl Stream {
     }
 
     pub(crate) fn len(&self) -> u64 {
-        self.0.counters[LENGTH]
+        self.0.counters[LENGTH_COUNTER]
     }
 
     pub(crate) fn history(&self) -> History {
@@ -115,7 +115,7 @@ impl Stream {
 
     pub(crate) fn set_history(&mut self, history: History) {
         let (last, deleted) = (history.last_id, history.deleted_id_max);
-        self.0.counters[LENGTH + 1..NUMBER].copy_from_slice(&[
+        self.0.counters[LENGTH_COUNTER + 1..LAST_NUMBER_COUNTER].copy_from_slice(&[
             last.ms(),
             last.sequence(),
             history.added,
@@ -139,7 +139,7 @@ impl Stream {
     }
 
     /// Returns the id of the first or last entry, or [`Id::MIN`] if there is none.
-    pub(crate) fn edge(&self, cx: &mut Context<'_>, end: Direction) -> Outcome<Id> {
+    pub(crate) fn end_id(&self, cx: &mut Context<'_>, end: Direction) -> Outcome<Id> {
         let Some(position) = end.window(0..self.len(), 0, 1).next() else {
             return Ok(Id::MIN);
         };
@@ -177,12 +177,12 @@ impl Stream {
     pub(crate) fn append(&mut self, cx: &mut Context<'_>, id: Id, fields: &[Bytes]) -> Outcome<()> {
         let mut value = Vec::new();
         for field in fields {
-            cx.meter.hold(field.len())?;
+            cx.meter.charge_for_command(field.len())?;
             varint::put(&mut value, field.len() as u64);
             value.extend_from_slice(field);
         }
         self.0.insert(cx, self.len(), &id.name(&[0]), &value)?;
-        self.0.counters[LENGTH] += 1;
+        self.0.counters[LENGTH_COUNTER] += 1;
         let history = self.history();
         self.set_history(History {
             last_id: id,
@@ -196,7 +196,7 @@ impl Stream {
     pub(crate) fn remove(&mut self, cx: &mut Context<'_>, id: Id) -> Outcome<bool> {
         let existed = self.0.delete(cx, &id.name(&[0]))?;
         if existed {
-            self.0.counters[LENGTH] = self.0.require(cx, self.len().checked_sub(1))?;
+            self.0.counters[LENGTH_COUNTER] = self.0.require(cx, self.len().checked_sub(1))?;
             let history = self.history();
             self.set_history(History {
                 deleted_id_max: history.deleted_id_max.max(id),
@@ -208,7 +208,7 @@ impl Stream {
 
     /// Removes the oldest `count` entries.
     pub(crate) fn trim(&mut self, cx: &mut Context<'_>, count: u64) -> Outcome<()> {
-        self.0.counters[LENGTH] = self.0.require(cx, self.len().checked_sub(count))?;
+        self.0.counters[LENGTH_COUNTER] = self.0.require(cx, self.len().checked_sub(count))?;
         self.0.remove(cx, 0..count)
     }
 
@@ -243,7 +243,7 @@ impl Stream {
         let value = self.0.read(cx, entry.value, 0)?;
         let (mut rest, mut fields) = (&value[..], Vec::new());
         while !rest.is_empty() {
-            cx.meter.hold(0)?;
+            cx.meter.charge_for_command(0)?;
             let field = varint::take(&mut rest).and_then(|len| varint::take_bytes(&mut rest, len));
             fields.push(value.slice_ref(self.0.require(cx, field)?));
         }

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::arguments::{Options, integer, keyword};
-use super::bitmaps::{bit, offset, put_bit};
+use super::arguments::{Options, keyword, parse_integer};
+use super::bitmaps::{bit, parse_offset, put_bit};
 use super::strings;
 use crate::context::Context;
 use crate::failure::{Outcome, ensure, error, syntax_error};
@@ -50,13 +50,13 @@ impl Step {
             }
         };
         let start = match &options.value()?[..] {
-            [b'#', index @ ..] => offset(index, width)?,
-            word => offset(word, 1)?,
+            [b'#', index @ ..] => parse_offset(index, width)?,
+            word => parse_offset(word, 1)?,
         };
         let action = match name {
             "get" => Action::Get,
-            "set" => Action::Put(integer(options.value()?)?),
-            _ => Action::Add(integer(options.value()?)?),
+            "set" => Action::Put(parse_integer(options.value()?)?),
+            _ => Action::Add(parse_integer(options.value()?)?),
         };
         Ok(Step {
             bits: start..start + width,
@@ -67,7 +67,7 @@ impl Step {
     }
 
     /// Returns the values that the integer can have.
-    fn domain(&self) -> Range<i128> {
+    fn value_range(&self) -> Range<i128> {
         let size = 1 << (self.bits.end - self.bits.start);
         if self.is_signed {
             -size / 2..size / 2
@@ -77,7 +77,7 @@ impl Step {
     }
 
     fn wrap(&self, number: i128) -> i64 {
-        let Range { start, end } = self.domain();
+        let Range { start, end } = self.value_range();
         ((number - start).rem_euclid(end - start) + start) as i64
     }
 
@@ -90,7 +90,7 @@ impl Step {
     }
 
     fn apply(&self, bytes: &mut [u8]) -> Reply {
-        let (old, domain) = (self.read(bytes), self.domain());
+        let (old, domain) = (self.read(bytes), self.value_range());
         let exact = match self.action {
             Action::Get => return Reply::Integer(old),
             Action::Put(number) if self.is_signed => i128::from(number),
@@ -116,7 +116,8 @@ impl Step {
 pub(super) fn bitfield(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let (mut options, mut overflow, mut steps) = (Options(&words[2..]), Overflow::Wrap, Vec::new());
     while let Some(name) = options.name() {
-        cx.meter.hold(size_of::<Step>() + size_of::<Reply>())?;
+        cx.meter
+            .charge_for_command(size_of::<Step>() + size_of::<Reply>())?;
         match (&*name, options.0.len()) {
             ("get", 2..) | ("set" | "incrby", 3..) => {
                 steps.push(Step::parse(&name, &mut options, overflow)?)

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::arguments::{at_least, integer, keyword};
-use super::strings::{self, offsets};
+use super::arguments::{integer_at_least, keyword, parse_integer};
+use super::strings::{self, resolve_byte_range};
 use crate::context::Context;
 use crate::failure::{Outcome, SYNTAX, ensure, error, syntax_error};
 use crate::reply::Reply;
@@ -11,8 +11,8 @@ use crate::reply::Reply;
 const BAD_OFFSET: &str = "bit offset is not an integer or out of range";
 
 /// Parses an offset in units of `width` bits, and returns it in bits.
-pub(super) fn offset(word: &[u8], width: u64) -> Outcome<u64> {
-    let offset = at_least(word, 0, BAD_OFFSET)?.saturating_mul(width);
+pub(super) fn parse_offset(word: &[u8], width: u64) -> Outcome<u64> {
+    let offset = integer_at_least(word, 0, BAD_OFFSET)?.saturating_mul(width);
     ensure(offset <= u32::MAX.into(), BAD_OFFSET)?;
     Ok(offset)
 }
@@ -29,14 +29,14 @@ pub(super) fn put_bit(bytes: &mut [u8], offset: u64, new: u8) {
 }
 
 pub(super) fn getbit(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let offset = offset(&words[2], 1)?;
+    let offset = parse_offset(&words[2], 1)?;
     Ok(Reply::Integer(
         bit(&strings::read(cx, &words[1])?, offset).into(),
     ))
 }
 
 pub(super) fn setbit(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let offset = offset(&words[2], 1)?;
+    let offset = parse_offset(&words[2], 1)?;
     let [digit @ (b'0' | b'1')] = words[3][..] else {
         return Err(error("bit is not an integer or out of range"));
     };
@@ -54,13 +54,13 @@ pub(super) fn bitcount(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     };
     let indexes = match words.len() {
         2 => (0, -1),
-        4 | 5 => (integer(&words[2])?, integer(&words[3])?),
+        4 | 5 => (parse_integer(&words[2])?, parse_integer(&words[3])?),
         _ => return Err(syntax_error()),
     };
     if indexes.1 < indexes.0 && indexes.0 < 0 {
         return Ok(Reply::Integer(0));
     }
-    let bytes = masks(cx, &value, indexes, unit(words.get(4))?)?;
+    let bytes = byte_masks(cx, &value, indexes, parse_unit_bits(words.get(4))?)?;
     Ok(Reply::count(
         bytes
             .map(|(at, mask)| u64::from((value[at] & mask).count_ones()))
@@ -69,7 +69,7 @@ pub(super) fn bitcount(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn bitpos(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let wanted @ 0..=1 = integer(&words[2])? else {
+    let wanted @ 0..=1 = parse_integer(&words[2])? else {
         return Err(error("The bit argument must be 1 or 0."));
     };
     let key = cx.key(&words[1])?;
@@ -77,10 +77,14 @@ pub(super) fn bitpos(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
         return Ok(Reply::Integer(-wanted));
     };
     ensure(words.len() <= 6, SYNTAX)?;
-    let index = |at: usize, default| words.get(at).map_or(Ok(default), |word| integer(word));
-    let (first, unit, last) = (index(3, 0)?, unit(words.get(5))?, index(4, -1)?);
+    let index = |at: usize, default| {
+        words
+            .get(at)
+            .map_or(Ok(default), |word| parse_integer(word))
+    };
+    let (first, unit, last) = (index(3, 0)?, parse_unit_bits(words.get(5))?, index(4, -1)?);
     let mut is_empty = true;
-    for (at, mask) in masks(cx, &value, (first, last), unit)? {
+    for (at, mask) in byte_masks(cx, &value, (first, last), unit)? {
         let matching = mask & if wanted == 1 { value[at] } else { !value[at] };
         if matching != 0 {
             return Ok(Reply::count(
@@ -113,7 +117,7 @@ pub(super) fn bitop(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
         inputs.push(strings::read(cx, word)?);
     }
     let len = inputs.iter().map(Bytes::len).max().unwrap_or(0);
-    cx.meter.hold(len)?;
+    cx.meter.charge_for_command(len)?;
     cx.meter.spend(2 * len as u64 * inputs.len() as u64)?;
     let mut result = vec![
         if keyword(&words[1]) == "and" {
@@ -137,7 +141,7 @@ pub(super) fn bitop(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 /// Parses the unit of a range, and returns its bits.
-fn unit(word: Option<&Bytes>) -> Outcome<u64> {
+fn parse_unit_bits(word: Option<&Bytes>) -> Outcome<u64> {
     match word.map(|word| keyword(word)).as_deref() {
         None | Some("byte") => Ok(8),
         Some("bit") => Ok(1),
@@ -146,13 +150,13 @@ fn unit(word: Option<&Bytes>) -> Outcome<u64> {
 }
 
 /// Returns the index of each byte in a range, with a mask of its bits in the range.
-fn masks(
+fn byte_masks(
     cx: &mut Context<'_>,
     value: &[u8],
     indexes: (i64, i64),
     unit: u64,
 ) -> Outcome<impl Iterator<Item = (usize, u8)> + use<>> {
-    let range = offsets(indexes, value.len() as u64 * 8 / unit);
+    let range = resolve_byte_range(indexes, value.len() as u64 * 8 / unit);
     let (start, end) = (range.start * unit, range.end * unit);
     cx.meter.spend((end - start) / 4)?;
     Ok((start / 8..end.div_ceil(8)).map(move |at| {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::arguments::{Options, at_least, float, keyword};
+use super::arguments::{Options, integer_at_least, keyword, parse_float_or};
 use crate::context::Context;
 use crate::failure::{Outcome, SYNTAX, ensure, syntax_error};
 use crate::reply::Reply;
@@ -27,20 +27,22 @@ impl<'a> MultiPop<'a> {
     ) -> Outcome<MultiPop<'a>> {
         let is_blocking = words[0][0].eq_ignore_ascii_case(&b'b');
         let mut options = Options(&words[1 + usize::from(is_blocking)..]);
-        let key_count = at_least(options.value()?, 1, "numkeys should be greater than 0")?;
+        let key_count = integer_at_least(options.value()?, 1, "numkeys should be greater than 0")?;
         let Some(keys) = options.0.split_off(..key_count as usize) else {
             return Err(syntax_error());
         };
-        let (end, mut count) = (end(options.value()?, ends)?, None);
+        let (end, mut count) = (parse_end(options.value()?, ends)?, None);
         while let Some(name) = options.name() {
             ensure(name == "count" && count.is_none(), SYNTAX)?;
-            count = Some(at_least(
+            count = Some(integer_at_least(
                 options.value()?,
                 1,
                 "count should be greater than 0",
             )?);
         }
-        let timeout_ms = is_blocking.then(|| timeout(cx, &words[1])).transpose()?;
+        let timeout_ms = is_blocking
+            .then(|| parse_timeout_ms(cx, &words[1]))
+            .transpose()?;
         Ok(MultiPop {
             keys,
             end,
@@ -51,7 +53,7 @@ impl<'a> MultiPop<'a> {
 }
 
 /// Parses the name of an end of a collection.
-pub(super) fn end(word: &[u8], [first, last]: [&str; 2]) -> Outcome<Direction> {
+pub(super) fn parse_end(word: &[u8], [first, last]: [&str; 2]) -> Outcome<Direction> {
     match keyword(word) {
         name if name == first => Ok(Direction::Forward),
         name if name == last => Ok(Direction::Backward),
@@ -60,8 +62,8 @@ pub(super) fn end(word: &[u8], [first, last]: [&str; 2]) -> Outcome<Direction> {
 }
 
 /// Parses a timeout in seconds, and returns milliseconds.
-pub(super) fn timeout(cx: &Context<'_>, word: &[u8]) -> Outcome<u64> {
-    let seconds = float(word, "timeout is not a float or out of range")?;
+pub(super) fn parse_timeout_ms(cx: &Context<'_>, word: &[u8]) -> Outcome<u64> {
+    let seconds = parse_float_or(word, "timeout is not a float or out of range")?;
     checked_timeout(cx, (seconds * 1000.0).ceil() as i64)
 }
 

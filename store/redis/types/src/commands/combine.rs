@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tinykv_command::value::CollectionKind;
 
-use super::arguments::{Options, at_least, float, integer, keyword, or_all};
+use super::arguments::{
+    Options, integer_at_least, keyword, parse_float_or, parse_integer, zero_as_unlimited,
+};
 use super::{sets, sorted_sets};
 use crate::collections::set;
 use crate::collections::set::Set;
 use crate::collections::sorted_set::to_ordered;
-use crate::collections::sorted_set::{Scored, SortedSet};
+use crate::collections::sorted_set::{ScoredMember, SortedSet};
 use crate::context::Context;
 use crate::failure::{Outcome, SYNTAX, ensure, error, syntax_error};
 use crate::reply::Reply;
@@ -58,7 +60,7 @@ impl Input {
     }
 
     /// Returns a member by its position. All inputs have the same order, which keeps look-ups local.
-    fn at(&self, cx: &mut Context<'_>, position: u64) -> Outcome<Scored> {
+    fn at(&self, cx: &mut Context<'_>, position: u64) -> Outcome<ScoredMember> {
         let range = position..position + 1;
         let found = match self {
             Input::Plain(set) => set.range(cx, range)?.pop().map(|member| (member, 1.0)),
@@ -85,7 +87,7 @@ impl Combination {
     ) -> Outcome<Combination> {
         let mut inputs = Vec::new();
         for word in keys {
-            cx.meter.hold(size_of::<Input>())?;
+            cx.meter.charge_for_command(size_of::<Input>())?;
             let key = cx.key(word)?;
             let input = match kind == CollectionKind::SortedSet && cx.kind(key)? == Some(kind) {
                 true => Input::Sorted(SortedSet::open(cx, word)?),
@@ -101,7 +103,7 @@ impl Combination {
         })
     }
 
-    fn evaluate(mut self, cx: &mut Context<'_>) -> Outcome<Vec<Scored>> {
+    fn evaluate(mut self, cx: &mut Context<'_>) -> Outcome<Vec<ScoredMember>> {
         if self.operation != Operation::Diff {
             // Redis adds scores in this order too, so that sums are rounded alike.
             sort::by(&mut self.inputs, |left, right| {
@@ -114,14 +116,14 @@ impl Combination {
         }
     }
 
-    fn unite(&self, cx: &mut Context<'_>) -> Outcome<Vec<Scored>> {
-        let (mut members, mut indexes) = (Vec::<Scored>::new(), BTreeMap::new());
+    fn unite(&self, cx: &mut Context<'_>) -> Outcome<Vec<ScoredMember>> {
+        let (mut members, mut indexes) = (Vec::<ScoredMember>::new(), BTreeMap::new());
         for (input, weight) in &self.inputs {
             for position in 0..input.len() {
                 let mark = cx.meter.mark();
                 let (member, score) = input.at(cx, position)?;
-                let score = or_zero(score * weight);
-                cx.meter.hold(0)?;
+                let score = nan_to_zero(score * weight);
+                cx.meter.charge_for_command(0)?;
                 let index = *indexes.entry(member.clone()).or_insert(members.len());
                 if let Some((_, total)) = members.get_mut(index) {
                     *total = (self.aggregate)(*total, score);
@@ -135,12 +137,12 @@ impl Combination {
     }
 
     /// Returns the members of the first input that are in all others, or in none for a difference.
-    fn filter(&self, cx: &mut Context<'_>) -> Outcome<Vec<Scored>> {
+    fn filter(&self, cx: &mut Context<'_>) -> Outcome<Vec<ScoredMember>> {
         let ((first, weight), mut members) = (&self.inputs[0], Vec::new());
         'members: for position in 0..first.len() {
             let mark = cx.meter.mark();
             let (member, score) = first.at(cx, position)?;
-            let mut total = or_zero(score * weight);
+            let mut total = nan_to_zero(score * weight);
             for (other, weight) in &self.inputs[1..] {
                 match (other.score(cx, &member)?, self.operation) {
                     (Some(score), Operation::Inter) => {
@@ -171,11 +173,11 @@ pub(super) fn sets(
     let keys = &words[1 + usize::from(output == Output::Store)..];
     let members = Combination::open(cx, keys, operation, CollectionKind::Set)?.evaluate(cx)?;
     if output == Output::Return {
-        return Ok(sets::reply(set::order(
+        return Ok(sets::reply(set::sort_like_intset(
             members.into_iter().map(|(member, _)| member).collect(),
         )));
     }
-    let mut set = Set(cx.replacement(&words[1], CollectionKind::Set)?);
+    let mut set = Set(cx.replace_with_empty_tree(&words[1], CollectionKind::Set)?);
     for (member, _) in &members {
         set.insert(cx, member)?;
     }
@@ -184,7 +186,7 @@ pub(super) fn sets(
 }
 
 pub(super) fn sintercard(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let count = at_least(&words[1], 1, "numkeys should be greater than 0")?;
+    let count = integer_at_least(&words[1], 1, "numkeys should be greater than 0")?;
     let (mut options, mut limit) = (Options(&words[2..]), u64::MAX);
     let keys = options
         .0
@@ -192,7 +194,7 @@ pub(super) fn sintercard(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
         .ok_or_else(|| error("Number of keys can't be greater than number of args"))?;
     while let Some(name) = options.name() {
         ensure(name == "limit", SYNTAX)?;
-        limit = or_all(at_least(options.value()?, 0, NEGATIVE_LIMIT)?);
+        limit = zero_as_unlimited(integer_at_least(options.value()?, 0, NEGATIVE_LIMIT)?);
     }
     let combination = Combination::open(cx, keys, Operation::Inter, CollectionKind::Set)?;
     Ok(Reply::count(
@@ -212,7 +214,7 @@ pub(super) fn sorted(
     output: Output,
 ) -> Outcome {
     let mut options = Options(&words[1 + usize::from(output == Output::Store)..]);
-    let count @ 1.. = integer(options.value()?)? else {
+    let count @ 1.. = parse_integer(options.value()?)? else {
         return Err(error(&format!(
             "at least 1 input key is needed for '{}' command",
             keyword(&words[0])
@@ -231,7 +233,7 @@ pub(super) fn sorted(
         match &*name {
             "weights" if is_weighted && options.0.len() >= keys.len() => {
                 for (_, weight) in &mut combination.inputs {
-                    *weight = float(options.value()?, "weight value is not a float")?;
+                    *weight = parse_float_or(options.value()?, "weight value is not a float")?;
                 }
             }
             "aggregate" if is_weighted => {
@@ -244,7 +246,8 @@ pub(super) fn sorted(
             }
             "withscores" if output == Output::Return => has_scores = true,
             "limit" if output == Output::Count => {
-                combination.limit = or_all(at_least(options.value()?, 0, NEGATIVE_LIMIT)?)
+                combination.limit =
+                    zero_as_unlimited(integer_at_least(options.value()?, 0, NEGATIVE_LIMIT)?)
             }
             _ => return Err(syntax_error()),
         }
@@ -254,7 +257,7 @@ pub(super) fn sorted(
         Output::Count => Ok(Reply::count(members.len() as u64)),
         Output::Store => sorted_sets::store(cx, &words[1], &members),
         Output::Return => {
-            cx.meter.sort(
+            cx.meter.charge_sort(
                 members.len(),
                 members.iter().map(|(member, _)| member.len()).sum(),
             )?;
@@ -268,9 +271,9 @@ pub(super) fn sorted(
 }
 
 fn sum(total: f64, score: f64) -> f64 {
-    or_zero(total + score)
+    nan_to_zero(total + score)
 }
 
-fn or_zero(score: f64) -> f64 {
+fn nan_to_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }

@@ -15,12 +15,12 @@ pub(super) fn record(state: &mut State, name: &'static str, words: &[Bytes]) {
     for index in 0..state.changed_keys().len() {
         let key = state.changed_keys()[index];
         let value = state.value(key);
-        let (events, is_emptied) = match of_value(name, words, value) {
+        let (events, is_emptied) = match value_events(name, words, value) {
             Some(events) => (events, false),
             None => (
                 state
                     .named_events(key)
-                    .unwrap_or_else(|| of_elements(name, words, index)),
+                    .unwrap_or_else(|| element_events(name, words, index)),
                 matches!(value, Value::Missing),
             ),
         };
@@ -32,7 +32,7 @@ pub(super) fn record(state: &mut State, name: &'static str, words: &[Bytes]) {
 }
 
 /// Returns the events of a command that sets or removes a whole value, or `None` for another command.
-fn of_value(name: &'static str, words: &[Bytes], value: &Value) -> Option<&'static str> {
+fn value_events(name: &'static str, words: &[Bytes], value: &Value) -> Option<&'static str> {
     let (is_gone, expires) = (
         matches!(value, Value::Missing),
         value.expires_at().is_some(),
@@ -62,7 +62,7 @@ fn of_value(name: &'static str, words: &[Bytes], value: &Value) -> Option<&'stat
 
 /// Returns the events of a command that changes a part of a value. `index` counts the keys that it
 /// changed before this one.
-fn of_elements(name: &'static str, words: &[Bytes], index: usize) -> &'static str {
+fn element_events(name: &'static str, words: &[Bytes], index: usize) -> &'static str {
     // Only `COUNT` and a number may follow the end from which a command pops.
     let pops_first = |ends: [&str; 2]| {
         let end = words
@@ -86,7 +86,7 @@ fn of_elements(name: &'static str, words: &[Bytes], index: usize) -> &'static st
         "blpop" | "brpop" | "bzpopmin" | "bzpopmax" => &name[1..],
         "lmpop" | "blmpop" if pops_first(["left", "right"]) => "lpop",
         "lmpop" | "blmpop" => "rpop",
-        "lmove" | "blmove" | "rpoplpush" | "brpoplpush" => of_list_move(words, index),
+        "lmove" | "blmove" | "rpoplpush" | "brpoplpush" => list_move_events(words, index),
         "smove" => ["srem", "sadd"][index],
         "zadd" if increments() => "zincr",
         "zincrby" => "zincr",
@@ -105,7 +105,7 @@ fn of_elements(name: &'static str, words: &[Bytes], index: usize) -> &'static st
 }
 
 /// Returns the events of the source, which changes first, or of the destination.
-fn of_list_move(words: &[Bytes], index: usize) -> &'static str {
+fn list_move_events(words: &[Bytes], index: usize) -> &'static str {
     let [from, to] = match &words[3..] {
         [from, to, ..] => [from, to].map(|end| usize::from(keyword(end) == "right")),
         _ => [1, 0],

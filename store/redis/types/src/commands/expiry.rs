@@ -3,35 +3,35 @@
 use bytes::Bytes;
 use tinykv_command::value::PlacementTime;
 
-use super::arguments::{integer, keyword, shown};
+use super::arguments::{excerpt, keyword, parse_integer};
 use crate::context::Context;
 use crate::failure::{Failure, Outcome, ensure, error};
 use crate::reply::Reply;
 
 /// The meaning of a time in a command or a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Timing {
+pub(super) enum TimeFormat {
     Seconds,
     Millis,
     UnixSeconds,
     UnixMillis,
 }
 
-impl Timing {
+impl TimeFormat {
     /// Returns the timing that an option of `SET` names.
-    pub(super) fn named(name: &str) -> Option<Timing> {
+    pub(super) fn from_option(name: &str) -> Option<TimeFormat> {
         match name {
-            "ex" => Some(Timing::Seconds),
-            "px" => Some(Timing::Millis),
-            "exat" => Some(Timing::UnixSeconds),
-            "pxat" => Some(Timing::UnixMillis),
+            "ex" => Some(TimeFormat::Seconds),
+            "px" => Some(TimeFormat::Millis),
+            "exat" => Some(TimeFormat::UnixSeconds),
+            "pxat" => Some(TimeFormat::UnixMillis),
             _ => None,
         }
     }
 
     /// Returns the length of the unit in milliseconds.
     pub(super) fn unit_ms(self) -> i64 {
-        if matches!(self, Timing::Seconds | Timing::UnixSeconds) {
+        if matches!(self, TimeFormat::Seconds | TimeFormat::UnixSeconds) {
             1000
         } else {
             1
@@ -43,7 +43,7 @@ impl Timing {
         // A Unix time needs the clock too, because it may have passed.
         let (ms, now) = (number.checked_mul(self.unit_ms())?, cx.now());
         match self {
-            Timing::Seconds | Timing::Millis => ms
+            TimeFormat::Seconds | TimeFormat::Millis => ms
                 .checked_add_unsigned(now.0)
                 .map(|time| PlacementTime(time.max(0) as u64)),
             _ if ms <= 0 => Some(PlacementTime(0)),
@@ -52,22 +52,27 @@ impl Timing {
     }
 
     /// Parses an argument that must be positive.
-    pub(super) fn positive(
+    pub(super) fn parse_positive(
         self,
         cx: &Context<'_>,
         words: &[Bytes],
         word: &[u8],
     ) -> Outcome<PlacementTime> {
-        let number = integer(word)?;
+        let number = parse_integer(word)?;
         self.resolve(cx, number)
             .filter(|_| number > 0)
             .ok_or_else(|| invalid_time(words))
     }
 
     /// Converts a time to the number in a reply, after adding `rounding_ms`.
-    pub(super) fn report(self, cx: &Context<'_>, time: PlacementTime, rounding_ms: i64) -> i64 {
+    pub(super) fn to_reply_number(
+        self,
+        cx: &Context<'_>,
+        time: PlacementTime,
+        rounding_ms: i64,
+    ) -> i64 {
         let ms = match self {
-            Timing::Seconds | Timing::Millis => {
+            TimeFormat::Seconds | TimeFormat::Millis => {
                 i64::try_from(time.0.saturating_sub(cx.now().0)).unwrap_or(i64::MAX)
             }
             _ => cx.unix_ms(time),
@@ -80,7 +85,11 @@ impl Timing {
 pub(super) const CONDITIONS: [&str; 4] = ["nx", "xx", "gt", "lt"];
 
 /// Returns whether one of the [`CONDITIONS`] holds.
-pub(super) fn holds(condition: &str, old: Option<PlacementTime>, new: PlacementTime) -> bool {
+pub(super) fn condition_holds(
+    condition: &str,
+    old: Option<PlacementTime>,
+    new: PlacementTime,
+) -> bool {
     match condition {
         "nx" => old.is_none(),
         "xx" => old.is_some(),
@@ -96,13 +105,13 @@ pub(super) fn invalid_time(words: &[Bytes]) -> Box<Failure> {
     ))
 }
 
-pub(super) fn expire(cx: &mut Context<'_>, words: &[Bytes], timing: Timing) -> Outcome {
+pub(super) fn expire(cx: &mut Context<'_>, words: &[Bytes], timing: TimeFormat) -> Outcome {
     let mut given = [false; CONDITIONS.len()];
     for word in &words[3..] {
         let index = CONDITIONS
             .iter()
             .position(|name| word.eq_ignore_ascii_case(name.as_bytes()));
-        given[index.ok_or_else(|| error(&format!("Unsupported option {}", shown(word))))?] = true;
+        given[index.ok_or_else(|| error(&format!("Unsupported option {}", excerpt(word))))?] = true;
     }
     let [nx, xx, gt, lt] = given;
     ensure(
@@ -114,7 +123,7 @@ pub(super) fn expire(cx: &mut Context<'_>, words: &[Bytes], timing: Timing) -> O
         "GT and LT options at the same time are not compatible",
     )?;
     let new = timing
-        .resolve(cx, integer(&words[2])?)
+        .resolve(cx, parse_integer(&words[2])?)
         .ok_or_else(|| invalid_time(words))?;
     let key = cx.key(&words[1])?;
     let old = cx.expiry(key)?;
@@ -122,17 +131,17 @@ pub(super) fn expire(cx: &mut Context<'_>, words: &[Bytes], timing: Timing) -> O
         && CONDITIONS
             .iter()
             .zip(given)
-            .all(|(name, is_given)| !is_given || holds(name, old, new));
+            .all(|(name, is_given)| !is_given || condition_holds(name, old, new));
     if applies {
         cx.set_expiry(key, Some(new))?;
     }
     Ok(Reply::flag(applies))
 }
 
-pub(super) fn ttl(cx: &mut Context<'_>, words: &[Bytes], timing: Timing) -> Outcome {
+pub(super) fn ttl(cx: &mut Context<'_>, words: &[Bytes], timing: TimeFormat) -> Outcome {
     let key = cx.key(&words[1])?;
     Ok(Reply::Integer(match cx.expiry(key)? {
-        Some(time) => timing.report(cx, time, timing.unit_ms() / 2),
+        Some(time) => timing.to_reply_number(cx, time, timing.unit_ms() / 2),
         None if cx.exists(key)? => -1,
         None => -2,
     }))

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use tinykv_command::value::PlacementTime;
 
-use super::arguments::{at_least, integer, keyword};
-use super::expiry::{CONDITIONS, Timing, holds, invalid_time};
+use super::arguments::{integer_at_least, keyword, parse_integer};
+use super::expiry::{CONDITIONS, TimeFormat, condition_holds, invalid_time};
 use crate::collections::hash::{Columns, Hash};
 use crate::context::Context;
 use crate::failure::{Outcome, ensure};
@@ -26,9 +26,9 @@ const NO_FIELDS: &str = "Number of fields must be a positive integer";
 type Action<'a> =
     dyn Fn(&mut Context<'_>, &mut Hash, &Bytes, Option<PlacementTime>) -> Outcome<i64> + 'a;
 
-pub(super) fn expire(cx: &mut Context<'_>, words: &[Bytes], timing: Timing) -> Outcome {
+pub(super) fn expire(cx: &mut Context<'_>, words: &[Bytes], timing: TimeFormat) -> Outcome {
     let hash = Hash::open(cx, &words[1])?;
-    let number = integer(&words[2])?;
+    let number = parse_integer(&words[2])?;
     ensure(number >= 0, "invalid expire time, must be >= 0")?;
     let new = timing
         .resolve(cx, number)
@@ -36,12 +36,12 @@ pub(super) fn expire(cx: &mut Context<'_>, words: &[Bytes], timing: Timing) -> O
         .ok_or_else(|| invalid_time(words))?;
     let condition = keyword(&words[3]);
     let has_condition = CONDITIONS.contains(&&*condition);
-    let names = fields(
+    let names = parse_fields(
         &words[3 + usize::from(has_condition)..],
         "Parameter `numFields` should be greater than 0",
     )?;
     for_each(cx, hash, names, &|cx, hash, name, old| {
-        if has_condition && !holds(&condition, old, new) {
+        if has_condition && !condition_holds(&condition, old, new) {
             Ok(UNCHANGED)
         } else if new <= cx.state.now {
             cx.state.name_events(hash.0.key, "hdel");
@@ -52,15 +52,15 @@ pub(super) fn expire(cx: &mut Context<'_>, words: &[Bytes], timing: Timing) -> O
     })
 }
 
-pub(super) fn ttl(cx: &mut Context<'_>, words: &[Bytes], timing: Timing) -> Outcome {
+pub(super) fn ttl(cx: &mut Context<'_>, words: &[Bytes], timing: TimeFormat) -> Outcome {
     let hash = Hash::open(cx, &words[1])?;
     for_each(
         cx,
         hash,
-        fields(&words[2..], NO_FIELDS)?,
+        parse_fields(&words[2..], NO_FIELDS)?,
         &|cx, _, _, time| {
             Ok(time.map_or(PERSISTENT, |time| {
-                timing.report(cx, time, timing.unit_ms() - 1)
+                timing.to_reply_number(cx, time, timing.unit_ms() - 1)
             }))
         },
     )
@@ -71,18 +71,18 @@ pub(super) fn persist(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     for_each(
         cx,
         hash,
-        fields(&words[2..], NO_FIELDS)?,
+        parse_fields(&words[2..], NO_FIELDS)?,
         &|cx, hash, name, old| old.map_or(Ok(PERSISTENT), |_| change(cx, hash, name, None)),
     )
 }
 
 /// Parses `FIELDS count field…`, which has at least two words.
-fn fields<'a>(words: &'a [Bytes], bad_count: &str) -> Outcome<&'a [Bytes]> {
+fn parse_fields<'a>(words: &'a [Bytes], bad_count: &str) -> Outcome<&'a [Bytes]> {
     ensure(
         keyword(&words[0]) == "fields",
         "Mandatory argument FIELDS is missing or not at the right position",
     )?;
-    let count = at_least(&words[1], 1, bad_count)?;
+    let count = integer_at_least(&words[1], 1, bad_count)?;
     ensure(
         count == words.len() as u64 - 2,
         "The `numfields` parameter must match the number of arguments",

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::arguments::{NOT_A_FLOAT, integer, pairs};
+use super::arguments::{NOT_A_FLOAT, pairs, parse_integer};
 use super::strings::{add_decimal, add_integer, is_finite};
 use crate::collections::hash::{Columns, Field, Hash};
 use crate::context::Context;
@@ -90,7 +90,7 @@ pub(super) fn all(cx: &mut Context<'_>, words: &[Bytes], columns: Columns) -> Ou
 }
 
 pub(super) fn hincrby(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let delta = integer(&words[3])?;
+    let delta = parse_integer(&words[3])?;
     let old = field(cx, words, Columns::Values)?;
     let sum = add_integer(
         old.as_ref().map(|old| &old.value[..]),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tinykv_command::value::CollectionKind;
 
-use super::arguments::{Options, database, help, integer, keyword};
+use super::arguments::{Options, help, keyword, parse_database, parse_integer};
 use super::scan::is_compact;
 use crate::collections::set::Set;
 use crate::context::Context;
@@ -11,7 +11,7 @@ use crate::context::session::raw_key;
 use crate::failure::{Outcome, SYNTAX, ensure, error, syntax_error};
 use crate::number;
 use crate::reply::Reply;
-use crate::source::Need;
+use crate::source::ValuePart;
 use crate::state::{Key, Value};
 use crate::tree::Tree;
 
@@ -43,7 +43,9 @@ pub(super) fn exists(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 
 pub(super) fn kind(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let key = cx.key(&words[1])?;
-    Ok(Reply::simple(cx.value(key, Need::Metadata)?.type_name()))
+    Ok(Reply::simple(
+        cx.value(key, ValuePart::Metadata)?.type_name(),
+    ))
 }
 
 pub(super) fn rename(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
@@ -63,7 +65,7 @@ pub(super) fn renamenx(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn move_key(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let target = raw_key(database(&words[2])?, &words[1])?;
+    let target = raw_key(parse_database(&words[2])?, &words[1])?;
     let (from, to) = (cx.key(&words[1])?, cx.raw_key(&target)?);
     ensure(from != to, SAME_KEY)?;
     maybe_move(cx, from, to)
@@ -84,7 +86,7 @@ pub(super) fn copy(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     while let Some(name) = options.name() {
         match &*name {
             "replace" => replaces = true,
-            "db" => target = database(options.value()?)?,
+            "db" => target = parse_database(options.value()?)?,
             _ => return Err(syntax_error()),
         }
     }
@@ -119,7 +121,7 @@ pub(super) fn object(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let key = cx.key(word)?;
     match &*keyword(&words[1]) {
         _ if !cx.exists(key)? => Ok(Reply::Null),
-        "encoding" => Ok(Reply::text(&encoding(cx, key)?)),
+        "encoding" => Ok(Reply::text(encoding(cx, key)?)),
         "refcount" => Ok(Reply::Integer(1)),
         "idletime" => Ok(Reply::Integer(0)),
         _ => Err(error(
@@ -132,7 +134,7 @@ pub(super) fn object(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 /// Estimates the encoding that Redis would use for a value.
 fn encoding(cx: &mut Context<'_>, key: Key) -> Outcome<&'static str> {
     let is_integer = |text: &Bytes| number::parse(text).is_some();
-    let Value::Collection(tree) = cx.value(key, Need::Payload)?.clone() else {
+    let Value::Collection(tree) = cx.value(key, ValuePart::Payload)?.clone() else {
         return Ok(match cx.string(key)?.unwrap_or_default() {
             value if is_integer(&value) => "int",
             value if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
@@ -167,10 +169,13 @@ pub(super) fn memory(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     };
     let mut options = Options(&words[3..]);
     while let Some(name) = options.name() {
-        ensure(name == "samples" && integer(options.value()?)? >= 0, SYNTAX)?;
+        ensure(
+            name == "samples" && parse_integer(options.value()?)? >= 0,
+            SYNTAX,
+        )?;
     }
     let key = cx.key(word)?;
-    let bytes = match cx.value(key, Need::Payload)? {
+    let bytes = match cx.value(key, ValuePart::Payload)? {
         Value::String {
             payload: Some(payload),
             ..

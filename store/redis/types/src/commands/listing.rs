@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::failure::Outcome;
 use crate::reply::Reply;
 use crate::sort;
-use crate::source::Need;
+use crate::source::ValuePart;
 use crate::state::Value;
 use crate::unit::{Search, Stop};
 
@@ -30,12 +30,12 @@ pub(super) fn randomkey(cx: &mut Context<'_>, _: &[Bytes]) -> Outcome {
 
 /// Returns all matching keys in one page, whatever the cursor.
 pub(super) fn scan(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let scan = Scan::parse(scan::cursor(&words[1])?, &words[2..], None)?;
+    let scan = Scan::parse(scan::parse_cursor(&words[1])?, &words[2..], None)?;
     let mut found = Vec::new();
     for word in list(cx, scan.pattern.unwrap_or(EVERY_KEY))? {
         if let Some(wanted) = &scan.type_name {
             let key = cx.key(&word)?;
-            if cx.value(key, Need::Metadata)?.type_name() != wanted {
+            if cx.value(key, ValuePart::Metadata)?.type_name() != wanted {
                 continue;
             }
         }
@@ -56,7 +56,7 @@ fn list(cx: &mut Context<'_>, pattern: Bytes) -> Outcome<Vec<Bytes>> {
     };
     let mut known = Vec::new();
     for (raw_key, value) in cx.state.values() {
-        cx.meter.hold(0)?;
+        cx.meter.charge_for_command(0)?;
         if let Some((database, key)) = Database::of(raw_key)
             && database == search.database
             && !matches!(value, Value::Unread)
@@ -71,11 +71,11 @@ fn list(cx: &mut Context<'_>, pattern: Bytes) -> Outcome<Vec<Bytes>> {
         }
     }
     for key in listed {
-        cx.meter.hold(0)?;
+        cx.meter.charge_for_command(0)?;
         keys.push((key.clone(), true));
     }
     cx.meter
-        .sort(keys.len(), keys.iter().map(|(key, _)| key.len()).sum())?;
+        .charge_sort(keys.len(), keys.iter().map(|(key, _)| key.len()).sum())?;
     // The workspace's entry for a key stays ahead of the listing's.
     sort::by(&mut keys, |left, right| left.0.cmp(&right.0));
     keys.dedup_by(|later, earlier| later.0 == earlier.0);

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::arguments::{
-    Options, at_least, count_of, integer, or_all, ranks, symmetric, wrong_arity,
+    Options, integer_at_least, negatable_integer, parse_integer, pop_count, resolve_index_range,
+    wrong_arity, zero_as_unlimited,
 };
 use super::blocking::{self, MultiPop};
 use crate::collections::list::List;
@@ -35,7 +36,7 @@ pub(super) fn pop(cx: &mut Context<'_>, words: &[Bytes], end: Direction) -> Outc
     if words.len() > 3 {
         return Err(wrong_arity(words));
     }
-    let count = count_of(words)?;
+    let count = pop_count(words)?;
     let values = pop_first(cx, &words[1..2], end, count.unwrap_or(1))?.map(|(_, values)| values);
     Ok(match count {
         Some(_) => values.map_or(Reply::NullArray, Reply::strings),
@@ -46,7 +47,7 @@ pub(super) fn pop(cx: &mut Context<'_>, words: &[Bytes], end: Direction) -> Outc
 pub(super) fn blocking_pop(cx: &mut Context<'_>, words: &[Bytes], end: Direction) -> Outcome {
     let (keys, timeout_ms) = (
         &words[1..words.len() - 1],
-        blocking::timeout(cx, &words[words.len() - 1])?,
+        blocking::parse_timeout_ms(cx, &words[words.len() - 1])?,
     );
     match pop_first(cx, keys, end, 1)? {
         Some((key, mut values)) => Ok(Reply::pair(key, Reply::optional(values.pop()))),
@@ -83,12 +84,16 @@ fn pop_first(
 /// Executes `LMOVE`, `RPOPLPUSH` and their blocking forms, which differ in their numbers of words.
 pub(super) fn move_value(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let (from, to, rest) = match &words[3..] {
-        [from, to, rest @ ..] => (blocking::end(from, ENDS)?, blocking::end(to, ENDS)?, rest),
+        [from, to, rest @ ..] => (
+            blocking::parse_end(from, ENDS)?,
+            blocking::parse_end(to, ENDS)?,
+            rest,
+        ),
         rest => (Direction::Backward, Direction::Forward, rest),
     };
     let timeout_ms = rest
         .first()
-        .map(|word| blocking::timeout(cx, word))
+        .map(|word| blocking::parse_timeout_ms(cx, word))
         .transpose()?;
     let mut list = List::open(cx, &words[1])?;
     let Some(value) = list.pop(cx, from, 1)?.pop() else {
@@ -111,10 +116,14 @@ pub(super) fn llen(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn lrange(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let indexes = (integer(&words[2])?, integer(&words[3])?);
+    let indexes = (parse_integer(&words[2])?, parse_integer(&words[3])?);
     let list = List::open(cx, &words[1])?;
-    list.range(cx, ranks(indexes, list.len()), Direction::Forward)
-        .map(Reply::strings)
+    list.range(
+        cx,
+        resolve_index_range(indexes, list.len()),
+        Direction::Forward,
+    )
+    .map(Reply::strings)
 }
 
 pub(super) fn lindex(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
@@ -122,19 +131,23 @@ pub(super) fn lindex(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let index = if list.len() == 0 {
         0
     } else {
-        integer(&words[2])?
+        parse_integer(&words[2])?
     };
     Ok(Reply::optional(
-        list.range(cx, ranks((index, index), list.len()), Direction::Forward)?
-            .pop(),
+        list.range(
+            cx,
+            resolve_index_range((index, index), list.len()),
+            Direction::Forward,
+        )?
+        .pop(),
     ))
 }
 
 pub(super) fn lset(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let mut list = List::open(cx, &words[1])?;
     ensure(list.len() > 0, "no such key")?;
-    let index = integer(&words[2])?;
-    let position = ranks((index, index), list.len())
+    let index = parse_integer(&words[2])?;
+    let position = resolve_index_range((index, index), list.len())
         .next()
         .ok_or_else(|| error("index out of range"))?;
     list.0.replace(cx, position, &words[3])?;
@@ -143,9 +156,9 @@ pub(super) fn lset(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn ltrim(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let indexes = (integer(&words[2])?, integer(&words[3])?);
+    let indexes = (parse_integer(&words[2])?, parse_integer(&words[3])?);
     let mut list = List::open(cx, &words[1])?;
-    let kept = Some(ranks(indexes, list.len()))
+    let kept = Some(resolve_index_range(indexes, list.len()))
         .filter(|kept| !kept.is_empty())
         .unwrap_or(0..0);
     list.0.remove(cx, kept.end..list.len())?;
@@ -155,7 +168,7 @@ pub(super) fn ltrim(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn linsert(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let is_after = blocking::end(&words[2], ["before", "after"])? == Direction::Backward;
+    let is_after = blocking::parse_end(&words[2], ["before", "after"])? == Direction::Backward;
     let mut list = List::open(cx, &words[1])?;
     let len = list.len();
     let Some(pivot) = list
@@ -170,14 +183,14 @@ pub(super) fn linsert(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn lrem(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let count = integer(&words[2])?;
+    let count = parse_integer(&words[2])?;
     let mut list = List::open(cx, &words[1])?;
     let mut positions = list.search(
         cx,
         &words[3],
         0..list.len(),
         direction(count),
-        or_all(count.unsigned_abs()),
+        zero_as_unlimited(count.unsigned_abs()),
     )?;
     if count >= 0 {
         positions.reverse();
@@ -194,9 +207,17 @@ pub(super) fn lpos(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let mut options = Options(&words[3..]);
     while let Some(name) = options.name() {
         match &*name {
-            "rank" => rank = symmetric(options.value()?)?,
-            "count" => count = Some(at_least(options.value()?, 0, "COUNT can't be negative")?),
-            "maxlen" => examined = at_least(options.value()?, 0, "MAXLEN can't be negative")?,
+            "rank" => rank = negatable_integer(options.value()?)?,
+            "count" => {
+                count = Some(integer_at_least(
+                    options.value()?,
+                    0,
+                    "COUNT can't be negative",
+                )?)
+            }
+            "maxlen" => {
+                examined = integer_at_least(options.value()?, 0, "MAXLEN can't be negative")?
+            }
             _ => return Err(syntax_error()),
         }
         ensure(
@@ -206,14 +227,14 @@ pub(super) fn lpos(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
         )?;
     }
     let list = List::open(cx, &words[1])?;
-    let range = direction(rank).window(0..list.len(), 0, or_all(examined));
+    let range = direction(rank).window(0..list.len(), 0, zero_as_unlimited(examined));
     let skipped = rank.unsigned_abs() - 1;
     let found = list.search(
         cx,
         &words[2],
         range,
         direction(rank),
-        skipped.saturating_add(count.map_or(1, or_all)),
+        skipped.saturating_add(count.map_or(1, zero_as_unlimited)),
     )?;
     let mut found = found.into_iter().skip(skipped as usize).map(Reply::count);
     Ok(match count {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::arguments::{keyword, symmetric};
+use super::arguments::{keyword, negatable_integer};
 use crate::collections::hash::{Columns, Hash};
 use crate::collections::set::Set;
 use crate::collections::sorted_set::SortedSet;
@@ -22,7 +22,10 @@ struct Sample {
 impl Sample {
     /// Parses the arguments, given the option that asks for values or scores.
     fn parse(words: &[Bytes], option: &str) -> Outcome<Sample> {
-        let count = words.get(2).map(|word| symmetric(word)).transpose()?;
+        let count = words
+            .get(2)
+            .map(|word| negatable_integer(word))
+            .transpose()?;
         let has_values = words.len() > 3;
         if has_values {
             ensure(words.len() == 4 && keyword(&words[3]) == option, SYNTAX)?;
@@ -35,7 +38,7 @@ impl Sample {
     }
 
     /// Draws positions below `len`.
-    fn draw(&self, cx: &mut Context<'_>, len: u64) -> Outcome<Vec<u64>> {
+    fn random_positions(&self, cx: &mut Context<'_>, len: u64) -> Outcome<Vec<u64>> {
         let count = self.count.unwrap_or(-1);
         let draws = if count < 0 && len > 0 {
             count.unsigned_abs()
@@ -43,7 +46,7 @@ impl Sample {
             count.unsigned_abs().min(len)
         };
         cx.meter
-            .hold((draws as usize).saturating_mul(3 * size_of::<u64>()))?;
+            .charge_for_command((draws as usize).saturating_mul(3 * size_of::<u64>()))?;
         // A Fisher-Yates shuffle that stores only the displaced positions.
         let (mut positions, mut displaced) = (Vec::new(), BTreeMap::new());
         for drawn in 0..draws {
@@ -71,7 +74,7 @@ pub(super) fn srandmember(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     ensure(words.len() <= 3, SYNTAX)?;
     let sample = Sample::parse(words, "")?;
     let (set, mut elements) = (Set::open(cx, &words[1])?, Vec::new());
-    for position in sample.draw(cx, set.len())? {
+    for position in sample.random_positions(cx, set.len())? {
         elements.push((
             Reply::optional(set.range(cx, position..position + 1)?.pop()),
             Reply::Null,
@@ -83,7 +86,7 @@ pub(super) fn srandmember(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 pub(super) fn zrandmember(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let sample = Sample::parse(words, "withscores")?;
     let (set, mut elements) = (SortedSet::open(cx, &words[1])?, Vec::new());
-    for position in sample.draw(cx, set.len())? {
+    for position in sample.random_positions(cx, set.len())? {
         for (member, score) in set.hashed_range(cx, position..position + 1)? {
             elements.push((Reply::Bulk(member), Reply::Double(score)));
         }
@@ -100,7 +103,7 @@ pub(super) fn hrandfield(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     };
     let (hash, mut elements) = (Hash::open(cx, &words[1])?, Vec::new());
     let len = hash.len(cx)?;
-    let mut positions = sample.draw(cx, len)?;
+    let mut positions = sample.random_positions(cx, len)?;
     hash.skip_expired(cx, &mut positions)?;
     for position in positions {
         for field in hash.range(cx, position..position + 1, columns)? {

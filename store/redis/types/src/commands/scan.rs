@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use tinykv_command::value::CollectionKind;
 
-use super::arguments::{Options, integer, keyword, shown};
+use super::arguments::{Options, excerpt, keyword, parse_integer};
 use crate::collections;
 use crate::collections::hash::{Columns, Hash};
 use crate::collections::set::Set;
@@ -42,7 +42,7 @@ impl Scan {
         let mut options = Options(words);
         while let Some(name) = options.name() {
             match (&*name, kind) {
-                ("count", _) => scan.count = integer(options.value()?)?.max(0) as u64,
+                ("count", _) => scan.count = parse_integer(options.value()?)?.max(0) as u64,
                 ("match", _) => scan.pattern = Some(options.value()?.clone()),
                 ("type", None) => scan.type_name = Some(keyword(options.value()?)),
                 ("novalues", Some(CollectionKind::Hash)) => scan.columns = Columns::Names,
@@ -54,10 +54,10 @@ impl Scan {
     }
 
     /// Parses the options of a scan of a tree. Redis ignores them for a missing key.
-    fn of(tree: &Tree, cursor: u64, words: &[Bytes]) -> Outcome<Scan> {
+    fn for_tree(tree: &Tree, cursor: u64, words: &[Bytes]) -> Outcome<Scan> {
         Scan::parse(
             cursor,
-            if tree.is_void() { &[] } else { &words[3..] },
+            if tree.is_absent() { &[] } else { &words[3..] },
             Some(tree.collection.kind),
         )
     }
@@ -91,8 +91,8 @@ pub(super) fn is_compact(tree: &Tree, len: u64) -> bool {
     len <= LEN_MAX && tree.size() <= BYTES_MAX
 }
 
-pub(super) fn cursor(word: &[u8]) -> Outcome<u64> {
-    let text = shown(word);
+pub(super) fn parse_cursor(word: &[u8]) -> Outcome<u64> {
+    let text = excerpt(word);
     let cursor = match text.strip_prefix('-') {
         _ if text.is_empty() => Ok(0),
         Some(digits) => digits.parse().map(u64::wrapping_neg),
@@ -102,12 +102,12 @@ pub(super) fn cursor(word: &[u8]) -> Outcome<u64> {
 }
 
 pub(super) fn reply(cursor: u64, found: Vec<Bytes>) -> Reply {
-    Reply::pair(Reply::text(&cursor), Reply::strings(found))
+    Reply::pair(Reply::text(cursor), Reply::strings(found))
 }
 
 pub(super) fn hscan(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let (cursor, hash) = (cursor(&words[2])?, Hash::open(cx, &words[1])?);
-    let (mut scan, mut found) = (Scan::of(&hash.0, cursor, words)?, Vec::new());
+    let (cursor, hash) = (parse_cursor(&words[2])?, Hash::open(cx, &words[1])?);
+    let (mut scan, mut found) = (Scan::for_tree(&hash.0, cursor, words)?, Vec::new());
     let fields = match scan.advance(cx, &hash.0, hash.stored_len())? {
         Some(range) => hash.range(cx, range, scan.columns)?,
         None => hash.all(cx, scan.columns)?,
@@ -122,8 +122,8 @@ pub(super) fn hscan(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn sscan(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let (cursor, set) = (cursor(&words[2])?, Set::open(cx, &words[1])?);
-    let (mut scan, mut found) = (Scan::of(&set.0, cursor, words)?, Vec::new());
+    let (cursor, set) = (parse_cursor(&words[2])?, Set::open(cx, &words[1])?);
+    let (mut scan, mut found) = (Scan::for_tree(&set.0, cursor, words)?, Vec::new());
     let members = match scan.advance(cx, &set.0, set.len())? {
         Some(range) => set.range(cx, range)?,
         None => set.all(cx)?,
@@ -137,15 +137,15 @@ pub(super) fn sscan(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn zscan(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let (cursor, set) = (cursor(&words[2])?, SortedSet::open(cx, &words[1])?);
-    let (mut scan, mut found) = (Scan::of(&set.0, cursor, words)?, Vec::new());
+    let (cursor, set) = (parse_cursor(&words[2])?, SortedSet::open(cx, &words[1])?);
+    let (mut scan, mut found) = (Scan::for_tree(&set.0, cursor, words)?, Vec::new());
     let members = match scan.advance(cx, &set.0, set.len())? {
         Some(range) => set.hashed_range(cx, range)?,
         None => set.range(cx, 0..set.len(), Direction::Forward)?,
     };
     for (member, score) in members {
         if scan.matches(cx, &member)? {
-            cx.meter.hold(0)?;
+            cx.meter.charge_for_command(0)?;
             found.extend([member, print_float(score).into()]);
         }
     }

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::arguments::{integer, keyword};
+use super::arguments::{keyword, parse_integer};
 use super::table::{Audience, Command};
 use super::{check_grants, execute, lookup};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome, coded, error};
+use crate::failure::{Failure, Outcome, error, error_with_code};
 use crate::reply::{Protocol, Reply};
 use crate::script::{Host, Invocation, ScriptId};
 use crate::unit::Stop;
@@ -27,9 +27,9 @@ struct ScriptHost<'a, 'b> {
 }
 
 pub(super) fn evalsha(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let unknown = || coded("NOSCRIPT No matching script. Please use EVAL.");
+    let unknown = || error_with_code("NOSCRIPT No matching script. Please use EVAL.");
     let id = ScriptId::parse(&words[1]).ok_or_else(unknown)?;
-    let count = usize::try_from(integer(&words[2])?)
+    let count = usize::try_from(parse_integer(&words[2])?)
         .map_err(|_| error("Number of keys can't be negative"))?;
     let (keys, arguments) = words[3..]
         .split_at_checked(count)
@@ -55,7 +55,7 @@ pub(super) fn evalsha(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 impl ScriptHost<'_, '_> {
     /// Returns Redis's error if the script may not call a command.
     fn admit(&self, words: &[Bytes]) -> Result<(), &'static str> {
-        let spec = &callable(words)?.spec;
+        let spec = &find_callable(words)?.spec;
         if spec.check_arity(words).is_err() {
             let subcommands = super::table::subcommands(spec.name);
             let is_known = subcommands.is_empty()
@@ -84,8 +84,8 @@ impl Host for ScriptHost<'_, '_> {
             return Ok(Reply::Error(text.into()));
         }
         self.cx.session.protocol = protocol;
-        let reply = only_stops(execute(self.cx, words))?;
-        only_stops(self.cx.meter.pass(reply.encoded_len_max()))?;
+        let reply = narrow_to_stop(execute(self.cx, words))?;
+        narrow_to_stop(self.cx.meter.charge_pass(reply.encoded_len_max()))?;
         Ok(match protocol {
             Protocol::Resp2 => reply.into_resp2(),
             Protocol::Resp3 => reply,
@@ -93,7 +93,7 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn spend(&mut self, work: u64) -> Result<(), Stop> {
-        only_stops(self.cx.meter.spend(work))
+        narrow_to_stop(self.cx.meter.spend(work))
     }
 
     fn forbid_writes(&mut self) {
@@ -101,14 +101,14 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn allows(&self, words: &[Bytes]) -> Option<bool> {
-        match callable(words) {
+        match find_callable(words) {
             Ok(command) => Some(check_grants(&self.cx.session, &command.spec, words).is_ok()),
             Err(text) => (text == NOT_ALLOWED).then_some(true),
         }
     }
 }
 
-fn callable(words: &[Bytes]) -> Result<&'static Command, &'static str> {
+fn find_callable(words: &[Bytes]) -> Result<&'static Command, &'static str> {
     let name = words.first().ok_or(UNKNOWN)?;
     match lookup(name) {
         Some(command) if matches!(command.audience, Audience::Clients | Audience::Scripts) => {
@@ -124,7 +124,7 @@ fn callable(words: &[Bytes]) -> Result<&'static Command, &'static str> {
     }
 }
 
-fn only_stops<T>(outcome: Outcome<T>) -> Result<T, Stop> {
+fn narrow_to_stop<T>(outcome: Outcome<T>) -> Result<T, Stop> {
     outcome.map_err(|failure| match *failure {
         Failure::Stop(stop) => stop,
         Failure::Error(text) => unreachable!("errors are replies by now: {text:?}"),

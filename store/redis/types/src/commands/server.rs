@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::arguments::{database, wrong_arity};
+use super::arguments::{parse_database, wrong_arity};
 use crate::context::Context;
 use crate::failure::{Outcome, error};
 use crate::reply::Reply;
@@ -17,7 +17,7 @@ pub(super) fn ping(_: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn select(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    cx.session.database = database(&words[1])?;
+    cx.session.database = parse_database(&words[1])?;
     Ok(Reply::OK)
 }
 
@@ -29,15 +29,15 @@ pub(super) fn unwatch(_: &mut Context<'_>, _: &[Bytes]) -> Outcome {
 pub(super) fn time(cx: &mut Context<'_>, _: &[Bytes]) -> Outcome {
     let ms = cx.now_ms();
     Ok(Reply::pair(
-        Reply::text(&(ms / 1000)),
-        Reply::text(&(ms % 1000 * 1000)),
+        Reply::text(ms / 1000),
+        Reply::text(ms % 1000 * 1000),
     ))
 }
 
 /// Queues a message. It is sent after the commit, so the number of receivers is not known.
 pub(super) fn publish(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     cx.meter
-        .output(size_of::<Message>() + words[1].len() + words[2].len())?;
+        .charge_output(size_of::<Message>() + words[1].len() + words[2].len())?;
     cx.session.messages.push(Message {
         channel: words[1].clone(),
         payload: words[2].clone(),
@@ -55,4 +55,9 @@ pub(super) fn flush(_: &mut Context<'_>, _: &[Bytes]) -> Outcome {
     Err(error(
         "FLUSHDB and FLUSHALL are not allowed from scripts, because they are not atomic",
     ))
+}
+
+/// Refuses a command that only the connection's store executes.
+pub(super) fn refuse(_: &mut Context<'_>, words: &[Bytes]) -> Outcome {
+    Err(super::unknown(&words[0]))
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::arguments::count_of;
+use super::arguments::pop_count;
 use crate::collections::set::Set;
 use crate::context::Context;
 use crate::failure::Outcome;
@@ -64,7 +64,7 @@ pub(super) fn smembers(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn spop(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let count = count_of(words)?;
+    let count = pop_count(words)?;
     let (mut set, mut members) = (Set::open(cx, &words[1])?, Vec::new());
     if count >= Some(set.len()) {
         members = set.all(cx)?;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::arguments::{Options, integer, ranks};
+use super::arguments::{Options, parse_integer, resolve_index_range};
 use super::sorted_sets;
 use crate::collections::sorted_set::{Side, SortedSet};
 use crate::context::Context;
@@ -15,7 +15,7 @@ use crate::tree::Direction;
 
 /// The meaning of a range's ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum By {
+pub(super) enum RangeKind {
     Rank,
     Score,
     Lex,
@@ -31,12 +31,12 @@ enum Bound<'a> {
 
 impl<'a> Bound<'a> {
     /// Parses an end of a range, given the sides on which it includes and excludes its value.
-    fn parse(word: &'a [u8], by: By, [included, excluded]: [Side; 2]) -> Outcome<Bound<'a>> {
+    fn parse(word: &'a [u8], by: RangeKind, [included, excluded]: [Side; 2]) -> Outcome<Bound<'a>> {
         let score =
             |text| parse_lenient_float(text).ok_or_else(|| error("min or max is not a float"));
         Ok(match (by, word) {
-            (By::Score, [b'(', text @ ..]) => Bound::Score(score(text)?, excluded),
-            (By::Score, text) => Bound::Score(score(text)?, included),
+            (RangeKind::Score, [b'(', text @ ..]) => Bound::Score(score(text)?, excluded),
+            (RangeKind::Score, text) => Bound::Score(score(text)?, included),
             (_, b"-") => Bound::Start,
             (_, b"+") => Bound::End,
             (_, [b'(', member @ ..]) => Bound::Member(member, excluded),
@@ -55,12 +55,12 @@ impl<'a> Bound<'a> {
     }
 }
 
-pub(super) fn count(cx: &mut Context<'_>, words: &[Bytes], by: By) -> Outcome {
+pub(super) fn count(cx: &mut Context<'_>, words: &[Bytes], by: RangeKind) -> Outcome {
     let (_, ranks) = select(cx, &words[1..], by, Direction::Forward)?;
     Ok(Reply::count(ranks.end - ranks.start))
 }
 
-pub(super) fn remove(cx: &mut Context<'_>, words: &[Bytes], by: By) -> Outcome {
+pub(super) fn remove(cx: &mut Context<'_>, words: &[Bytes], by: RangeKind) -> Outcome {
     let (mut set, ranks) = select(cx, &words[1..], by, Direction::Forward)?;
     set.remove_range(cx, ranks.clone())?;
     set.save(cx)?;
@@ -71,7 +71,7 @@ pub(super) fn remove(cx: &mut Context<'_>, words: &[Bytes], by: By) -> Outcome {
 pub(super) fn range(
     cx: &mut Context<'_>,
     words: &[Bytes],
-    order: Option<(By, Direction)>,
+    order: Option<(RangeKind, Direction)>,
 ) -> Outcome {
     let stores = words[0].eq_ignore_ascii_case(b"zrangestore");
     let arguments = &words[1 + usize::from(stores)..];
@@ -81,28 +81,31 @@ pub(super) fn range(
         match &*name {
             "withscores" if !stores => layout = Some(cx.session.protocol),
             "limit" if options.0.len() >= 2 => {
-                (skip, count) = (integer(options.value()?)?, integer(options.value()?)?)
+                (skip, count) = (
+                    parse_integer(options.value()?)?,
+                    parse_integer(options.value()?)?,
+                )
             }
             "rev" if direction.is_none() => direction = Some(Direction::Backward),
-            "byscore" if by.is_none() => by = Some(By::Score),
-            "bylex" if by.is_none() => by = Some(By::Lex),
+            "byscore" if by.is_none() => by = Some(RangeKind::Score),
+            "bylex" if by.is_none() => by = Some(RangeKind::Lex),
             _ => return Err(syntax_error()),
         }
     }
     let (by, direction) = (
-        by.unwrap_or(By::Rank),
+        by.unwrap_or(RangeKind::Rank),
         direction.unwrap_or(Direction::Forward),
     );
     ensure(
-        count == -1 || by != By::Rank,
+        count == -1 || by != RangeKind::Rank,
         "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
     )?;
     ensure(
-        layout.is_none() || by != By::Lex,
+        layout.is_none() || by != RangeKind::Lex,
         "syntax error, WITHSCORES not supported in combination with BYLEX",
     )?;
     let (set, mut ranks) = select(cx, arguments, by, direction)?;
-    if by != By::Rank {
+    if by != RangeKind::Rank {
         // A negative offset skips everything, and a negative count keeps everything.
         ranks = direction.window(ranks, skip as u64, count as u64);
     }
@@ -117,14 +120,14 @@ pub(super) fn range(
 fn select(
     cx: &mut Context<'_>,
     arguments: &[Bytes],
-    by: By,
+    by: RangeKind,
     direction: Direction,
 ) -> Outcome<(SortedSet, Range<u64>)> {
     let (key, from, to) = (&arguments[0], &arguments[1], &arguments[2]);
-    if by == By::Rank {
-        let indexes = (integer(from)?, integer(to)?);
+    if by == RangeKind::Rank {
+        let indexes = (parse_integer(from)?, parse_integer(to)?);
         let set = SortedSet::open(cx, key)?;
-        let Range { start, end } = ranks(indexes, set.len());
+        let Range { start, end } = resolve_index_range(indexes, set.len());
         let ranks = direction.window(0..set.len(), start, end - start);
         return Ok((set, ranks));
     }

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use tinykv_command::value::CollectionKind;
 
-use super::arguments::{NOT_A_FLOAT, count_of, float};
+use super::arguments::{NOT_A_FLOAT, parse_float_or, pop_count};
 use super::blocking::{self, MultiPop};
-use crate::collections::sorted_set::{Scored, SortedSet};
+use crate::collections::sorted_set::{ScoredMember, SortedSet};
 use crate::context::Context;
 use crate::failure::{Outcome, ensure, syntax_error};
 use crate::reply::{Protocol, Reply};
@@ -46,7 +46,7 @@ pub(super) fn zadd(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     )?;
     let mut scores = Vec::new();
     for [score, _] in members {
-        scores.push(float(score, NOT_A_FLOAT)?);
+        scores.push(parse_float_or(score, NOT_A_FLOAT)?);
     }
     let (mut set, mut count, mut latest) = (SortedSet::open(cx, &words[1])?, 0, None);
     for ([_, member], mut score) in members.iter().zip(scores) {
@@ -114,7 +114,7 @@ pub(super) fn rank(cx: &mut Context<'_>, words: &[Bytes], direction: Direction) 
 }
 
 pub(super) fn pop(cx: &mut Context<'_>, words: &[Bytes], end: Direction) -> Outcome {
-    let count = count_of(words)?;
+    let count = pop_count(words)?;
     let layout = count.map_or(Protocol::Resp2, |_| cx.session.protocol);
     match pop_first(cx, &words[1..2], end, count.unwrap_or(1))? {
         Some((_, members)) => reply(cx, members, Some(layout)),
@@ -125,7 +125,7 @@ pub(super) fn pop(cx: &mut Context<'_>, words: &[Bytes], end: Direction) -> Outc
 pub(super) fn blocking_pop(cx: &mut Context<'_>, words: &[Bytes], end: Direction) -> Outcome {
     let (keys, timeout_ms) = (
         &words[1..words.len() - 1],
-        blocking::timeout(cx, &words[words.len() - 1])?,
+        blocking::parse_timeout_ms(cx, &words[words.len() - 1])?,
     );
     match pop_first(cx, keys, end, 1)?.and_then(|(key, mut members)| Some((key, members.pop()?))) {
         Some((key, (member, score))) => Ok(Reply::Array(vec![
@@ -151,7 +151,7 @@ fn pop_first(
     keys: &[Bytes],
     end: Direction,
     count: u64,
-) -> Outcome<Option<(Reply, Vec<Scored>)>> {
+) -> Outcome<Option<(Reply, Vec<ScoredMember>)>> {
     for key in keys {
         let mut set = SortedSet::open(cx, key)?;
         if set.len() > 0 {
@@ -166,8 +166,8 @@ fn pop_first(
 }
 
 /// Replaces a key by a sorted set of distinct members, and replies with their number.
-pub(super) fn store(cx: &mut Context<'_>, key: &Bytes, members: &[Scored]) -> Outcome {
-    let mut set = SortedSet(cx.replacement(key, CollectionKind::SortedSet)?);
+pub(super) fn store(cx: &mut Context<'_>, key: &Bytes, members: &[ScoredMember]) -> Outcome {
+    let mut set = SortedSet(cx.replace_with_empty_tree(key, CollectionKind::SortedSet)?);
     for (member, score) in members {
         set.insert(cx, member, *score)?;
     }
@@ -178,7 +178,7 @@ pub(super) fn store(cx: &mut Context<'_>, key: &Bytes, members: &[Scored]) -> Ou
 /// Replies with members alone, or with their scores in the [layout of a protocol](Reply::pairs).
 pub(super) fn reply(
     cx: &mut Context<'_>,
-    members: Vec<Scored>,
+    members: Vec<ScoredMember>,
     layout: Option<Protocol>,
 ) -> Outcome {
     let Some(layout) = layout else {
@@ -191,7 +191,7 @@ pub(super) fn reply(
     };
     let mut pairs = Vec::new();
     for (member, score) in members {
-        cx.meter.hold(0)?;
+        cx.meter.charge_for_command(0)?;
         cx.meter.spend(if score == (score as i64) as f64 {
             0
         } else {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tinykv_command::value::CollectionKind;
 
-use super::arguments::{Options, integer, keyword};
+use super::arguments::{Options, keyword, parse_integer};
 use crate::collections::hash::{Columns, Hash};
 use crate::collections::list::List;
 use crate::collections::set::Set;
@@ -50,8 +50,10 @@ impl<'a> Sort<'a> {
                 "desc" => sort.direction = Direction::Backward,
                 "alpha" => sort.is_alphabetic = true,
                 "limit" if options.0.len() >= 2 => {
-                    sort.skip = integer(options.value()?)?.max(0) as u64;
-                    sort.count = integer(options.value()?)?.try_into().unwrap_or(u64::MAX);
+                    sort.skip = parse_integer(options.value()?)?.max(0) as u64;
+                    sort.count = parse_integer(options.value()?)?
+                        .try_into()
+                        .unwrap_or(u64::MAX);
                 }
                 "store" if keyword(&words[0]) == "sort" => {
                     sort.destination = Some(words.len() - options.0.len());
@@ -116,7 +118,7 @@ impl<'a> Sort<'a> {
             };
             let text = weight.as_deref().unwrap_or_default();
             bytes += text.len().max(element.len());
-            cx.meter.hold(0)?;
+            cx.meter.charge_for_command(0)?;
             cx.meter.spend(text.len() as u64)?;
             let rank = if self.is_alphabetic {
                 (0, weight)
@@ -127,7 +129,7 @@ impl<'a> Sort<'a> {
             };
             rows.push((rank, element));
         }
-        cx.meter.sort(rows.len(), bytes)?;
+        cx.meter.charge_sort(rows.len(), bytes)?;
         sort::by(&mut rows, |(left, _), (right, _)| match self.direction {
             Direction::Forward => left.cmp(right),
             Direction::Backward => right.cmp(left),
@@ -157,7 +159,7 @@ pub(super) fn sort(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
             values.into_iter().map(Reply::optional).collect(),
         ));
     };
-    let mut list = List(cx.replacement(&words[at], CollectionKind::List)?);
+    let mut list = List(cx.replace_with_empty_tree(&words[at], CollectionKind::List)?);
     for value in &values {
         list.push(
             cx,
@@ -171,7 +173,7 @@ pub(super) fn sort(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 
 /// Returns the string or the hash field that a pattern such as `user:*->name` names for an element.
 fn look_up(cx: &mut Context<'_>, pattern: &Bytes, element: &Bytes) -> Outcome<Option<Bytes>> {
-    cx.meter.hold(0)?;
+    cx.meter.charge_for_command(0)?;
     cx.meter.spend((pattern.len() + element.len()) as u64)?;
     let Some(star) = pattern.iter().position(|byte| *byte == b'*') else {
         return Ok((pattern == "#").then(|| element.clone()));

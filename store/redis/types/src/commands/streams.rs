@@ -8,7 +8,7 @@ pub(super) mod read;
 
 use bytes::Bytes;
 
-use super::arguments::{Options, integer, or_all, pairs};
+use super::arguments::{Options, pairs, parse_integer, zero_as_unlimited};
 use crate::collections::stream::{History, Id, Stream, StreamEntry};
 use crate::context::Context;
 use crate::failure::{Outcome, SYNTAX, ensure, error, syntax_error};
@@ -53,15 +53,15 @@ impl Trim {
                     self.is_approximate = options.value()? == "~";
                 }
                 self.threshold = Some(match name {
-                    "maxlen" => Threshold::Length(unsigned(
+                    "maxlen" => Threshold::Length(parse_unsigned(
                         options.value()?,
                         "The MAXLEN argument must be >= 0.",
                     )?),
-                    _ => Threshold::Oldest(ids::strict(options.value()?)?),
+                    _ => Threshold::Oldest(ids::parse_strict(options.value()?)?),
                 });
             }
             "limit" => {
-                self.limit = Some(unsigned(
+                self.limit = Some(parse_unsigned(
                     options.value()?,
                     "The LIMIT argument must be >= 0.",
                 )?)
@@ -90,7 +90,7 @@ impl Trim {
             Some(Threshold::Oldest(id)) => stream.positions(cx, id, id)?.start,
         };
         if self.is_approximate {
-            count = count.min(self.limit.map_or(100 * NODE_ENTRIES, or_all));
+            count = count.min(self.limit.map_or(100 * NODE_ENTRIES, zero_as_unlimited));
             if count < stream.len() {
                 count -= count % NODE_ENTRIES;
             }
@@ -105,9 +105,9 @@ impl NewId {
         Ok(match word.strip_suffix(b"-*") {
             _ if word == b"*" => NewId::Any,
             Some(ms) if !ms.contains(&b'-') => NewId::Within {
-                ms: ids::strict(ms)?.ms(),
+                ms: ids::parse_strict(ms)?.ms(),
             },
-            _ => NewId::Exact(ids::strict(word)?),
+            _ => NewId::Exact(ids::parse_strict(word)?),
         })
     }
 
@@ -156,7 +156,7 @@ pub(super) fn xadd(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
         cx.state.name_events(stream.0.key, "xadd xtrim");
     }
     stream.save(cx)?;
-    Ok(Reply::text(&id))
+    Ok(Reply::text(id))
 }
 
 pub(super) fn xtrim(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
@@ -177,9 +177,9 @@ pub(super) fn xtrim(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 
 pub(super) fn xdel(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let mut removed = 0;
-    if let Some(mut stream) = Stream::existing(cx, &words[1])? {
+    if let Some(mut stream) = Stream::open_existing(cx, &words[1])? {
         for word in &words[2..] {
-            removed += u64::from(stream.remove(cx, ids::strict(word)?)?);
+            removed += u64::from(stream.remove(cx, ids::parse_strict(word)?)?);
         }
         stream.save(cx)?;
     }
@@ -196,13 +196,16 @@ pub(super) fn range(cx: &mut Context<'_>, words: &[Bytes], direction: Direction)
     } else {
         (3, 2)
     };
-    let (first, last) = (ids::first(&words[first])?, ids::last(&words[last])?);
+    let (first, last) = (
+        ids::parse_start(&words[first])?,
+        ids::parse_end(&words[last])?,
+    );
     let (mut options, mut count) = (Options(&words[4..]), u64::MAX);
     while let Some(name) = options.name() {
         ensure(name == "count", SYNTAX)?;
-        count = integer(options.value()?)?.max(0) as u64;
+        count = parse_integer(options.value()?)?.max(0) as u64;
     }
-    match Stream::existing(cx, &words[1])? {
+    match Stream::open_existing(cx, &words[1])? {
         None => Ok(Reply::EMPTY),
         Some(_) if count == 0 => Ok(Reply::NullArray),
         Some(stream) => {
@@ -213,17 +216,17 @@ pub(super) fn range(cx: &mut Context<'_>, words: &[Bytes], direction: Direction)
 }
 
 pub(super) fn xsetid(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let last_id = ids::strict(&words[2])?;
+    let last_id = ids::parse_strict(&words[2])?;
     let (mut options, mut added, mut deleted) = (Options(&words[3..]), None, Id::MIN);
     while let Some(name) = options.name() {
         match &*name {
             "entriesadded" => {
-                added = Some(unsigned(
+                added = Some(parse_unsigned(
                     options.value()?,
                     "entries_added must be positive",
                 )?)
             }
-            "maxdeletedid" => deleted = ids::strict(options.value()?)?,
+            "maxdeletedid" => deleted = ids::parse_strict(options.value()?)?,
             _ => return Err(syntax_error()),
         }
         ensure(
@@ -231,11 +234,11 @@ pub(super) fn xsetid(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
             "The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
         )?;
     }
-    let mut stream = Stream::existing(cx, &words[1])?.ok_or_else(|| error("no such key"))?;
+    let mut stream = Stream::open_existing(cx, &words[1])?.ok_or_else(|| error("no such key"))?;
     let old = stream.history();
 
     ensure(
-        last_id >= stream.edge(cx, Direction::Backward)?,
+        last_id >= stream.end_id(cx, Direction::Backward)?,
         "The ID specified in XSETID is smaller than the target stream top item",
     )?;
     ensure(
@@ -257,14 +260,14 @@ pub(super) fn xsetid(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 /// Parses an integer, and fails with `negative` if it is.
-fn unsigned(word: &[u8], negative: &str) -> Outcome<u64> {
-    u64::try_from(integer(word)?).map_err(|_| error(negative))
+fn parse_unsigned(word: &[u8], negative: &str) -> Outcome<u64> {
+    u64::try_from(parse_integer(word)?).map_err(|_| error(negative))
 }
 
 /// Replies with an entry, which has no fields if it was deleted.
 fn entry_reply(id: Id, fields: Option<Vec<Bytes>>) -> Reply {
     Reply::pair(
-        Reply::text(&id),
+        Reply::text(id),
         fields.map_or(Reply::NullArray, Reply::strings),
     )
 }

@@ -3,12 +3,15 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use tinykv_command::decimal::{self, DecimalError};
 use tinykv_command::value::PlacementTime;
 
-use super::arguments::{NOT_A_FLOAT, NOT_AN_INTEGER, Options, integer, integer_or, pairs, ranks};
-use super::expiry::Timing;
+use super::arguments::{
+    NOT_A_FLOAT, NOT_AN_INTEGER, Options, pairs, parse_integer, parse_integer_or,
+    resolve_index_range,
+};
+use super::expiry::TimeFormat;
 use crate::context::Context;
-use crate::decimal::{self, DecimalError};
 use crate::failure::{Outcome, SYNTAX, ensure, error, syntax_error};
 use crate::reply::Reply;
 use crate::{lcs, number};
@@ -21,7 +24,7 @@ struct SetOptions<'a> {
     returns_old: bool,
     /// `KEEPTTL` or `PERSIST`, which reverse what the command does to the expiry.
     has_expiry_flag: bool,
-    expiry: Option<(Timing, &'a Bytes)>,
+    expiry: Option<(TimeFormat, &'a Bytes)>,
 }
 
 impl<'a> SetOptions<'a> {
@@ -29,7 +32,7 @@ impl<'a> SetOptions<'a> {
     fn parse(words: &'a [Bytes], flags: &[&str]) -> Outcome<SetOptions<'a>> {
         let (mut parsed, mut options) = (SetOptions::default(), Options(words));
         while let Some(name) = options.name() {
-            if let Some(timing) = Timing::named(&name) {
+            if let Some(timing) = TimeFormat::from_option(&name) {
                 ensure(
                     parsed.expiry.is_none_or(|(earlier, _)| earlier == timing),
                     SYNTAX,
@@ -53,7 +56,7 @@ impl<'a> SetOptions<'a> {
 
     fn expires_at(&self, cx: &Context<'_>, words: &[Bytes]) -> Outcome<Option<PlacementTime>> {
         self.expiry
-            .map(|(timing, word)| timing.positive(cx, words, word))
+            .map(|(timing, word)| timing.parse_positive(cx, words, word))
             .transpose()
     }
 }
@@ -93,8 +96,8 @@ pub(super) fn set(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     Ok(old.unwrap_or(Reply::OK))
 }
 
-pub(super) fn setex(cx: &mut Context<'_>, words: &[Bytes], timing: Timing) -> Outcome {
-    let expires_at = timing.positive(cx, words, &words[2])?;
+pub(super) fn setex(cx: &mut Context<'_>, words: &[Bytes], timing: TimeFormat) -> Outcome {
+    let expires_at = timing.parse_positive(cx, words, &words[2])?;
     let key = cx.key(&words[1])?;
     cx.set_string(key, words[3].clone(), Some(expires_at))?;
     Ok(Reply::OK)
@@ -150,21 +153,21 @@ pub(super) fn strlen(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn getrange(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let (first, last) = (integer(&words[2])?, integer(&words[3])?);
+    let (first, last) = (parse_integer(&words[2])?, parse_integer(&words[3])?);
     let value = read(cx, &words[1])?;
     let range = if last < first && first < 0 {
         0..0
     } else {
-        offsets((first, last), value.len() as u64)
+        resolve_byte_range((first, last), value.len() as u64)
     };
     Ok(Reply::Bulk(
         value.slice(range.start as usize..range.end as usize),
     ))
 }
 
-/// Like [`ranks`], but an end before the string means its first position.
-pub(super) fn offsets((first, last): (i64, i64), len: u64) -> Range<u64> {
-    ranks((first, last.max(-(len as i64))), len)
+/// Like [`resolve_index_range`], but an end before the string means its first position.
+pub(super) fn resolve_byte_range((first, last): (i64, i64), len: u64) -> Range<u64> {
+    resolve_index_range((first, last.max(-(len as i64))), len)
 }
 
 pub(super) fn append(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
@@ -173,7 +176,8 @@ pub(super) fn append(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn setrange(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let offset = u64::try_from(integer(&words[2])?).map_err(|_| error("offset is out of range"))?;
+    let offset =
+        u64::try_from(parse_integer(&words[2])?).map_err(|_| error("offset is out of range"))?;
     match words[3].is_empty() {
         true => strlen(cx, words),
         false => overwrite(cx, &words[1], offset, &words[3]),
@@ -190,7 +194,7 @@ fn overwrite(cx: &mut Context<'_>, word: &Bytes, offset: u64, bytes: &[u8]) -> O
 
 /// Executes `INCR` and `INCRBY`, or with a `sign` of -1 `DECR` and `DECRBY`.
 pub(super) fn increment(cx: &mut Context<'_>, words: &[Bytes], sign: i64) -> Outcome {
-    let amount = words.get(2).map_or(Ok(1), |word| integer(word))?;
+    let amount = words.get(2).map_or(Ok(1), |word| parse_integer(word))?;
     let delta = amount
         .checked_mul(sign)
         .ok_or_else(|| error("decrement would overflow"))?;
@@ -203,7 +207,7 @@ pub(super) fn increment(cx: &mut Context<'_>, words: &[Bytes], sign: i64) -> Out
 
 /// Adds to a stored integer. Fails with `malformed` if it is none.
 pub(super) fn add_integer(old: Option<&[u8]>, delta: i64, malformed: &str) -> Outcome<i64> {
-    let sum = integer_or(old.unwrap_or(b"0"), malformed)?.checked_add(delta);
+    let sum = parse_integer_or(old.unwrap_or(b"0"), malformed)?.checked_add(delta);
     sum.ok_or_else(|| error("increment or decrement would overflow"))
 }
 
@@ -249,13 +253,15 @@ pub(super) fn lcs(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
             "The specified keys must contain string values",
         )?;
     }
-    let (mut wanted, mut options) = (lcs::Wanted::default(), Options(&words[3..]));
+    let (mut wanted, mut options) = (lcs::LcsOptions::default(), Options(&words[3..]));
     while let Some(name) = options.name() {
         match &*name {
             "idx" => wanted.matches = true,
             "len" => wanted.length = true,
             "withmatchlen" => wanted.match_lengths = true,
-            "minmatchlen" => wanted.match_length_min = integer(options.value()?)?.max(0) as usize,
+            "minmatchlen" => {
+                wanted.match_length_min = parse_integer(options.value()?)?.max(0) as usize
+            }
             _ => return Err(syntax_error()),
         }
     }
@@ -265,7 +271,7 @@ pub(super) fn lcs(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     )?;
     let (left, right) = (read(cx, &words[1])?, read(cx, &words[2])?);
     if let cells @ ..=lcs::CELLS_MAX = (left.len() + 1).saturating_mul(right.len() + 1) {
-        cx.meter.hold(cells * size_of::<u32>())?;
+        cx.meter.charge_for_command(cells * size_of::<u32>())?;
         cx.meter.spend(2 * cells as u64)?;
     }
     Ok(lcs::answer(&left, &right, wanted))

@@ -20,20 +20,22 @@ pub(crate) struct Command {
     pub(super) run: fn(&mut Context<'_>, &[Bytes]) -> Outcome,
 }
 
-/// The callers that know a command. A unit may contain any command.
+/// The callers for which a unit executes a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Audience {
     /// Clients and their scripts.
     Clients,
     /// Only scripts, because the connection's store answers clients itself.
     Scripts,
+    /// None: the connection's store answers clients, and scripts cannot call the command.
+    Port,
     /// Only TinyKV's own programs.
     Programs,
 }
 
 impl Command {
     pub(super) fn public_spec(&self) -> Option<&Spec> {
-        (self.audience == Audience::Clients).then_some(&self.spec)
+        (self.audience != Audience::Programs).then_some(&self.spec)
     }
 }
 

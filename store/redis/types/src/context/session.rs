@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tinykv_keys::{Database, KEY_BYTES_MAX, LimitError};
 use tinykv_mutants::{Mutant, planted};
 
-use crate::failure::{Failure, Outcome, coded, error};
+use crate::failure::{Failure, Outcome, error, error_with_code};
 use crate::glob;
 use crate::reply::Protocol;
 use crate::script::Interpreter;
@@ -12,7 +12,7 @@ use crate::time::Times;
 use crate::unit::{Blocked, Grants, Message, Search};
 
 /// Maximum number of a key's bytes that an error shows.
-const KEY_BYTES_SHOWN: usize = 64;
+const EXCERPT_BYTES_MAX: usize = 64;
 
 /// The state that the commands of a unit share.
 #[derive(Default)]
@@ -61,7 +61,7 @@ impl Session<'_> {
             true => Ok(()),
             false => Err(denial(
                 grants,
-                &format!("{level} on key {}", shown(raw_key, "``")),
+                &format!("{level} on key {}", key_excerpt(raw_key, "``")),
             )),
         }
     }
@@ -81,8 +81,8 @@ impl Session<'_> {
             return Ok(());
         }
         let (lower, upper) = (
-            shown(&lower, "the first key"),
-            shown(&glob::behind(&lower), "the last"),
+            key_excerpt(&lower, "the first key"),
+            key_excerpt(&glob::prefix_end(&lower), "the last"),
         );
         Err(denial(
             grants,
@@ -114,15 +114,15 @@ pub(crate) fn raw_key(database: Database, word: &Bytes) -> Outcome<Bytes> {
 
 fn denial(grants: &Grants, lacks: &str) -> Box<Failure> {
     let user = &grants.user;
-    coded(&format!(
+    error_with_code(&format!(
         "NOPERM user {user} lacks {lacks}: an administrator can give it with `tinykv-ctl user grant`"
     ))
 }
 
-fn shown(key: &[u8], if_empty: &str) -> String {
+fn key_excerpt(key: &[u8], if_empty: &str) -> String {
     match key.len() {
         0 => if_empty.to_owned(),
-        1..=KEY_BYTES_SHOWN => format!("`{}`", key.escape_ascii()),
-        _ => format!("`{}…`", key[..KEY_BYTES_SHOWN].escape_ascii()),
+        1..=EXCERPT_BYTES_MAX => format!("`{}`", key.escape_ascii()),
+        _ => format!("`{}…`", key[..EXCERPT_BYTES_MAX].escape_ascii()),
     }
 }

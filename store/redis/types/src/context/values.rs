@@ -8,22 +8,25 @@ use tinykv_mutants::{Mutant, planted};
 use super::Context;
 use super::session::Access;
 use crate::failure::{Outcome, ensure, wrong_type};
-use crate::source::Need;
+use crate::source::ValuePart;
 use crate::state::{Key, Value};
 use crate::tree::Tree;
 
 impl Context<'_> {
     pub(crate) fn exists(&mut self, key: Key) -> Outcome<bool> {
-        Ok(!matches!(self.value(key, Need::Metadata)?, Value::Missing))
+        Ok(!matches!(
+            self.value(key, ValuePart::Metadata)?,
+            Value::Missing
+        ))
     }
 
     pub(crate) fn expiry(&mut self, key: Key) -> Outcome<Option<PlacementTime>> {
-        Ok(self.value(key, Need::Metadata)?.expires_at())
+        Ok(self.value(key, ValuePart::Metadata)?.expires_at())
     }
 
     /// Returns the kind of a collection, or `None` for a string or a missing key.
     pub(crate) fn kind(&mut self, key: Key) -> Outcome<Option<CollectionKind>> {
-        Ok(match self.value(key, Need::Metadata)? {
+        Ok(match self.value(key, ValuePart::Metadata)? {
             Value::Collection(tree) => Some(tree.collection.kind),
             _ => None,
         })
@@ -31,7 +34,7 @@ impl Context<'_> {
 
     /// Returns a string, or `None` for a missing key. Fails for a collection.
     pub(crate) fn string(&mut self, key: Key) -> Outcome<Option<Bytes>> {
-        match self.value(key, Need::Payload)? {
+        match self.value(key, ValuePart::Payload)? {
             Value::Collection(_) => Err(wrong_type()),
             _ => self.string_or_none(key),
         }
@@ -39,7 +42,7 @@ impl Context<'_> {
 
     /// Returns a string, or `None` for anything else.
     pub(crate) fn string_or_none(&mut self, key: Key) -> Outcome<Option<Bytes>> {
-        Ok(match self.value(key, Need::Payload)? {
+        Ok(match self.value(key, ValuePart::Payload)? {
             Value::String { payload, .. } => payload.clone(),
             _ => None,
         })
@@ -48,7 +51,7 @@ impl Context<'_> {
     /// Returns a collection, which is empty for a missing key. Fails for another type.
     pub(crate) fn tree(&mut self, word: &Bytes, kind: CollectionKind) -> Outcome<Tree> {
         let key = self.key(word)?;
-        match self.value(key, Need::Metadata)? {
+        match self.value(key, ValuePart::Metadata)? {
             Value::Missing => Ok(Tree::new(self, key, kind)),
             Value::Collection(tree) if tree.collection.kind == kind => Ok(Tree::clone(tree)),
             _ => Err(wrong_type()),
@@ -56,7 +59,11 @@ impl Context<'_> {
     }
 
     /// Deletes a key of any type, and returns an empty collection to save in its place.
-    pub(crate) fn replacement(&mut self, word: &Bytes, kind: CollectionKind) -> Outcome<Tree> {
+    pub(crate) fn replace_with_empty_tree(
+        &mut self,
+        word: &Bytes,
+        kind: CollectionKind,
+    ) -> Outcome<Tree> {
         let key = self.key(word)?;
         self.delete(key)?;
         Ok(Tree::new(self, key, kind))
@@ -67,11 +74,11 @@ impl Context<'_> {
         if !tree.is_changed {
             return Ok(());
         }
-        if tree.is_void() {
+        if tree.is_absent() {
             // Emptying the tree has freed its pages.
             return self.write(tree.key, Value::Missing);
         }
-        tree.check_size(match self.value(tree.key, Need::Metadata)? {
+        tree.check_size(match self.value(tree.key, ValuePart::Metadata)? {
             Value::Collection(old) => old.size(),
             _ => 0,
         })?;
@@ -84,7 +91,7 @@ impl Context<'_> {
 
     /// Deletes a key. Returns whether it existed.
     pub(crate) fn delete(&mut self, key: Key) -> Outcome<bool> {
-        match self.value(key, Need::Metadata)? {
+        match self.value(key, ValuePart::Metadata)? {
             Value::Missing => return Ok(false),
             Value::Collection(tree) => Tree::clone(tree).discard(self)?,
             _ => {}
@@ -130,7 +137,7 @@ impl Context<'_> {
         self.session.check(Access::Write, self.state.raw_key(key))?;
         self.state.maybe_release(key);
         let len = payload.len().max(len as usize);
-        self.meter.hold(if payload.is_unique() {
+        self.meter.charge_for_command(if payload.is_unique() {
             len - payload.len()
         } else {
             len
@@ -157,7 +164,7 @@ impl Context<'_> {
         if self.has_passed(expires_at) {
             return self.delete(key).map(drop);
         }
-        match self.value(key, Need::Payload)?.clone() {
+        match self.value(key, ValuePart::Payload)?.clone() {
             Value::String { payload, .. } => self.write(
                 key,
                 Value::String {
@@ -176,7 +183,7 @@ impl Context<'_> {
     /// Copies a value with its expiry to another key, and replaces the value there.
     pub(crate) fn copy(&mut self, from: Key, to: Key) -> Outcome<()> {
         self.delete(to)?;
-        match self.value(from, Need::Payload)?.clone() {
+        match self.value(from, ValuePart::Payload)?.clone() {
             Value::Collection(tree) => {
                 let copy = tree.copy_to(self, to)?;
                 self.save(copy)
@@ -191,7 +198,7 @@ impl Context<'_> {
 
     fn write(&mut self, key: Key, value: Value) -> Outcome<()> {
         self.session.check(Access::Write, self.state.raw_key(key))?;
-        self.value(key, Need::Metadata)?;
+        self.value(key, ValuePart::Metadata)?;
         self.state.change_value(key, value);
         self.check_written()
     }

@@ -28,7 +28,7 @@ struct Input<'a> {
 impl Chunk {
     /// Encodes the chunk.
     pub fn encode(&self) -> Bytes {
-        let expiry = optional(self.expires_at.map(|it| it.0));
+        let expiry = encode_optional(self.expires_at.map(|it| it.0));
         let mut out = varint::join(
             &[self.kind as u64, expiry, self.offset, self.is_last.into()],
             &[],
@@ -139,7 +139,7 @@ fn put_numbers(out: &mut Vec<u8>, element: &Element) {
     match element {
         Element::Item(_) => put(&[0]),
         Element::Member(_) => put(&[1]),
-        Element::Field { expires_at, .. } => put(&[2, optional(expires_at.map(|it| it.0))]),
+        Element::Field { expires_at, .. } => put(&[2, encode_optional(expires_at.map(|it| it.0))]),
         Element::Scored { score, .. } => put(&[3, score.to_bits().swap_bytes()]),
         Element::Stream {
             last_id: EntryId(last),
@@ -154,7 +154,7 @@ fn put_numbers(out: &mut Vec<u8>, element: &Element) {
             last_id: EntryId(id),
             entries_read,
             ..
-        } => put(&[6, id.ms(), id.sequence(), optional(*entries_read)]),
+        } => put(&[6, id.ms(), id.sequence(), encode_optional(*entries_read)]),
         Element::Consumer { seen_at, .. } => put(&[7, seen_at.0]),
         Element::Pending {
             id,
@@ -165,6 +165,6 @@ fn put_numbers(out: &mut Vec<u8>, element: &Element) {
     }
 }
 
-fn optional(number: Option<u64>) -> u64 {
+fn encode_optional(number: Option<u64>) -> u64 {
     number.map_or(0, |it| it.saturating_add(1))
 }

@@ -12,12 +12,12 @@ use crate::collections::list::List;
 use crate::collections::set::Set;
 use crate::collections::sorted_set::SortedSet;
 use crate::collections::stream::Stream;
-use crate::collections::stream::groups::{Consumer, Group, Pending};
-use crate::collections::{HASHED_PREFIX, ORDERED_LEN_MAX};
+use crate::collections::stream::groups::{Consumer, Group, PendingEntry};
+use crate::collections::{HASHED_PREFIX_LEN, ORDERED_LEN_MAX};
 use crate::context::Context;
 use crate::failure::Outcome;
 use crate::sort;
-use crate::source::{Need, Source, Unavailable};
+use crate::source::{Source, Unavailable, ValuePart};
 use crate::state::State;
 use crate::tree::Direction::Forward;
 use crate::tree::Tree;
@@ -67,7 +67,7 @@ impl Pages<'_> {
 }
 
 impl Source for Pages<'_> {
-    fn value(&mut self, _: &Bytes, _: Need) -> Result<Option<StoredValue>, Unavailable> {
+    fn value(&mut self, _: &Bytes, _: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
         Err(Unavailable)
     }
 
@@ -133,7 +133,7 @@ impl Collector {
             let element = run(cx, position)?;
             self.bytes_left = self.bytes_left.saturating_sub(element.size());
             cx.meter.release(mark);
-            cx.meter.retain(element.size())?;
+            cx.meter.charge_for_unit(element.size())?;
             self.elements.push(element);
         }
         Ok(())
@@ -157,7 +157,7 @@ impl Collector {
             let entry = found.entry();
             let header = hash.header(cx, entry)?;
             Ok(Element::Field {
-                name: hash.0.read(cx, entry.name, HASHED_PREFIX)?,
+                name: hash.0.read(cx, entry.name, HASHED_PREFIX_LEN)?,
                 value: hash
                     .0
                     .read(cx, entry.value, entry.value.len - header.value_len)?,
@@ -167,7 +167,7 @@ impl Collector {
     }
 
     fn add_stream(&mut self, cx: &mut Context<'_>, stream: &Stream) -> Outcome<()> {
-        self.add(cx, 0..1, &|_, _| Ok(counters(stream)))?;
+        self.add(cx, 0..1, &|_, _| Ok(counters_element(stream)))?;
         self.add(cx, 0..stream.len(), &|cx, at| {
             let (id, words) = stream.range(cx, at..at + 1, Forward)?.remove(0);
             Ok(Element::Entry {
@@ -176,14 +176,14 @@ impl Collector {
             })
         })?;
         for of in stream.groups(cx)? {
-            self.add(cx, 0..1, &|_, _| Ok(group(&of)))?;
+            self.add(cx, 0..1, &|_, _| Ok(group_element(&of)))?;
             let consumers = stream.consumers(cx, &of)?;
             self.add(cx, 0..consumers.len() as u64, &|_, at| {
-                Ok(consumer(&of, &consumers[at as usize]))
+                Ok(consumer_element(&of, &consumers[at as usize]))
             })?;
             let positions = stream.all_pending(cx, &of, None)?;
             self.add(cx, positions, &|cx, at| {
-                Ok(pending(&of, stream.pending_at(cx, &of, at)?))
+                Ok(pending_element(&of, stream.pending_at(cx, &of, at)?))
             })?;
         }
         Ok(())
@@ -197,7 +197,7 @@ pub(super) fn stream_len(cx: &mut Context<'_>, stream: &Stream) -> Outcome<u64> 
     Ok(collector.len)
 }
 
-pub(super) fn counters(stream: &Stream) -> Element {
+pub(super) fn counters_element(stream: &Stream) -> Element {
     let history = stream.history();
     Element::Stream {
         last_id: EntryId(history.last_id),
@@ -206,7 +206,7 @@ pub(super) fn counters(stream: &Stream) -> Element {
     }
 }
 
-pub(super) fn group(group: &Group) -> Element {
+pub(super) fn group_element(group: &Group) -> Element {
     Element::Group {
         name: group.name.clone(),
         last_id: EntryId(group.last_id),
@@ -214,7 +214,7 @@ pub(super) fn group(group: &Group) -> Element {
     }
 }
 
-pub(super) fn consumer(group: &Group, consumer: &Consumer) -> Element {
+pub(super) fn consumer_element(group: &Group, consumer: &Consumer) -> Element {
     Element::Consumer {
         group: group.name.clone(),
         name: consumer.name.clone(),
@@ -222,7 +222,7 @@ pub(super) fn consumer(group: &Group, consumer: &Consumer) -> Element {
     }
 }
 
-pub(super) fn pending(group: &Group, pending: Pending) -> Element {
+pub(super) fn pending_element(group: &Group, pending: PendingEntry) -> Element {
     Element::Pending {
         group: group.name.clone(),
         id: EntryId(pending.id),

@@ -15,15 +15,15 @@ use crate::context::Context;
 use crate::failure::{Outcome, ensure, error};
 use crate::tree::Direction;
 
-const CHANGED: &str =
+const CHANGED_ERROR: &str =
     "the collection changed between two of its parts; stop its clients, and start again";
 const NO_OWNER: &str = "a consumer or a pending entry comes before its group or its consumer";
 
 /// The treatment of an existing key, and of an element that a client writes between two chunks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Existing {
-    Replaced,
-    Kept,
+pub(super) enum OnConflict {
+    Replace,
+    Keep,
 }
 
 /// A collection of any type.
@@ -60,24 +60,24 @@ pub(super) fn load(
     cx: &mut Context<'_>,
     word: &Bytes,
     chunk: &Chunk,
-    existing: Existing,
+    existing: OnConflict,
 ) -> Outcome<Answer> {
     let (key, now) = (cx.key(word)?, cx.now());
     match existing {
         _ if chunk.expires_at.is_some_and(|time| time <= now) => return Ok(Answer::Loaded),
-        Existing::Kept if chunk.offset == 0 && cx.exists(key)? => return Ok(Answer::Different),
+        OnConflict::Keep if chunk.offset == 0 && cx.exists(key)? => return Ok(Answer::Different),
         _ if chunk.offset == 0 => drop(cx.delete(key)?),
         _ => {}
     }
     let is_new = !cx.exists(key)?;
-    ensure(is_new || cx.kind(key)? == Some(chunk.kind), CHANGED)?;
+    ensure(is_new || cx.kind(key)? == Some(chunk.kind), CHANGED_ERROR)?;
     let mut target = Target::open(cx, word, chunk.kind)?;
     // The fields of a hash's earlier chunks may have expired.
     if chunk.offset > 0 && chunk.kind != CollectionKind::Hash {
-        ensure(!is_new && target.len(cx)? >= chunk.offset, CHANGED)?;
+        ensure(!is_new && target.len(cx)? >= chunk.offset, CHANGED_ERROR)?;
     }
     for (position, element) in (chunk.offset..chunk.end()).zip(&chunk.elements) {
-        let is_kept = existing == Existing::Kept
+        let is_kept = existing == OnConflict::Keep
             && !is_new
             && chunk.kind != CollectionKind::List
             && target.find(cx, position, element)?.is_some();
@@ -159,7 +159,7 @@ impl Target {
     fn put(&mut self, cx: &mut Context<'_>, position: u64, element: &Element) -> Outcome<()> {
         match (self, element) {
             (Target::List(list), Element::Item(item)) => match item_at(cx, list, position)? {
-                Some(stored) => ensure(stored == item, CHANGED),
+                Some(stored) => ensure(stored == item, CHANGED_ERROR),
                 None => list.insert(cx, position, item),
             },
             (Target::Set(set), Element::Member(member)) => set.insert(cx, member).map(drop),
@@ -191,17 +191,17 @@ fn find_in_stream(
     like: &Element,
 ) -> Outcome<Option<Element>> {
     Ok(match (like, group_of(cx, stream, like)?) {
-        (Element::Stream { .. }, _) => Some(dump::counters(stream)),
+        (Element::Stream { .. }, _) => Some(dump::counters_element(stream)),
         (&Element::Entry { id, .. }, _) => stream
             .get(cx, id.0)?
             .map(|words| Element::Entry { id, words }),
-        (Element::Group { .. }, Some(group)) => Some(dump::group(&group)),
+        (Element::Group { .. }, Some(group)) => Some(dump::group_element(&group)),
         (Element::Consumer { name, .. }, Some(group)) => stream
             .consumer(cx, &group, name)?
-            .map(|it| dump::consumer(&group, &it)),
+            .map(|it| dump::consumer_element(&group, &it)),
         (Element::Pending { id, .. }, Some(group)) => stream
             .pending(cx, &group, id.0)?
-            .map(|it| dump::pending(&group, it)),
+            .map(|it| dump::pending_element(&group, it)),
         _ => None,
     })
 }
@@ -220,8 +220,8 @@ fn put_in_stream(cx: &mut Context<'_>, stream: &mut Stream, element: &Element) -
             added: *entries_added,
             deleted_id_max: max_deleted_id.0,
         }),
-        (Element::Entry { id, .. }, _) if id.0 <= stream.edge(cx, Direction::Backward)? => {
-            ensure(stream.contains(cx, id.0)?, CHANGED)?
+        (Element::Entry { id, .. }, _) if id.0 <= stream.end_id(cx, Direction::Backward)? => {
+            ensure(stream.contains(cx, id.0)?, CHANGED_ERROR)?
         }
         (Element::Entry { id, words }, _) => {
             let history = stream.history();

@@ -8,7 +8,7 @@ use tinykv_command::value::PlacementTime;
 use tinykv_keys::{Database, VALUE_BYTES_MAX};
 
 use super::dump::Collector;
-use super::load::{self, Existing};
+use super::load::{self, OnConflict};
 use super::{CHUNK_ELEMENTS, Chunk, Element};
 use crate::context::Context;
 use crate::failure::{Outcome, error, syntax_error};
@@ -92,7 +92,7 @@ impl Answer {
     ///
     /// # Errors
     /// Returns the message of the command or the unit, if it failed.
-    pub fn of(result: &UnitResult) -> Result<Answer, String> {
+    pub fn from_result(result: &UnitResult) -> Result<Answer, String> {
         let reply = result.replies.first().cloned().unwrap_or_default();
         let message = match (&result.ending, reply.strip_prefix(b"-")) {
             (Ending::Failed(message), _) => message.into(),
@@ -137,9 +137,9 @@ pub(crate) fn dump(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let key = cx.key(&words[1])?;
     let answer = match cx.kind(key)? {
         Some(kind) => {
-            let (tree, times) = (cx.tree(&words[1], kind)?, times(cx, words)?);
-            let mut chunk =
-                Collector::new(number(&words[3])?, usize::MAX, DUMP_BYTES).collect(cx, tree)?;
+            let (tree, times) = (cx.tree(&words[1], kind)?, parse_times(cx, words)?);
+            let mut chunk = Collector::new(parse_number(&words[3])?, usize::MAX, DUMP_BYTES)
+                .collect(cx, tree)?;
             convert_expiries(&mut chunk, &|time| PlacementTime(times.to_unix_ms(time)));
             Answer::Chunk(chunk)
         }
@@ -150,37 +150,38 @@ pub(crate) fn dump(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(crate) fn compare(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let chunk = chunk(cx, words)?;
+    let chunk = parse_chunk(cx, words)?;
     load::compare(cx, &words[1], &chunk).map(Answer::into_reply)
 }
 
 pub(crate) fn add(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let chunk = chunk(cx, words)?;
-    load::load(cx, &words[1], &chunk, Existing::Kept).map(Answer::into_reply)
+    let chunk = parse_chunk(cx, words)?;
+    load::load(cx, &words[1], &chunk, OnConflict::Keep).map(Answer::into_reply)
 }
 
 pub(crate) fn load(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let chunk = chunk(cx, words)?;
-    load::load(cx, &words[1], &chunk, Existing::Replaced).map(Answer::into_reply)
+    let chunk = parse_chunk(cx, words)?;
+    load::load(cx, &words[1], &chunk, OnConflict::Replace).map(Answer::into_reply)
 }
 
-fn chunk(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome<Chunk> {
-    cx.meter.hold(words[3..].iter().map(Bytes::len).sum())?;
+fn parse_chunk(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome<Chunk> {
+    cx.meter
+        .charge_for_command(words[3..].iter().map(Bytes::len).sum())?;
     let mut chunk = Chunk::decode_within(&words[3..].concat().into(), CHUNK_ELEMENTS)
         .ok_or_else(|| error("the chunk is malformed or too long"))?;
-    let times = times(cx, words)?;
+    let times = parse_times(cx, words)?;
     convert_expiries(&mut chunk, &|time| times.to_placement(time.0));
     Ok(chunk)
 }
 
-fn times(cx: &Context<'_>, words: &[Bytes]) -> Outcome<Times> {
-    Ok(match number(&words[2])? {
+fn parse_times(cx: &Context<'_>, words: &[Bytes]) -> Outcome<Times> {
+    Ok(match parse_number(&words[2])? {
         0 => Times::default(),
         wall_ms => Times::new(cx.now(), wall_ms),
     })
 }
 
-fn number(mut word: &[u8]) -> Outcome<u64> {
+fn parse_number(mut word: &[u8]) -> Outcome<u64> {
     varint::take(&mut word).ok_or_else(syntax_error)
 }
 

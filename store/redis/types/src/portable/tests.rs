@@ -27,7 +27,7 @@ fn ask(
     chunk: &Chunk,
 ) -> Result<Answer, String> {
     let unit = request(chunk.encode()).unit(&KEY, None);
-    Answer::of(&memory.run(&unit, &NoScripts, 256).expect("it runs"))
+    Answer::from_result(&memory.run(&unit, &NoScripts, 256).expect("it runs"))
 }
 
 fn chunks(memory: &Memory) -> Vec<Chunk> {

@@ -330,7 +330,7 @@ impl Tree {
             len <= PART_BYTES_MAX,
             "the element would exceed 8 MiB, the most allowed",
         )?;
-        cx.meter.pass(len)?;
+        cx.meter.charge_pass(len)?;
         let page = self.allocate();
         self.write(cx, page, Page::LongPart(Bytes::copy_from_slice(bytes)))?;
         Ok(Part {

@@ -58,7 +58,7 @@ impl Tree {
     /// Returns the number of entries with a lower name, and the entry with this name.
     pub(crate) fn find(&self, cx: &mut Context<'_>, name: &[u8]) -> Outcome<(u64, Option<Handle>)> {
         cx.meter.spend(NODE_WORK)?;
-        cx.meter.pass(name.len())?;
+        cx.meter.charge_pass(name.len())?;
         let (mut node, mut before) = (Arc::clone(&self.root), 0);
         while !node.is_leaf() {
             let (mut low, mut high) = (0, node.len());
@@ -127,7 +127,7 @@ impl Tree {
     /// Returns a part without its first `skip` bytes, and charges it until the command ends.
     pub(crate) fn read(&self, cx: &mut Context<'_>, part: Part<'_>, skip: usize) -> Outcome<Bytes> {
         self.expect(cx, skip <= part.len)?;
-        cx.meter.hold(part.len - skip)?;
+        cx.meter.charge_for_command(part.len - skip)?;
         Ok(match self.long_part(cx, part)? {
             Some(bytes) => bytes.slice(skip..),
             None => Bytes::copy_from_slice(&part.inline[skip..]),

@@ -71,7 +71,7 @@ fn field_expiry_agrees_with_valkey() {
 fn the_templates_name_every_comparable_command() {
     let templates = [COMMANDS, FIELD_EXPIRY].concat().to_lowercase();
     let words: Vec<&str> = templates.split([' ', '\n', '|', ',']).collect();
-    let missing: Vec<&str> = commands::all()
+    let missing: Vec<&str> = commands::of_units()
         .map(|spec| spec.name)
         .filter(|name| !words.contains(name))
         .collect();
@@ -165,7 +165,7 @@ impl Oracle {
                     unit.is_transaction = true;
                 }
                 if generator.below(8) == 0 {
-                    let id = tinykv_lua::id_of(SCRIPTS[generator.below(3) as usize].as_bytes());
+                    let id = tinykv_lua::script_id(SCRIPTS[generator.below(3) as usize].as_bytes());
                     let name = generator.pick("EVALSHA EVALSHA EVALSHA EVALSHA_RO", ' ');
                     words.splice(0..0, [name.into(), id.to_string().into(), "0".into()]);
                 } else if spec.check_arity(words).is_err() {

@@ -18,7 +18,7 @@ use tinykv_lsm::Snapshot;
 use tinykv_machine::raw::read::Unanswered;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_types::call::Call;
-use tinykv_types::source::{Need, Source, Unavailable};
+use tinykv_types::source::{Source, Unavailable, ValuePart};
 
 use crate::units::batch::{Records, Step};
 
@@ -38,7 +38,7 @@ pub(super) struct HeldKey {
     pub(super) serial: Serial,
     pub(super) value: Option<StoredValue>,
     /// The part of a string that `value` has.
-    pub(super) has: Need,
+    pub(super) has: ValuePart,
     /// The fetched pages.
     pub(super) pages: BTreeMap<PageId, Option<Bytes>>,
     /// The number of fetches so far.
@@ -50,7 +50,7 @@ pub(super) struct HeldKey {
 /// The records that an evaluation lacked.
 #[derive(Default)]
 pub(super) struct Misses {
-    pub(super) keys: BTreeMap<Bytes, Need>,
+    pub(super) keys: BTreeMap<Bytes, ValuePart>,
     pub(super) pages: BTreeMap<Bytes, BTreeSet<PageId>>,
 }
 
@@ -90,7 +90,7 @@ impl LockedRecords {
 }
 
 impl Source for LockedRecords {
-    fn value(&mut self, key: &Bytes, need: Need) -> Result<Option<StoredValue>, Unavailable> {
+    fn value(&mut self, key: &Bytes, need: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
         let suffices = |held: &&HeldKey| {
             held.has >= need || held.value.as_ref().is_none_or(|it| it.collection.is_some())
         };

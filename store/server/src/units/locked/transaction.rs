@@ -16,7 +16,7 @@ use tinykv_machine::probe;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::store::RawUnitsRequest;
 use tinykv_types::call::{Fetch, Request, Response};
-use tinykv_types::source::Need;
+use tinykv_types::source::ValuePart;
 
 use super::records::{Held, HeldKey};
 use crate::raw::RawService;
@@ -137,7 +137,7 @@ impl Transaction {
     pub(super) async fn lock(&mut self, keys: &BTreeSet<Bytes>) -> Result<(), Abort> {
         let keys = keys
             .iter()
-            .map(|key| (key.clone(), Need::Metadata))
+            .map(|key| (key.clone(), ValuePart::Metadata))
             .collect();
         self.acquire(keys, Contention::Wait).await?;
         self.early_groups = self.groups.len();
@@ -145,7 +145,10 @@ impl Transaction {
     }
 
     /// Locks further keys without waiting. Returns false if another transaction holds one.
-    pub(super) async fn lock_late(&mut self, keys: BTreeMap<Bytes, Need>) -> Result<bool, Abort> {
+    pub(super) async fn lock_late(
+        &mut self,
+        keys: BTreeMap<Bytes, ValuePart>,
+    ) -> Result<bool, Abort> {
         self.late_rounds += u32::from(!keys.is_empty());
         self.acquire(keys.into_iter().collect(), Contention::Fail)
             .await
@@ -153,7 +156,7 @@ impl Transaction {
 
     async fn acquire(
         &mut self,
-        keys: Vec<(Bytes, Need)>,
+        keys: Vec<(Bytes, ValuePart)>,
         contention: Contention,
     ) -> Result<bool, Abort> {
         let new = keys
@@ -166,9 +169,9 @@ impl Transaction {
             self.check_size()?;
             speculates &= self.bytes < SPECULATIVE_BYTES_MAX / 4;
             let part = fitting(rest, |(key, _)| key.len());
-            let claim = |(key, need): &(Bytes, Need)| Claim {
+            let claim = |(key, need): &(Bytes, ValuePart)| Claim {
                 key: key.clone(),
-                needs_payload: speculates || *need == Need::Payload,
+                needs_payload: speculates || *need == ValuePart::Payload,
             };
             let (owner, claims) = (self.owner(), part.iter().map(claim).collect());
             let command = if waits {
@@ -193,7 +196,11 @@ impl Transaction {
                     rest = &rest[found.len()..];
                     self.groups.push(Vec::new());
                     for ((key, need), (serial, value)) in part.iter().zip(found) {
-                        let has = if speculates { Need::Payload } else { *need };
+                        let has = if speculates {
+                            ValuePart::Payload
+                        } else {
+                            *need
+                        };
                         self.hold(
                             key,
                             HeldKey {

@@ -30,7 +30,7 @@ impl Encoder {
             Kind::Boolean => self.write(frame, if frame.is_true(-1) { b"true" } else { b"false" }),
             Kind::Number => self.number(frame, -1),
             Kind::String => self.string(frame, -1),
-            Kind::Function => Err(refusal(Kind::Function, "type not supported")),
+            Kind::Function => Err(encode_error(Kind::Function, "type not supported")),
             Kind::Table if depth > self.depth_max => Err(too_deep(depth)),
             Kind::Table => match array_length(frame)? {
                 Some(length) => self.array(frame, length, depth + 1),
@@ -69,7 +69,7 @@ impl Encoder {
                 self.number(frame, -2)?;
                 self.write(frame, b"\"")?;
             }
-            kind => return Err(refusal(kind, "table key must be a number or string")),
+            kind => return Err(encode_error(kind, "table key must be a number or string")),
         }
         self.write(frame, b":")
     }
@@ -78,13 +78,13 @@ impl Encoder {
         let number = frame.number(index)?;
         if !number.is_finite() {
             match Setting::EncodeInvalid.get(frame)? {
-                0 => return Err(refusal(Kind::Number, "must not be NaN or Inf")),
+                0 => return Err(encode_error(Kind::Number, "must not be NaN or Inf")),
                 1 if number.is_nan() => return self.write(frame, b"nan"),
                 1 => {}
                 _ => return self.write(frame, b"null"),
             }
         }
-        self.write(frame, &frame.digits(index, self.precision)?)
+        self.write(frame, &frame.format_number(index, self.precision)?)
     }
 
     fn string(&mut self, frame: &Frame<'_>, index: i32) -> Result<()> {
@@ -120,7 +120,7 @@ impl Encoder {
 
 /// Returns the length of the table on top if it is written as an array. An empty table is an object.
 fn array_length(frame: &mut Frame<'_>) -> Result<Option<i32>> {
-    let (count, Some(length @ 1..)) = table::shape(frame)? else {
+    let (count, Some(length @ 1..)) = table::measure_table(frame)? else {
         return Ok(None);
     };
     if length == count {
@@ -134,12 +134,12 @@ fn array_length(frame: &mut Frame<'_>) -> Result<Option<i32>> {
         return Ok(Some(length));
     }
     match Setting::SparseConvert.get(frame)? {
-        0 => Err(refusal(Kind::Table, "excessively sparse array")),
+        0 => Err(encode_error(Kind::Table, "excessively sparse array")),
         _ => Ok(None),
     }
 }
 
-fn refusal(kind: Kind, reason: &str) -> Error {
+fn encode_error(kind: Kind, reason: &str) -> Error {
     Error::new(&format!("Cannot serialise {}: {reason}", kind.name()))
 }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::{Id, NUMBER, Stream};
+use super::{Id, LAST_NUMBER_COUNTER, Stream};
 use crate::context::Context;
 use crate::failure::Outcome;
 use crate::tree::{Direction, Entry};
@@ -39,7 +39,7 @@ pub(crate) struct Consumer {
 
 /// An entry that was delivered and not acknowledged.
 #[derive(Clone, Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingEntry {
     pub(crate) id: Id,
     pub(crate) consumer_name: Bytes,
     pub(crate) consumer_number: u64,
@@ -66,8 +66,8 @@ impl Group {
 
 impl Consumer {
     /// Returns a pending entry of this consumer.
-    pub(crate) fn pending(&self, id: Id, delivered_ms: i64, deliveries: u64) -> Pending {
-        Pending {
+    pub(crate) fn pending(&self, id: Id, delivered_ms: i64, deliveries: u64) -> PendingEntry {
+        PendingEntry {
             id,
             consumer_name: self.name.clone(),
             consumer_number: self.number,
@@ -80,8 +80,8 @@ impl Consumer {
 impl Stream {
     /// Returns the number for a new group or consumer.
     pub(crate) fn new_number(&mut self) -> u64 {
-        self.0.counters[NUMBER] = self.0.counters[NUMBER].wrapping_add(1);
-        self.0.counters[NUMBER]
+        self.0.counters[LAST_NUMBER_COUNTER] = self.0.counters[LAST_NUMBER_COUNTER].wrapping_add(1);
+        self.0.counters[LAST_NUMBER_COUNTER]
     }
 
     pub(crate) fn group(&self, cx: &mut Context<'_>, name: &[u8]) -> Outcome<Option<Group>> {
@@ -230,7 +230,7 @@ impl Stream {
         cx: &mut Context<'_>,
         group: &Group,
         position: u64,
-    ) -> Outcome<Pending> {
+    ) -> Outcome<PendingEntry> {
         let found = self.0.at(cx, position)?;
         let id = self.id_of(cx, found.entry())?;
         if found.entry().name.inline.starts_with(&[PENDING as u8]) {
@@ -245,7 +245,7 @@ impl Stream {
         cx: &mut Context<'_>,
         group: &Group,
         id: Id,
-    ) -> Outcome<Option<Pending>> {
+    ) -> Outcome<Option<PendingEntry>> {
         let (_, found) = self.0.find(cx, &id.name(&group.prefix(PENDING)))?;
         found
             .map(|found| self.pending_of(cx, id, found.entry()))
@@ -257,7 +257,7 @@ impl Stream {
         &mut self,
         cx: &mut Context<'_>,
         group: &Group,
-        pending: &Pending,
+        pending: &PendingEntry,
     ) -> Outcome<()> {
         let (id, owner) = (pending.id, pending.consumer_number);
         let previous = self.pending(cx, group, id)?.map(|old| old.consumer_number);
@@ -313,7 +313,7 @@ impl Stream {
     }
 
     fn with_prefix(&self, cx: &mut Context<'_>, prefix: &[u8]) -> Outcome<Range<u64>> {
-        Ok(self.0.rank(cx, prefix)?..self.0.rank(cx, &glob::behind(prefix))?)
+        Ok(self.0.rank(cx, prefix)?..self.0.rank(cx, &glob::prefix_end(prefix))?)
     }
 
     fn group_of(&self, cx: &mut Context<'_>, entry: Entry<'_>) -> Outcome<Group> {
@@ -345,12 +345,12 @@ impl Stream {
         })
     }
 
-    fn pending_of(&self, cx: &mut Context<'_>, id: Id, entry: Entry<'_>) -> Outcome<Pending> {
+    fn pending_of(&self, cx: &mut Context<'_>, id: Id, entry: Entry<'_>) -> Outcome<PendingEntry> {
         let value = self.0.read(cx, entry.value, 0)?;
         let mut rest = &value[..];
         let [consumer_number, delivered_ms, deliveries] =
             self.0.require(cx, varint::take_array(&mut rest))?;
-        Ok(Pending {
+        Ok(PendingEntry {
             id,
             consumer_name: value.slice_ref(rest),
             consumer_number,

@@ -6,7 +6,7 @@ use super::groups::{self, idle_ms};
 use super::{entry_reply, ids};
 use crate::collections::stream::groups::Group;
 use crate::collections::stream::{Id, Stream};
-use crate::commands::arguments::{Options, at_least, integer_or, shown};
+use crate::commands::arguments::{Options, excerpt, integer_at_least, parse_integer_or};
 use crate::context::Context;
 use crate::failure::{Outcome, ensure, error, syntax_error};
 use crate::reply::Reply;
@@ -35,11 +35,11 @@ impl Claim {
     fn new(words: &[Bytes]) -> Outcome<Claim> {
         let malformed = format!(
             "Invalid min-idle-time argument for {}",
-            shown(&words[0]).to_ascii_uppercase()
+            excerpt(&words[0]).to_ascii_uppercase()
         );
         Ok(Claim {
             consumer: words[3].clone(),
-            idle_ms_min: integer_or(&words[4], &malformed)?,
+            idle_ms_min: parse_integer_or(&words[4], &malformed)?,
             ..Claim::default()
         })
     }
@@ -53,7 +53,7 @@ impl Claim {
     ) -> Outcome<()> {
         if !stream.contains(cx, id)? {
             if stream.acknowledge(cx, group, id)? {
-                self.deleted.push(Reply::text(&id));
+                self.deleted.push(Reply::text(id));
             }
             return Ok(());
         }
@@ -73,7 +73,7 @@ impl Claim {
         let consumer = stream.put_consumer(cx, group, &self.consumer, now_ms)?;
         stream.put_pending(cx, group, &consumer.pending(id, delivered_ms, deliveries))?;
         self.claimed.push(match self.returns_only_ids {
-            true => Reply::text(&id),
+            true => Reply::text(id),
             false => entry_reply(id, stream.get(cx, id)?),
         });
         Ok(())
@@ -85,12 +85,12 @@ pub(crate) fn xclaim(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let mut claim = Claim::new(words)?;
     let wanted: Vec<Id> = words[5..]
         .iter()
-        .map_while(|word| ids::strict(word).ok())
+        .map_while(|word| ids::parse_strict(word).ok())
         .collect();
     let (mut options, mut last_id) = (Options(&words[5 + wanted.len()..]), Id::MIN);
     while let Some((word, name)) = options.0.first().zip(options.name()) {
         let number = |word: &Bytes| {
-            integer_or(
+            parse_integer_or(
                 word,
                 &format!(
                     "Invalid {} option argument for XCLAIM",
@@ -106,11 +106,11 @@ pub(crate) fn xclaim(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
             }
             ("time", 1..) => claim.delivered_ms = Some(number(options.value()?)?),
             ("retrycount", 1..) => claim.deliveries = number(options.value()?)?.try_into().ok(),
-            ("lastid", 1..) => last_id = ids::strict(options.value()?)?,
+            ("lastid", 1..) => last_id = ids::parse_strict(options.value()?)?,
             _ => {
                 return Err(error(&format!(
                     "Unrecognized XCLAIM option '{}'",
-                    shown(word)
+                    excerpt(word)
                 )));
             }
         }
@@ -129,11 +129,11 @@ pub(crate) fn xclaim(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 pub(crate) fn xautoclaim(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     const BAD_COUNT: &str = "COUNT must be > 0";
     const COUNT_MAX: u64 = i64::MAX as u64 / 16;
-    let (mut claim, first) = (Claim::new(words)?, ids::first(&words[5])?);
+    let (mut claim, first) = (Claim::new(words)?, ids::parse_start(&words[5])?);
     let (mut options, mut count) = (Options(&words[6..]), 100);
     while let Some(name) = options.name() {
         match &*name {
-            "count" => count = at_least(options.value()?, 1, BAD_COUNT)?,
+            "count" => count = integer_at_least(options.value()?, 1, BAD_COUNT)?,
             "justid" => claim.returns_only_ids = true,
             _ => return Err(syntax_error()),
         }
@@ -154,7 +154,7 @@ pub(crate) fn xautoclaim(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     }
     stream.save(cx)?;
     Ok(Reply::Array(vec![
-        Reply::text(&next.unwrap_or(Id::MIN)),
+        Reply::text(next.unwrap_or(Id::MIN)),
         Reply::Array(claim.claimed),
         Reply::Array(claim.deleted),
     ]))

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use super::ids;
 use crate::collections::stream::Stream;
 use crate::collections::stream::groups::Group;
-use crate::commands::arguments::{Options, help, integer, keyword, shown};
+use crate::commands::arguments::{Options, excerpt, help, keyword, parse_integer};
 use crate::context::Context;
-use crate::failure::{Failure, Outcome, coded, ensure, error, syntax_error};
+use crate::failure::{Failure, Outcome, ensure, error, error_with_code, syntax_error};
 use crate::reply::Reply;
 
 const HELP: &[&str] = &[
@@ -33,26 +33,26 @@ pub(super) fn open(
     let stream = Stream::open(cx, key)?;
     match stream.group(cx, name)? {
         Some(group) => Ok((stream, group)),
-        None => Err(coded(&format!(
+        None => Err(error_with_code(&format!(
             "NOGROUP No such key '{}' or consumer group '{}'{suffix}",
-            shown(key),
-            shown(name)
+            excerpt(key),
+            excerpt(name)
         ))),
     }
 }
 
 /// Returns the error of a subcommand whose group is missing.
 pub(super) fn no_group(words: &[Bytes]) -> Box<Failure> {
-    coded(&format!(
+    error_with_code(&format!(
         "NOGROUP No such consumer group '{}' for key name '{}'",
-        shown(&words[3]),
-        shown(&words[2])
+        excerpt(&words[3]),
+        excerpt(&words[2])
     ))
 }
 
 /// Returns the error of a subcommand with a wrong option.
 pub(super) fn bad_subcommand(words: &[Bytes]) -> Box<Failure> {
-    let (command, subcommand) = (shown(&words[0]).to_ascii_uppercase(), shown(&words[1]));
+    let (command, subcommand) = (excerpt(&words[0]).to_ascii_uppercase(), excerpt(&words[1]));
     error(&format!(
         "unknown subcommand or wrong number of arguments for '{subcommand}'. Try {command} HELP."
     ))
@@ -72,9 +72,15 @@ pub(crate) fn xgroup(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let newest = stream.history().last_id;
     let reply = match (&*keyword(subcommand), stream.group(cx, name)?, rest) {
         ("create", old, [id, options @ ..]) if options.len() <= 3 => {
-            let last_id = if id == "$" { newest } else { ids::strict(id)? };
+            let last_id = if id == "$" {
+                newest
+            } else {
+                ids::parse_strict(id)?
+            };
             if old.is_some() {
-                return Err(coded("BUSYGROUP Consumer Group name already exists"));
+                return Err(error_with_code(
+                    "BUSYGROUP Consumer Group name already exists",
+                ));
             }
             let (name, number) = (name.clone(), stream.new_number());
             stream.put_group(
@@ -92,7 +98,7 @@ pub(crate) fn xgroup(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
             let last_id = if id == "$" {
                 newest
             } else {
-                ids::bound(id, 0)?
+                ids::parse_bound(id, 0)?
             };
             stream.put_group(
                 cx,
@@ -133,7 +139,9 @@ fn group_options(words: &[Bytes]) -> Outcome<(bool, Option<u64>)> {
     while let Some(name) = options.name() {
         match &*name {
             "mkstream" if keyword(&words[1]) == "create" => creates_stream = true,
-            "entriesread" if !options.0.is_empty() => entries_read = integer(options.value()?)?,
+            "entriesread" if !options.0.is_empty() => {
+                entries_read = parse_integer(options.value()?)?
+            }
             _ => return Err(bad_subcommand(words)),
         }
         ensure(
@@ -148,7 +156,7 @@ pub(crate) fn xack(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let (mut stream, mut count) = (Stream::open(cx, &words[1])?, 0);
     if let Some(group) = stream.group(cx, &words[2])? {
         for word in &words[3..] {
-            count += u64::from(stream.acknowledge(cx, &group, ids::strict(word)?)?);
+            count += u64::from(stream.acknowledge(cx, &group, ids::parse_strict(word)?)?);
         }
     }
     stream.save(cx)?;
@@ -158,14 +166,17 @@ pub(crate) fn xack(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 pub(crate) fn xpending(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let (idle_ms_min, rest) = match words.len() {
         3 => return pending_summary(cx, words),
-        6..=9 if keyword(&words[3]) == "idle" => (integer(&words[4])?, &words[5..]),
+        6..=9 if keyword(&words[3]) == "idle" => (parse_integer(&words[4])?, &words[5..]),
         6..=9 => (0, &words[3..]),
         _ => return Err(syntax_error()),
     };
     let [first, last, count, rest @ ..] = rest else {
         return Err(syntax_error());
     };
-    let (count, ids) = (integer(count)?, (ids::first(first)?, ids::last(last)?));
+    let (count, ids) = (
+        parse_integer(count)?,
+        (ids::parse_start(first)?, ids::parse_end(last)?),
+    );
     let (stream, group) = open(cx, &words[1], &words[2], "")?;
     let consumer = match rest
         .first()
@@ -189,9 +200,9 @@ pub(crate) fn xpending(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
             cx.meter.release(mark);
             continue;
         }
-        cx.meter.hold(4 * size_of::<Reply>())?;
+        cx.meter.charge_for_command(4 * size_of::<Reply>())?;
         rows.push(Reply::Array(vec![
-            Reply::text(&pending.id),
+            Reply::text(pending.id),
             Reply::Bulk(pending.consumer_name),
             Reply::Integer(idle_ms),
             Reply::count(pending.deliveries),
@@ -219,7 +230,7 @@ fn pending_summary(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let mut owners = Vec::new();
     for consumer in stream.consumers(cx, &group)? {
         if let count @ 1.. = stream.all_pending(cx, &group, Some(&consumer))?.count() {
-            owners.push(Reply::pair(Reply::Bulk(consumer.name), Reply::text(&count)));
+            owners.push(Reply::pair(Reply::Bulk(consumer.name), Reply::text(count)));
         }
     }
     let (first, last) = (
@@ -228,8 +239,8 @@ fn pending_summary(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     );
     Ok(Reply::Array(vec![
         Reply::count(all.end - all.start),
-        Reply::text(&first),
-        Reply::text(&last),
+        Reply::text(first),
+        Reply::text(last),
         Reply::Array(owners),
     ]))
 }

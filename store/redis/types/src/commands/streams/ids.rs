@@ -7,12 +7,12 @@ use crate::failure::{Outcome, error};
 const TEXT_BYTES_MAX: usize = 127;
 
 /// Parses `ms` or `ms-sequence`.
-pub(super) fn strict(word: &[u8]) -> Outcome<Id> {
+pub(super) fn parse_strict(word: &[u8]) -> Outcome<Id> {
     parse(word, 0)
 }
 
-/// Like [`strict`], but accepts `-` and `+`, and has a default for the sequence number.
-pub(super) fn bound(word: &[u8], sequence: u64) -> Outcome<Id> {
+/// Like [`parse_strict`], but accepts `-` and `+`, and has a default for the sequence number.
+pub(super) fn parse_bound(word: &[u8], sequence: u64) -> Outcome<Id> {
     match word {
         b"-" => Ok(Id::MIN),
         b"+" => Ok(Id::MAX),
@@ -21,24 +21,24 @@ pub(super) fn bound(word: &[u8], sequence: u64) -> Outcome<Id> {
 }
 
 /// Parses the start of a range, and returns the first id in it.
-pub(super) fn first(word: &[u8]) -> Outcome<Id> {
+pub(super) fn parse_start(word: &[u8]) -> Outcome<Id> {
     match word {
-        [b'(', rest @ ..] => strict(rest)?
+        [b'(', rest @ ..] => parse_strict(rest)?
             .next()
             .ok_or_else(|| error("invalid start ID for the interval")),
-        _ => bound(word, 0),
+        _ => parse_bound(word, 0),
     }
 }
 
 /// Parses the end of a range, and returns the last id in it.
-pub(super) fn last(word: &[u8]) -> Outcome<Id> {
+pub(super) fn parse_end(word: &[u8]) -> Outcome<Id> {
     match word {
         [b'(', rest @ ..] => parse(rest, u64::MAX)?
             .0
             .checked_sub(1)
             .map(Id)
             .ok_or_else(|| error("invalid end ID for the interval")),
-        _ => bound(word, u64::MAX),
+        _ => parse_bound(word, u64::MAX),
     }
 }
 

@@ -6,7 +6,7 @@ use super::groups::{bad_subcommand, idle_ms, no_group};
 use super::{NODE_ENTRIES, entries_reply, entry_reply};
 use crate::collections::stream::groups::{Consumer, Group};
 use crate::collections::stream::{History, Id, Stream};
-use crate::commands::arguments::{help, integer, keyword, or_all};
+use crate::commands::arguments::{help, keyword, parse_integer, zero_as_unlimited};
 use crate::context::Context;
 use crate::failure::{Outcome, error};
 use crate::reply::Reply;
@@ -32,10 +32,10 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn of(cx: &mut Context<'_>, stream: &Stream) -> Outcome<Progress> {
+    pub(super) fn from_stream(cx: &mut Context<'_>, stream: &Stream) -> Outcome<Progress> {
         Ok(Progress {
             history: stream.history(),
-            first_id: stream.edge(cx, Direction::Forward)?,
+            first_id: stream.end_id(cx, Direction::Forward)?,
             len: stream.len(),
         })
     }
@@ -83,7 +83,7 @@ impl Progress {
     /// Returns the fields that describe a group's place in the stream.
     fn fields(&self, group: &Group) -> [(&'static str, Reply); 3] {
         [
-            ("last-delivered-id", Reply::text(&group.last_id)),
+            ("last-delivered-id", Reply::text(group.last_id)),
             (
                 "entries-read",
                 group.entries_read.map_or(Reply::Null, Reply::count),
@@ -97,7 +97,7 @@ pub(crate) fn xinfo(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let Some(key) = words.get(2) else {
         return Ok(help(words, HELP));
     };
-    let stream = &Stream::existing(cx, key)?.ok_or_else(|| error("no such key"))?;
+    let stream = &Stream::open_existing(cx, key)?.ok_or_else(|| error("no such key"))?;
     match (&*keyword(&words[1]), &words[3..]) {
         ("consumers", [name]) => {
             let group = stream.group(cx, name)?.ok_or_else(|| no_group(words))?;
@@ -105,9 +105,9 @@ pub(crate) fn xinfo(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
         }
         ("groups", _) => groups(cx, stream),
         (_, []) => summary(cx, stream),
-        (_, [option]) if keyword(option) == "full" => full(cx, stream, -1),
+        (_, [option]) if keyword(option) == "full" => full_info(cx, stream, -1),
         (_, [option, name, count]) if keyword(option) == "full" && keyword(name) == "count" => {
-            full(cx, stream, integer(count)?)
+            full_info(cx, stream, parse_integer(count)?)
         }
         _ => Err(bad_subcommand(words)),
     }
@@ -127,7 +127,7 @@ fn consumers(cx: &mut Context<'_>, stream: &Stream, group: &Group) -> Outcome {
 }
 
 fn groups(cx: &mut Context<'_>, stream: &Stream) -> Outcome {
-    let (progress, mut rows) = (Progress::of(cx, stream)?, Vec::new());
+    let (progress, mut rows) = (Progress::from_stream(cx, stream)?, Vec::new());
     for group in stream.groups(cx)? {
         let consumers = Reply::count(stream.consumers(cx, &group)?.len() as u64);
         let pending = pending_count(cx, stream, &group, None)?;
@@ -149,18 +149,18 @@ fn header(progress: &Progress) -> Vec<(&'static str, Reply)> {
         ("length", Reply::count(progress.len)),
         ("radix-tree-keys", Reply::count(nodes)),
         ("radix-tree-nodes", Reply::count(nodes + 1)),
-        ("last-generated-id", Reply::text(&progress.history.last_id)),
+        ("last-generated-id", Reply::text(progress.history.last_id)),
         (
             "max-deleted-entry-id",
-            Reply::text(&progress.history.deleted_id_max),
+            Reply::text(progress.history.deleted_id_max),
         ),
         ("entries-added", Reply::count(progress.history.added)),
-        ("recorded-first-entry-id", Reply::text(&progress.first_id)),
+        ("recorded-first-entry-id", Reply::text(progress.first_id)),
     ]
 }
 
 fn summary(cx: &mut Context<'_>, stream: &Stream) -> Outcome {
-    let mut fields = header(&Progress::of(cx, stream)?);
+    let mut fields = header(&Progress::from_stream(cx, stream)?);
     fields.push(("groups", Reply::count(stream.groups(cx)?.len() as u64)));
     for (name, end) in [
         ("first-entry", Direction::Forward),
@@ -178,9 +178,9 @@ fn summary(cx: &mut Context<'_>, stream: &Stream) -> Outcome {
 }
 
 /// Describes everything, with at most `count` entries in each list. A negative count means 10.
-fn full(cx: &mut Context<'_>, stream: &Stream, count: i64) -> Outcome {
-    let count = or_all(count.try_into().unwrap_or(10));
-    let (progress, mut groups) = (Progress::of(cx, stream)?, Vec::new());
+fn full_info(cx: &mut Context<'_>, stream: &Stream, count: i64) -> Outcome {
+    let count = zero_as_unlimited(count.try_into().unwrap_or(10));
+    let (progress, mut groups) = (Progress::from_stream(cx, stream)?, Vec::new());
     for group in stream.groups(cx)? {
         let mut consumers = Vec::new();
         for consumer in stream.consumers(cx, &group)? {
@@ -215,9 +215,9 @@ fn pending_fields(
 ) -> Outcome<[(&'static str, Reply); 2]> {
     let mut rows = Vec::new();
     for position in Direction::Forward.window(stream.all_pending(cx, group, consumer)?, 0, count) {
-        cx.meter.hold(ROW_BYTES)?;
+        cx.meter.charge_for_command(ROW_BYTES)?;
         let pending = stream.pending_at(cx, group, position)?;
-        let mut row = vec![Reply::text(&pending.id)];
+        let mut row = vec![Reply::text(pending.id)];
         if consumer.is_none() {
             row.push(Reply::Bulk(pending.consumer_name));
         }
@@ -240,7 +240,7 @@ fn pending_count(
     group: &Group,
     consumer: Option<&Consumer>,
 ) -> Outcome {
-    cx.meter.hold(ROW_BYTES)?;
+    cx.meter.charge_for_command(ROW_BYTES)?;
     let range = stream.all_pending(cx, group, consumer)?;
     Ok(Reply::count(range.end - range.start))
 }

@@ -8,7 +8,9 @@ use super::info::Progress;
 use super::{entries_reply, entry_reply, groups, ids};
 use crate::collections::stream::groups::Group;
 use crate::collections::stream::{Id, Stream, StreamEntry};
-use crate::commands::arguments::{Options, integer, integer_or, keyword, or_all, shown};
+use crate::commands::arguments::{
+    Options, excerpt, keyword, parse_integer, parse_integer_or, zero_as_unlimited,
+};
 use crate::commands::blocking;
 use crate::context::Context;
 use crate::failure::{Outcome, ensure, error, syntax_error};
@@ -47,8 +49,8 @@ pub(crate) fn read(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     for (key, word) in read.keys.iter().zip(read.ids) {
         let mut word = word.clone();
         let found = match read.reader {
-            Some(reader) => read.as_consumer(cx, key, &word, reader)?,
-            None => read.alone(cx, key, &mut word)?,
+            Some(reader) => read.read_as_consumer(cx, key, &word, reader)?,
+            None => read.without_group(cx, key, &mut word)?,
         };
         if let Some(entries) = found {
             results.push((Reply::Bulk(key.clone()), entries));
@@ -77,17 +79,19 @@ impl<'a> Read<'a> {
                 ("block", 1..) if cx.session.script_keys.is_some() => {
                     return Err(error(&format!(
                         "{} command is not allowed with BLOCK option from scripts",
-                        shown(&words[0])
+                        excerpt(&words[0])
                     )));
                 }
                 ("block", _) => {
-                    let ms = integer_or(
+                    let ms = parse_integer_or(
                         options.value()?,
                         "timeout is not an integer or out of range",
                     )?;
                     read.timeout_ms = Some(blocking::checked_timeout(cx, ms)?);
                 }
-                ("count", _) => read.count = or_all(integer(options.value()?)?.max(0) as u64),
+                ("count", _) => {
+                    read.count = zero_as_unlimited(parse_integer(options.value()?)?.max(0) as u64)
+                }
                 ("group", 2..) => {
                     ensure(
                         has_group,
@@ -119,7 +123,12 @@ impl<'a> Read<'a> {
     }
 
     /// Reads without a group, and replaces `$` by the id that it stands for.
-    fn alone(&self, cx: &mut Context<'_>, key: &Bytes, word: &mut Bytes) -> Outcome<Option<Reply>> {
+    fn without_group(
+        &self,
+        cx: &mut Context<'_>,
+        key: &Bytes,
+        word: &mut Bytes,
+    ) -> Outcome<Option<Reply>> {
         let stream = Stream::open(cx, key)?;
         ensure(
             *word != ">",
@@ -128,11 +137,11 @@ impl<'a> Read<'a> {
         if *word == "$" {
             *word = stream.history().last_id.to_string().into();
         }
-        let entries = self.after(cx, &stream, ids::strict(word)?)?;
+        let entries = self.entries_after(cx, &stream, ids::parse_strict(word)?)?;
         Ok((!entries.is_empty()).then(|| entries_reply(entries)))
     }
 
-    fn as_consumer(
+    fn read_as_consumer(
         &self,
         cx: &mut Context<'_>,
         key: &Bytes,
@@ -152,7 +161,7 @@ impl<'a> Read<'a> {
             if word == ">" {
                 Id::MAX
             } else {
-                ids::strict(word)?
+                ids::parse_strict(word)?
             },
         );
         if let Some(first) = after.next() {
@@ -166,14 +175,14 @@ impl<'a> Read<'a> {
             )
             .map(Some);
         }
-        let entries = self.after(cx, &stream, group.last_id)?;
+        let entries = self.entries_after(cx, &stream, group.last_id)?;
         if entries.is_empty() {
             // A write here would make blocked readers wake each other endlessly.
             return Ok(None);
         }
         let (consumer, progress) = (
             stream.put_consumer(cx, &group, name, now_ms)?,
-            Progress::of(cx, &stream)?,
+            Progress::from_stream(cx, &stream)?,
         );
         for (id, _) in &entries {
             progress.advance(&mut group, *id);
@@ -186,7 +195,12 @@ impl<'a> Read<'a> {
         Ok(Some(entries_reply(entries)))
     }
 
-    fn after(&self, cx: &mut Context<'_>, stream: &Stream, id: Id) -> Outcome<Vec<StreamEntry>> {
+    fn entries_after(
+        &self,
+        cx: &mut Context<'_>,
+        stream: &Stream,
+        id: Id,
+    ) -> Outcome<Vec<StreamEntry>> {
         let range = id
             .next()
             .map_or(Ok(0..0), |first| stream.positions(cx, first, Id::MAX))?;

@@ -4,8 +4,8 @@ use super::{Audience, Command};
 use crate::collections::hash::Columns::{Both, Names, Values};
 use crate::commands::combine::Operation::{Diff, Inter, Union};
 use crate::commands::combine::Output::{Count, Return, Store};
-use crate::commands::expiry::Timing::{Millis, Seconds, UnixMillis, UnixSeconds};
-use crate::commands::sorted_ranges::By::{Lex, Rank, Score};
+use crate::commands::expiry::TimeFormat::{Millis, Seconds, UnixMillis, UnixSeconds};
+use crate::commands::sorted_ranges::RangeKind::{Lex, Rank, Score};
 use crate::commands::{
     Spec, bitfield, bitmaps, combine, expiry, field_expiry, hashes, keys, listing, lists, sampling,
     scan, scripting, server, sets, sorted_ranges, sorted_sets, sorting, streams, strings,
@@ -397,9 +397,9 @@ pub(super) static ROWS: &[Command] = rows! {
     }
     "pubsub" for Clients {
         "publish" 3 [pubsub loading stale fast] NO_KEY server::publish()
-            "Sends a message to a channel's subscribers";
+            "Sends a message to a channel's subscribers on all stores";
         "spublish" 3 [pubsub loading stale fast] ONE_KEY server::publish()
-            "Sends a message to a shard channel's subscribers";
+            "Sends a message to a shard channel's subscribers on all stores";
     }
     "scripting" for Clients {
         "evalsha" -3 [noscript stale movablekeys] NO_KEY scripting::evalsha()
@@ -439,10 +439,68 @@ pub(super) static ROWS: &[Command] = rows! {
     }
     "server" for Scripts {
         "info" -1 [loading stale] NO_KEY server::info()
-            "Returns the version of Redis that the replies follow";
+            "Returns information and statistics about this store";
         "flushdb" -1 [write] NO_KEY server::flush()
-            "Returns an error";
+            "Deletes the keys of the database, region by region, if --resp-flush allows it";
         "flushall" -1 [write] NO_KEY server::flush()
-            "Returns an error";
+            "Deletes all keys, region by region, if --resp-flush allows it";
+    }
+    "transactions" for Port {
+        "multi" 1 [fast loading stale] NO_KEY server::refuse()
+            "Starts a transaction";
+        "exec" 1 [fast loading stale] NO_KEY server::refuse()
+            "Executes the queued commands atomically";
+        "watch" -2 [fast loading stale] ALL_KEYS server::refuse()
+            "Aborts the next transaction if any of these keys changes";
+        "discard" 1 [fast loading stale] NO_KEY server::refuse()
+            "Discards the queued commands and ends the transaction";
+    }
+    "scripting" for Port {
+        "eval" -3 [noscript movablekeys] NO_KEY server::refuse()
+            "Runs a Lua script";
+        "eval_ro" -3 [noscript movablekeys] NO_KEY server::refuse()
+            "Runs a read-only Lua script";
+        "script" -2 [noscript movablekeys] NO_KEY server::refuse()
+            "Loads, checks for or flushes scripts";
+    }
+    "pubsub" for Port {
+        "subscribe" -2 [pubsub loading stale] NO_KEY server::refuse()
+            "Subscribes to channels";
+        "psubscribe" -2 [pubsub loading stale] NO_KEY server::refuse()
+            "Subscribes to the channels that match patterns";
+        "ssubscribe" -2 [pubsub loading stale] NO_KEY server::refuse()
+            "Subscribes to shard channels";
+        "unsubscribe" -1 [pubsub loading stale] NO_KEY server::refuse()
+            "Ends subscriptions to channels";
+        "punsubscribe" -1 [pubsub loading stale] NO_KEY server::refuse()
+            "Ends subscriptions to patterns";
+        "sunsubscribe" -1 [pubsub loading stale] NO_KEY server::refuse()
+            "Ends subscriptions to shard channels";
+        "pubsub" -2 [pubsub loading stale] NO_KEY server::refuse()
+            "Lists or counts the subscriptions of all stores";
+    }
+    "server" for Port {
+        "role" 1 [fast loading stale] NO_KEY server::refuse()
+            "Returns the role master, since every store accepts writes";
+        "wait" 3 [fast loading stale] NO_KEY server::refuse()
+            "Returns the number of followers in a majority, without waiting";
+        "command" -1 [fast loading stale] NO_KEY server::refuse()
+            "Returns information about the supported commands";
+        "config" -2 [fast loading stale] NO_KEY server::refuse()
+            "Returns the supported Redis settings, and sets notify-keyspace-events";
+    }
+    "connection" for Port {
+        "hello" -1 [fast loading stale] NO_KEY server::refuse()
+            "Selects the protocol version and returns server information";
+        "auth" -2 [fast loading stale] NO_KEY server::refuse()
+            "Authenticates with a user name and password, or with a token";
+        "acl" -2 [fast loading stale] NO_KEY server::refuse()
+            "Returns the connection's user (WHOAMI only)";
+        "client" -2 [fast loading stale] NO_KEY server::refuse()
+            "Sets the connection's name, or lists this store's connections";
+        "reset" 1 [fast loading stale] NO_KEY server::refuse()
+            "Resets the connection to its initial state";
+        "quit" -1 [fast loading stale] NO_KEY server::refuse()
+            "Closes the connection";
     }
 };

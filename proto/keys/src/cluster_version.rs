@@ -1,0 +1,47 @@
+//! The first cluster version of each feature. `tinykv_process::version` describes how a version is
+//! added and raised.
+
+/// Placement distinguishes the individual starts of stores and members.
+pub const STARTS_FROM: u32 = 2;
+
+/// Log entries of several steps.
+pub const STEPS_FROM: u32 = 3;
+
+/// Prefixes that are never split.
+pub const KEPT_PREFIXES_FROM: u32 = 3;
+
+/// Transactions across regions, on MVCC keys and on raw keys.
+pub const PERCOLATOR_FROM: u32 = 4;
+
+/// The safe point and holds.
+pub const HISTORY_FROM: u32 = 4;
+
+/// Users and grants.
+pub const POLICY_FROM: u32 = 4;
+
+/// Backups in placement's state.
+pub const BACKUPS_FROM: u32 = 4;
+
+/// Log entries that carry tables.
+pub const INGEST_FROM: u32 = 5;
+
+/// Log entries with tables that replace no value.
+pub const INGEST_NEW_FROM: u32 = 6;
+
+/// The recorded lag of placement's time behind the wall clock.
+pub const CLOCK_LAG_FROM: u32 = 6;
+
+/// Stores support each other's leaders.
+pub const SUPPORT_FROM: u32 = 6;
+
+/// Redis's collections, and the effects and receipts of units.
+pub const UNITS_FROM: u32 = 6;
+
+/// Change feeds, with their journals and settings.
+pub const FEEDS_FROM: u32 = 6;
+
+/// A store may return at the last address of another.
+pub const ADDRESS_REUSE_FROM: u32 = 7;
+
+/// The setting `move_kib_per_s`.
+pub const BANDWIDTH_FROM: u32 = 7;

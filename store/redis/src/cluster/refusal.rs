@@ -1,0 +1,248 @@
+//! Converts failed calls into error replies for Redis clients.
+//!
+//! `UNDETERMINED` means that the write may have been applied, may be applied later, or may never
+//! be; it is applied at most once. `PARTIAL` means that only some of several keys were written, and
+//! no client retries it automatically. Every other error means that nothing was changed. Among
+//! those, `TRYAGAIN` means that the stores could not serve the call in time but may later, and many
+//! clients retry it. Redis's own message is used wherever it has one.
+
+use tinykv_client::{BatchError, Conflict, Error, Reason, StepsError};
+use tinykv_types::reply::Reply;
+
+use crate::cluster::units::SendError;
+
+/// Maximum length in bytes of the attempt log in an error reply.
+const ATTEMPT_LOG_BYTES_MAX: usize = 1_024;
+
+/// The result of a call: its normal reply, or the error reply to send instead.
+pub(crate) type Outcome = Result<Reply, Reply>;
+
+/// Converts the error of a single-key call or of a multi-key read.
+pub(crate) fn from_error(error: &Error) -> Reply {
+    match error {
+        Error::DefinitelyNot {
+            reason: Reason::Conflict(conflict),
+            ..
+        } => from_conflict(*conflict),
+        Error::DefinitelyNot {
+            reason: Reason::Refused { .. },
+            ..
+        } => Reply::error(one_line(&error.to_string())),
+        _ => from_unit_error(error.clone().into()),
+    }
+}
+
+/// Like [`from_error`], for `map_err`.
+pub(crate) fn error_reply(error: Error) -> Reply {
+    from_error(&error)
+}
+
+/// Converts the error of a unit.
+pub(crate) fn from_unit_error(error: SendError) -> Reply {
+    match error {
+        SendError::Undetermined(story) => undetermined_reply(&story),
+        SendError::Unavailable(story) => try_again(&story),
+        SendError::Refused(story) => Reply::error(one_line(&story)),
+    }
+}
+
+/// Converts the error of a command's later part. `done` describes the earlier parts.
+pub(crate) fn partial_failure_reply(done: &str, error: Reply) -> Reply {
+    match error.error_text() {
+        Some(text) => Reply::coded_error(format!("PARTIAL {done}, and the rest failed: {text}")),
+        None => error,
+    }
+}
+
+/// Converts the error of a step list.
+pub(crate) fn from_steps_error(error: StepsError) -> Reply {
+    match error {
+        StepsError::Call(error) => from_error(&error),
+        StepsError::Apart(keys) => {
+            let [one, other] = keys.map(|key| key.escape_ascii().to_string());
+            Reply::coded_error(format!(
+                "CROSSSLOT nothing was done: '{one}' and '{other}' are in different regions, \
+                 which needs cluster version 4: run `tinykv-ctl config set cluster_version 4`, or \
+                 give the keys a common prefix with a tag in braces"
+            ))
+        }
+    }
+}
+
+/// Converts the error of a multi-key write, which may have been partly applied.
+pub(crate) fn from_batch_error(error: &BatchError) -> Reply {
+    match error.is_undetermined() {
+        true => undetermined_reply(&error.to_string()),
+        false => match (&error.failed[..], error.applied.is_empty()) {
+            ([one, ..], true) => from_error(&one.error),
+            _ => Reply::coded_error(format!("PARTIAL {}", one_line(&error.to_string()))),
+        },
+    }
+}
+
+fn from_conflict(conflict: Conflict) -> Reply {
+    Reply::error(match conflict {
+        Conflict::NotAnInteger => "value is not an integer or out of range",
+        Conflict::Overflow => "increment or decrement would overflow",
+        Conflict::TooLong => "string exceeds maximum allowed size (proto-max-bulk-len)",
+    })
+}
+
+fn undetermined_reply(story: &str) -> Reply {
+    Reply::coded_error(format!("UNDETERMINED {}", one_line(story)))
+}
+
+fn try_again(story: &str) -> Reply {
+    Reply::coded_error(format!("TRYAGAIN {}", one_line(story)))
+}
+
+/// Joins an error message into one line and truncates it.
+fn one_line(story: &str) -> String {
+    let mut line = String::new();
+    for part in story.lines().map(str::trim) {
+        match line.chars().last() {
+            None => {}
+            Some(':') => line.push(' '),
+            Some(_) => line.push_str("; "),
+        }
+        line.push_str(part);
+    }
+    if line.len() > ATTEMPT_LOG_BYTES_MAX {
+        let mut end = ATTEMPT_LOG_BYTES_MAX;
+        while !line.is_char_boundary(end) {
+            end -= 1;
+        }
+        line.truncate(end);
+        line.push('…');
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use tinykv_client::{AttemptLog, Doubt, FailedPart, Tried};
+
+    use super::*;
+
+    fn refused(reason: Reason) -> Error {
+        Error::DefinitelyNot {
+            reason,
+            story: story(),
+        }
+    }
+
+    fn doubtful() -> Error {
+        let after = Duration::from_secs(1);
+        Error::Undetermined {
+            doubt: Doubt::Deadline { after },
+            story: story(),
+        }
+    }
+
+    fn story() -> Box<AttemptLog> {
+        Box::new(AttemptLog::new(Duration::ZERO, Duration::from_secs(1)))
+    }
+
+    fn text(reply: Reply) -> String {
+        match reply {
+            Reply::Error(text) => String::from_utf8_lossy(&text).into_owned(),
+            other => panic!("no error: {other:?}"),
+        }
+    }
+
+    #[test]
+    fn an_unknown_outcome_is_reported_as_undetermined() {
+        assert_eq!(
+            text(from_error(&doubtful())),
+            "UNDETERMINED the write may or may not have been applied: no answer within 1000 ms"
+        );
+        let batch = BatchError {
+            applied: vec![Bytes::from_static(b"a")],
+            failed: vec![
+                FailedPart {
+                    keys: vec![Bytes::from_static(b"b")],
+                    error: refused(Reason::NoLeader),
+                },
+                FailedPart {
+                    keys: vec![Bytes::from_static(b"c")],
+                    error: doubtful(),
+                },
+            ],
+        };
+        let told = text(from_batch_error(&batch));
+        assert!(
+            told.starts_with("UNDETERMINED 1 keys were written, 1 were not, the outcome for 1"),
+            "{told}"
+        );
+    }
+
+    #[test]
+    fn a_partly_applied_batch_returns_partial_instead_of_tryagain() {
+        let key = |key: &'static str| Bytes::from_static(key.as_bytes());
+        let mut batch = BatchError {
+            applied: vec![key("a")],
+            failed: vec![FailedPart {
+                keys: vec![key("b")],
+                error: refused(Reason::NoLeader),
+            }],
+        };
+        let partly = text(from_batch_error(&batch));
+        assert!(
+            partly.starts_with("PARTIAL 1 keys were written"),
+            "{partly}"
+        );
+        batch.applied.clear();
+        let other = FailedPart {
+            keys: vec![key("c")],
+            error: refused(Reason::NoLeader),
+        };
+        batch.failed.push(other);
+        let nothing = text(from_batch_error(&batch));
+        assert!(nothing.starts_with("TRYAGAIN "), "{nothing}");
+    }
+
+    #[test]
+    fn refusals_map_to_redis_errors_or_a_description() {
+        for (reason, expected) in [
+            (
+                Reason::Conflict(Conflict::NotAnInteger),
+                "ERR value is not an integer or out of range",
+            ),
+            (
+                Reason::Conflict(Conflict::Overflow),
+                "ERR increment or decrement would overflow",
+            ),
+            (Reason::NoLeader, "TRYAGAIN the region has no leader"),
+        ] {
+            assert_eq!(text(from_error(&refused(reason))), expected);
+        }
+    }
+
+    #[test]
+    fn the_attempt_log_is_joined_into_one_line() {
+        let mut story = *story();
+        for at in [1, 2] {
+            let (at, ended) = (Duration::from_millis(at), "no leader".to_owned());
+            story.add(at, at, Tried::Locate, ended);
+        }
+        let error = Error::DefinitelyNot {
+            reason: Reason::NoLeader,
+            story: Box::new(story),
+        };
+        assert_eq!(
+            text(from_error(&error)),
+            "TRYAGAIN the region has no leader; 2 attempts failed, 1000 ms allowed: at 1 ms, 2 \
+             times in 1 ms: look up the region: no leader"
+        );
+    }
+
+    #[test]
+    fn a_long_attempt_log_is_truncated() {
+        let message = "ä".repeat(2 * ATTEMPT_LOG_BYTES_MAX);
+        let told = text(from_error(&refused(Reason::Refused { message })));
+        assert!(told.len() < ATTEMPT_LOG_BYTES_MAX + 20, "{}", told.len());
+    }
+}

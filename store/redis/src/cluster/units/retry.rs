@@ -1,0 +1,172 @@
+//! Sends the copies of one call until it is answered or its time is up.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tinykv_client::retry::Access;
+use tinykv_types::call::{Attempts, CALL_LIFETIME_MS, Call, NextStep, Response};
+use tinykv_types::script::ScriptId;
+use tinykv_types::unit::{Search, Unit, UnitResult};
+use tokio::time::{Instant, sleep};
+
+use super::{Attachments, SendError, Sender};
+use crate::cluster::keyspace::Keyspace;
+
+/// Time allowed for the first copy of a small call. It is short because the leader may be frozen, and
+/// doubles after each timeout because the call may be slow.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time allowed for all copies of a small call. A call with a script gets three times as much.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Maximum time for all copies of any call. The last copy must arrive before the receipt expires.
+const CALL_TIMEOUT_MAX: Duration = Duration::from_millis(CALL_LIFETIME_MS - 5_000);
+
+/// Additional time for each word and for each byte of a call, in nanoseconds.
+const TIMEOUT_PER_WORD_NS: u64 = 100_000;
+const TIMEOUT_PER_BYTE_NS: u64 = 500;
+
+/// Pause after a failed copy.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// Maximum number of responses that ask for a changed copy.
+const AMENDMENTS_MAX: usize = 128;
+
+/// Maximum size of the keys that one search in a unit finds.
+const LISTING_BYTES_MAX: usize = 16 << 20;
+
+impl Sender {
+    /// Returns the results of a call's leading units.
+    pub(super) async fn complete(
+        &self,
+        attempts: &mut Attempts,
+        attachments: &Attachments,
+    ) -> Result<Vec<UnitResult>, SendError> {
+        match self.send_with_retries(attempts, attachments).await {
+            Err(SendError::Unavailable(why) | SendError::Refused(why))
+                if attempts.call.is_repeated =>
+            {
+                Err(undetermined(&why))
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn send_with_retries(
+        &self,
+        attempts: &mut Attempts,
+        attachments: &Attachments,
+    ) -> Result<Vec<UnitResult>, SendError> {
+        let (mut patience, time_max) = time_limits(&attempts.call);
+        let until = Instant::now() + time_max;
+        let mut amendments = 0;
+        while amendments < AMENDMENTS_MAX {
+            let start = Instant::now();
+            let response = match self.send(&attempts.call, patience.min(until - start)).await {
+                Ok(response) => response,
+                Err(error) => {
+                    if matches!(error, SendError::Undetermined(_)) {
+                        attempts.on_undetermined();
+                    }
+                    let is_late = Instant::now() + ATTEMPT_TIMEOUT / 4 >= until;
+                    if is_late || matches!(error, SendError::Refused(_)) {
+                        return Err(error);
+                    }
+                    patience = patience.max(2 * start.elapsed());
+                    sleep(RETRY_DELAY).await;
+                    continue;
+                }
+            };
+            if let Response::WrongDeadline(now) = response {
+                self.observe_time(now);
+            }
+            match attempts.on_response(response) {
+                NextStep::Done(results) => return Ok(results),
+                NextStep::Send => {}
+                NextStep::AddScript(id) => add_script(&mut attempts.call, id, attachments)?,
+                NextStep::AddListing(search) => {
+                    let keys = Box::pin(self.list(&search)).await?;
+                    attempts.call.units[0].listings.push((search, keys));
+                }
+                NextStep::Undetermined => return Err(undetermined("its reply was lost")),
+            }
+            amendments += 1;
+        }
+        Err(SendError::Refused(format!(
+            "the script or transaction needs {AMENDMENTS_MAX} or more searches for keys"
+        )))
+    }
+
+    async fn send(&self, call: &Call, patience: Duration) -> Result<Response, SendError> {
+        let request = call.encode();
+        if request.len() > self.message_bytes_max {
+            return Err(SendError::Refused(format!(
+                "the command or transaction takes more than {} bytes; send it in parts",
+                self.message_bytes_max
+            )));
+        }
+        let access = if call.may_write() {
+            Access::Write
+        } else {
+            Access::Read
+        };
+        let response = self
+            .client
+            .units(call.home.clone(), request, access, patience);
+        Response::decode(&response.await?).map_err(|_| {
+            let why = "the leader's response cannot be decoded";
+            match call.may_write() {
+                true => undetermined(why),
+                false => SendError::Refused(why.to_owned()),
+            }
+        })
+    }
+
+    async fn list(&self, search: &Search) -> Result<Vec<Bytes>, SendError> {
+        let keyspace = Keyspace::Database(search.database);
+        let keys = keyspace.matching_names(&self.client, &search.pattern, LISTING_BYTES_MAX);
+        keys.await?.ok_or_else(|| {
+            SendError::Refused(format!(
+                "a search in a script or transaction finds more than {LISTING_BYTES_MAX} bytes of \
+                 keys; use SCAN outside it"
+            ))
+        })
+    }
+}
+
+/// Adds the text that a leader has asked for. After a second request all texts are sent, which bounds
+/// the number of copies.
+fn add_script(call: &mut Call, id: ScriptId, attachments: &Attachments) -> Result<(), SendError> {
+    let text = attachments
+        .scripts
+        .get(&id)
+        .filter(|text| !call.scripts.contains(text));
+    let text = text.ok_or_else(|| SendError::Refused(format!("the script {id} is unknown")))?;
+    call.scripts = match call.scripts.is_empty() {
+        true => vec![text.clone()],
+        false => attachments.scripts.values().cloned().collect(),
+    };
+    Ok(())
+}
+
+/// Returns the time allowed for a call's first copy, and for all copies.
+fn time_limits(call: &Call) -> (Duration, Duration) {
+    let words = call.units.iter().flat_map(|unit| &unit.commands).flatten();
+    let extra = Duration::from_nanos(
+        words
+            .map(|it| TIMEOUT_PER_WORD_NS + TIMEOUT_PER_BYTE_NS * it.len() as u64)
+            .sum(),
+    );
+    let whole = match call.units.iter().any(Unit::has_script) {
+        true => 3 * CALL_TIMEOUT,
+        false => CALL_TIMEOUT,
+    };
+    (
+        ATTEMPT_TIMEOUT + extra,
+        (whole + 3 * extra).min(CALL_TIMEOUT_MAX),
+    )
+}
+
+fn undetermined(why: &str) -> SendError {
+    SendError::Undetermined(format!("the write may or may not have been applied: {why}"))
+}

@@ -1,0 +1,51 @@
+//! Counts the memory of all connections against the server's limit.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+
+use super::overdraft::OverdraftPermit;
+
+/// The memory that the connections of a server share.
+#[derive(Debug)]
+pub(crate) struct MemoryBudget {
+    /// Total bytes held by all connections.
+    bytes: AtomicUsize,
+    /// Above this, reading pauses for all but the connections that hold very little.
+    pub(crate) bytes_max: usize,
+    /// The connection that may currently exceed `bytes_max`.
+    pub(super) overdraft: Mutex<OverdraftPermit>,
+}
+
+impl MemoryBudget {
+    pub(crate) fn new(bytes_max: usize) -> MemoryBudget {
+        MemoryBudget {
+            bytes: AtomicUsize::new(0),
+            bytes_max,
+            overdraft: Mutex::default(),
+        }
+    }
+
+    /// Returns whether the total memory of all connections is below the limit.
+    pub(super) fn has_room(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) < self.bytes_max
+    }
+
+    /// Returns whether the limit is exceeded by more than a large transaction needs. Open transactions keep
+    /// their memory after their turn, so pausing them would not bound it.
+    pub(super) fn is_overdrawn(&self, transaction_bytes_max: usize) -> bool {
+        self.bytes
+            .load(Ordering::Relaxed)
+            .saturating_sub(self.bytes_max)
+            > 3 * transaction_bytes_max
+    }
+
+    /// Adjusts the total for a connection whose memory usage changed from `before` to `now` bytes.
+    pub(super) fn update_memory_usage(&self, before: usize, now: usize) {
+        if now >= before {
+            self.bytes.fetch_add(now - before, Ordering::Relaxed);
+        } else {
+            self.bytes.fetch_sub(before - now, Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Authorizes and executes planned calls.
+//!
+//! * [`access`] handles logins and checks the grants that a call needs.
+//! * [`local`] answers point reads from this store's own regions while they are parsed.
+//! * [`jobs`] executes units, blocking commands and scripts.
+//! * [`calls`] executes the rest, through [`direct`], [`scan`], [`info`] and [`legacy`].
+
+pub(crate) mod access;
+mod calls;
+mod cursors;
+mod direct;
+mod info;
+pub(crate) mod jobs;
+mod legacy;
+pub(crate) mod local;
+mod metrics;
+mod scan;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use parking_lot::Mutex;
+use tinykv_client::RawClient;
+use tinykv_env::Env;
+use tinykv_keys::cluster_version::UNITS_FROM;
+use tinykv_process::memory::Memory;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::cluster::clock::Clock;
+use crate::cluster::scripts::ScriptStore;
+use crate::cluster::units::Sender;
+use crate::limits::{CALLS_MAX, MESSAGE_SLACK_BYTES, WAITS_MAX};
+use crate::plan::legacy::MultiMode;
+use crate::plan::{Mode, Shared};
+use crate::pubsub::Hub;
+use cursors::Cursors;
+use info::{CachedKeyCount, ProcessInfo};
+use local::LocalReads;
+use metrics::Metrics;
+
+/// A store's knowledge of its cluster's settings.
+pub trait ClusterSettings: std::fmt::Debug + Send + Sync {
+    /// Returns the cluster version in force, or `None` if the store has never learned it.
+    fn version(&self) -> Option<u32>;
+
+    /// Returns the number of replicas of a region, if it is known.
+    fn replicas(&self) -> Option<u32>;
+}
+
+/// The dependencies and settings that a server receives from its process.
+#[derive(Debug)]
+pub struct ServerParts {
+    /// The client that routes calls to any region of the cluster.
+    pub client: RawClient,
+    /// The shortcut for reads of the regions that this store leads.
+    pub local: Arc<dyn LocalReads>,
+    /// The access to the subscribers of all stores.
+    pub hub: Hub,
+    /// Id of the store.
+    pub store: u64,
+    /// Id of the store's cluster.
+    pub cluster: u64,
+    /// Limit on the total bytes held by all connections. Above it, reading pauses for all but the
+    /// connections that hold very little.
+    pub bytes_max: usize,
+    /// The source of time and randomness.
+    pub env: Arc<dyn Env>,
+    /// The source of placement time and wall-clock time, for converting Unix times.
+    pub clock: Clock,
+    /// The source of the process's memory usage.
+    pub memory: Memory,
+    /// Whether `FLUSHALL` and `FLUSHDB` are allowed.
+    pub allows_flush: bool,
+    /// Whether scripts are allowed.
+    pub allows_scripts: bool,
+    /// Maximum size of a request to a store.
+    pub message_bytes_max: usize,
+    /// The source of the cluster version.
+    pub settings: Arc<dyn ClusterSettings>,
+    /// The execution mode of `EXEC`.
+    pub multi: MultiMode,
+}
+
+/// Executes the calls of all connections. Fields without a comment are those of [`ServerParts`].
+#[derive(Debug)]
+pub(crate) struct Executor {
+    pub(crate) client: RawClient,
+    pub(crate) local: Arc<dyn LocalReads>,
+    pub(crate) hub: Hub,
+    pub(crate) settings: Arc<dyn ClusterSettings>,
+    /// The state that all sessions plan with.
+    pub(crate) shared: Arc<Shared>,
+    /// Counts connections, commands and errors.
+    pub(crate) metrics: Metrics,
+    env: Arc<dyn Env>,
+    allows_flush: bool,
+    multi: MultiMode,
+    /// Sends units to their leaders.
+    sender: Sender,
+    /// The texts of scripts.
+    scripts: ScriptStore,
+    /// The cursors of unfinished scans.
+    cursors: Mutex<Cursors>,
+    /// The cached key count for `INFO`.
+    key_count: Mutex<CachedKeyCount>,
+    /// The other values for `INFO`.
+    process: ProcessInfo,
+    /// Limits the number of calls in flight.
+    calls: Semaphore,
+    /// Limits the number of wait requests in flight.
+    waits: Semaphore,
+}
+
+impl Executor {
+    pub(crate) fn new(parts: ServerParts, port: u16) -> Executor {
+        let sender = Sender::for_store(
+            parts.client.clone(),
+            Arc::clone(&parts.env),
+            parts.clock.clone(),
+            parts.message_bytes_max,
+        );
+        let shared = Arc::new(Shared {
+            clock: parts.clock,
+            refuses_scripts: !parts.allows_scripts,
+            transaction_bytes_max: sender
+                .message_bytes_max()
+                .saturating_sub(MESSAGE_SLACK_BYTES),
+            ..Shared::default()
+        });
+        let scripts = ScriptStore::new(parts.client.clone());
+        let (flush, legacy) = (scripts.flusher(), Arc::clone(&shared));
+        parts.hub.on_flush_scripts(move || {
+            flush();
+            legacy.scripts.clear();
+        });
+        Executor {
+            cursors: Mutex::new(Cursors::new(parts.env.random_u64())),
+            client: parts.client,
+            local: parts.local,
+            hub: parts.hub,
+            settings: parts.settings,
+            shared,
+            metrics: Metrics::default(),
+            env: parts.env,
+            allows_flush: parts.allows_flush,
+            multi: parts.multi,
+            sender,
+            scripts,
+            key_count: Mutex::default(),
+            process: ProcessInfo {
+                store: parts.store,
+                cluster: parts.cluster,
+                port,
+                started: Instant::now(),
+                memory: parts.memory,
+                memory_peak: AtomicU64::new(0),
+            },
+            calls: Semaphore::new(CALLS_MAX),
+            waits: Semaphore::new(WAITS_MAX),
+        }
+    }
+
+    /// Returns the mode for the cluster version in force.
+    pub(crate) fn mode(&self) -> Mode {
+        if self.settings.version() >= Some(UNITS_FROM) {
+            Mode::Units
+        } else {
+            Mode::Legacy
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Executes each kind of call that is not a job.
+
+use futures::FutureExt;
+use tinykv_client::{Error, Reason};
+use tinykv_types::reply::{Protocol, Reply};
+use tinykv_types::unit::Unit;
+
+use super::{Executor, direct, info, jobs, legacy, scan};
+use crate::cluster::refusal::{self, Outcome, error_reply};
+use crate::cluster::units::Attachments;
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::plan::{self, Call, ChannelQuery, Mode};
+use crate::pubsub::{Hub, Refusal};
+
+impl Executor {
+    /// Executes a call, waiting first if too many calls are in flight.
+    pub(crate) async fn perform(&self, call: Call, protocol: Protocol) -> Reply {
+        let _permit = self.calls.acquire().await;
+        if call.point_reads().is_none() {
+            return dispatch(self, call).await;
+        }
+        // A unit finds the type without transferring the value.
+        if matches!(call, Call::Kind(_))
+            && self.mode() == Mode::Units
+            && let Some(reply) = self.read_as_unit(&call, protocol).boxed().await
+        {
+            return reply;
+        }
+        match direct::read(&self.client, &call).await {
+            Ok(reply) => reply,
+            // The key may hold a collection.
+            Err(
+                error @ Error::DefinitelyNot {
+                    reason: Reason::Refused { .. },
+                    ..
+                },
+            ) if self.mode() != Mode::Legacy => {
+                let reply = self.read_as_unit(&call, protocol).boxed().await;
+                reply.unwrap_or_else(|| refusal::from_error(&error))
+            }
+            Err(error) => refusal::from_error(&error),
+        }
+    }
+
+    /// Executes an authorized point read whose keys may hold collections.
+    async fn read_as_unit(&self, call: &Call, protocol: Protocol) -> Option<Reply> {
+        let command = plan::command_of(call)?;
+        let unit = Unit {
+            commands: vec![command.words],
+            database: command.database,
+            protocol,
+            ..Unit::default()
+        };
+        let sent = self.sender.run_one(unit, &Attachments::default()).await;
+        Some(jobs::only_reply(sent).map_or_else(|error| error, Reply::Encoded))
+    }
+}
+
+/// Executes a call without taking a permit.
+pub(crate) async fn dispatch(executor: &Executor, call: Call) -> Reply {
+    let client = &executor.client;
+    let outcome = match call {
+        _ if call.point_reads().is_some() => direct::read(client, &call).await.map_err(error_reply),
+        Call::Set {
+            key,
+            value,
+            options,
+            counted,
+        } => direct::set(client, key, value, options, counted).await,
+        Call::SetMany(pairs) => match client.batch_put(pairs).await {
+            Ok(()) => Ok(Reply::OK),
+            Err(error) => Err(refusal::from_batch_error(&error)),
+        },
+        other => dispatch_rare(executor, other).boxed().await,
+    };
+    outcome.unwrap_or_else(|error| error)
+}
+
+/// Executes the other calls. Their large future is boxed, to keep that of reads and puts small.
+async fn dispatch_rare(executor: &Executor, call: Call) -> Outcome {
+    let client = &executor.client;
+    match call {
+        Call::Scan(page) => scan::read_page(executor, page).await,
+        Call::Count(keyspace) => keyspace
+            .count(client)
+            .await
+            .map(Reply::count)
+            .map_err(error_reply),
+        Call::InfoKeyspace(text) => Ok(info::append_keyspace(executor, text).await),
+        Call::Keys(keyspace, pattern) => {
+            let keys = keyspace
+                .matching_names(client, &pattern, ANSWER_BYTES_MAX)
+                .await;
+            keys.map_err(refusal::from_unit_error)?
+                .map(Reply::strings)
+                .ok_or_else(|| {
+                    Reply::error(format!(
+                        "the answer would take more than {ANSWER_BYTES_MAX} bytes; use SCAN"
+                    ))
+                })
+        }
+        Call::RandomKey(keyspace) => keyspace
+            .random(client, executor.env.as_ref())
+            .await
+            .map(Reply::optional)
+            .map_err(error_reply),
+        Call::Flush(_) if !executor.allows_flush => Err(Reply::error(
+            "removing all keys is not allowed; start the store with --resp-flush on",
+        )),
+        Call::Flush(keyspace) => keyspace
+            .flush(client)
+            .await
+            .map(|()| Reply::OK)
+            .map_err(error_reply),
+        Call::Script(call) => executor.scripts.perform(call, &executor.hub).await,
+        Call::Config(call) => call.perform(client, &executor.hub).await,
+        Call::Channels(query) => channels(&executor.hub, query)
+            .await
+            .map_err(|it| Reply::error(it.to_string())),
+        Call::Legacy(call) => legacy::perform(executor, call).await,
+        other => unreachable!("{other:?} is executed elsewhere"),
+    }
+}
+
+async fn channels(hub: &Hub, query: ChannelQuery) -> Result<Reply, Refusal> {
+    Ok(match query {
+        ChannelQuery::Names(kind, pattern) => Reply::strings(hub.channels(kind, pattern).await?),
+        ChannelQuery::Subscribers(kind, names) => {
+            let counts = hub.subscriber_counts(kind, names.clone()).await?;
+            let pairs = names.into_iter().zip(counts);
+            Reply::Array(
+                pairs
+                    .flat_map(|(name, count)| [Reply::Bulk(name), Reply::count(count)])
+                    .collect(),
+            )
+        }
+        ChannelQuery::Patterns => Reply::count(hub.pattern_count().await?),
+    })
+}

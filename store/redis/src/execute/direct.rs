@@ -1,0 +1,144 @@
+//! Executes plain reads and puts as raw calls, and derives their replies from a value.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use futures::stream::{self, StreamExt};
+use tinykv_client::{Condition, Error, Expiry, PutOptions, RawClient};
+use tinykv_types::number;
+use tinykv_types::reply::Reply;
+
+use crate::cluster::refusal::{Outcome, error_reply};
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::plan::{Call, TimeUnit, ValueProperty, byte_range};
+
+/// The overhead in bytes assumed for each key-value pair.
+const PAIR_COST_BYTES: usize = 32;
+
+/// Number of keys read per batch for one reply, so that an oversized reply is detected early.
+pub(super) const KEYS_AT_ONCE: usize = 64;
+
+/// Maximum number of concurrent existence checks for one command.
+const EXISTS_CHECKS_AT_ONCE: usize = 16;
+
+/// Executes a [point read](Call::point_reads) as raw calls, which refuse to return a collection.
+pub(super) async fn read(client: &RawClient, call: &Call) -> Result<Reply, Error> {
+    Ok(match call {
+        Call::Get(key) => Reply::optional(client.get(key.clone()).await?),
+        Call::GetMany(keys) => get_many(client, keys).await?,
+        Call::Length(key) => strlen_reply(client.get(key.clone()).await?),
+        Call::Kind(key) => type_reply(client.get(key.clone()).await?),
+        Call::Exists(keys) => exists(client, keys).await?,
+        Call::TimeLeft { key, unit } => ttl_reply(client.expiry(key.clone()).await?, *unit),
+        Call::GetRange { key, start, end } => {
+            substring(client.get(key.clone()).await?, *start, *end)
+        }
+        Call::Property { key, about } => property(key, client.get(key.clone()).await?, *about),
+        other => unreachable!("{other:?} is no point read"),
+    })
+}
+
+async fn get_many(client: &RawClient, keys: &[Bytes]) -> Result<Reply, Error> {
+    let mut values = Vec::with_capacity(keys.len());
+    let mut bytes = 0;
+    for keys in keys.chunks(KEYS_AT_ONCE) {
+        let found = client.batch_get(keys.to_vec()).await?;
+        let found: HashMap<Bytes, Bytes> = found.into_iter().collect();
+        for key in keys {
+            let value = found.get(key);
+            bytes += value.map_or(0, Bytes::len);
+            values.push(value.map_or(Reply::Null, |value| Reply::Bulk(value.clone())));
+        }
+        if bytes > ANSWER_BYTES_MAX {
+            return Ok(Reply::error(format!(
+                "the answer would take more than {ANSWER_BYTES_MAX} bytes; ask for fewer keys"
+            )));
+        }
+    }
+    Ok(Reply::Array(values))
+}
+
+/// Returns the reply to `STRLEN`.
+pub(super) fn strlen_reply(found: Option<Bytes>) -> Reply {
+    Reply::count(found.map_or(0, |value| value.len() as u64))
+}
+
+/// Returns the reply to `TYPE`.
+pub(super) fn type_reply(string: Option<Bytes>) -> Reply {
+    Reply::simple(string.map_or("none", |_| "string"))
+}
+
+/// Counts the keys that exist. Reads their expiries, which show existence without transferring the
+/// values.
+async fn exists(client: &RawClient, keys: &[Bytes]) -> Result<Reply, Error> {
+    let questions: Vec<_> = keys.iter().cloned().map(|key| client.expiry(key)).collect();
+    let mut answers = stream::iter(questions).buffer_unordered(EXISTS_CHECKS_AT_ONCE);
+    let mut count = 0;
+    while let Some(expiry) = answers.next().await {
+        count += u64::from(expiry? != Expiry::NotFound);
+    }
+    Ok(Reply::count(count))
+}
+
+pub(super) async fn set(
+    client: &RawClient,
+    key: Bytes,
+    value: Bytes,
+    options: PutOptions,
+    counted: bool,
+) -> Outcome {
+    let stored = match options {
+        PutOptions {
+            condition: Condition::Always,
+            ttl: None,
+            keep_expiry: false,
+        } => client.put(key, value).await.map(|()| true),
+        _ => client.put_if(key, value, options).await,
+    };
+    Ok(match (stored.map_err(error_reply)?, counted) {
+        (stored, true) => Reply::flag(stored),
+        (true, false) => Reply::OK,
+        (false, false) => Reply::Null,
+    })
+}
+
+/// Returns the reply to `TTL` or `PTTL`.
+pub(super) fn ttl_reply(expiry: Expiry, unit: TimeUnit) -> Reply {
+    let left = match expiry {
+        Expiry::NotFound => return Reply::Integer(-2),
+        Expiry::Never => return Reply::Integer(-1),
+        Expiry::In(left) => u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
+    };
+    Reply::count(match unit {
+        TimeUnit::Milliseconds => left,
+        // Round to the nearest second, as Redis does.
+        TimeUnit::Seconds => left.saturating_add(500) / 1_000,
+    })
+}
+
+/// Returns the reply to `GETRANGE`.
+pub(super) fn substring(found: Option<Bytes>, start: i64, end: i64) -> Reply {
+    Reply::Bulk(found.map_or_else(Bytes::new, |value| byte_range(&value, start, end)))
+}
+
+/// Returns the property `about` of a key's value as Redis would report it.
+pub(super) fn property(key: &[u8], found: Option<Bytes>, about: ValueProperty) -> Reply {
+    /// Maximum length of a string that Redis stores in the same allocation as its header.
+    const EMBEDDED_BYTES_MAX: usize = 44;
+    let Some(value) = found else {
+        return Reply::Null;
+    };
+    match about {
+        ValueProperty::Encoding if number::parse(&value).is_some() => Reply::text("int"),
+        ValueProperty::Encoding if value.len() <= EMBEDDED_BYTES_MAX => Reply::text("embstr"),
+        ValueProperty::Encoding => Reply::text("raw"),
+        ValueProperty::References => Reply::Integer(1),
+        ValueProperty::IdleTime => Reply::Integer(0),
+        ValueProperty::Frequency => Reply::error(
+            "An LFU maxmemory policy is not selected, access frequency not tracked. Please \
+             note that when switching between policies at runtime LRU and LFU data will take \
+             some time to adjust.",
+        ),
+        ValueProperty::Memory => Reply::count((key.len() + value.len() + PAIR_COST_BYTES) as u64),
+    }
+}

@@ -1,0 +1,191 @@
+//! Executes the commands that wait for an element.
+//!
+//! The command is tried, and tried again whenever a leader reports that one of its keys has changed.
+//! Only a wait is ever cancelled: an attempt may pop an element, so it runs to its end.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{OptionFuture, select_all};
+use tinykv_client::retry::Access;
+use tinykv_command::value::PlacementTime;
+use tinykv_types::call::{Request, Response, Wait};
+use tinykv_types::commands;
+use tinykv_types::reply::Reply;
+use tinykv_types::unit::{Blocked, Ending};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::Runner;
+use super::prepared::{only_reply, require_completed};
+use crate::cluster::refusal::error_reply;
+use crate::execute::access;
+use crate::plan::{Command, raw_key};
+
+/// Time allowed for a wait request. A leader answers within 5 s.
+const WAIT_TIME_MAX: Duration = Duration::from_secs(6);
+
+/// Interval between the attempts of a command that finds no free slot for its wait request.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Minimum duration of a wait that ends without a change.
+const WAIT_TIME_MIN: Duration = Duration::from_millis(50);
+
+/// The commands that pop from the first of their keys that has an element.
+const POP_COMMANDS: [&str; 6] = ["blpop", "brpop", "bzpopmin", "bzpopmax", "blmpop", "bzmpop"];
+
+impl Runner<'_> {
+    /// Returns the reply to a blocking command, or `None` if the connection is closing.
+    pub(super) async fn block(&mut self, command: &Command) -> Result<Option<Reply>, Reply> {
+        let (start, since) = (Instant::now(), self.executor.sender.now());
+        let (mut command, mut before) = (command.clone(), Vec::new());
+        loop {
+            self.attachments.grants =
+                access::grants(&self.caller).map_err(|it| access::denial_reply(&it))?;
+            let (reply, blocked) = match self.attempt(&command).await? {
+                Some((reply, Some(blocked))) => (reply, blocked),
+                done => return Ok(done.map(|(reply, _)| reply)),
+            };
+            let limit = Some(Duration::from_millis(blocked.timeout_ms)).filter(|it| !it.is_zero());
+            let until = limit.and_then(|limit| start.checked_add(limit));
+            let _counted = self.executor.metrics.on_block();
+            let change = async {
+                // The last wait ended without a change, and the next may do the same.
+                let pause = (before == blocked.keys).then(|| sleep(WAIT_TIME_MIN / 10));
+                let waited = self.wait(&command, &blocked, since).await;
+                OptionFuture::from(pause).await;
+                waited
+            };
+            tokio::select! {
+                biased;
+                () = self.link.closing.requested() => return Ok(None),
+                Some(()) = OptionFuture::from(until.map(sleep_until)) => return Ok(Some(reply)),
+                waited = change => waited?,
+            }
+            (command.words, before) = (blocked.retry, blocked.keys);
+        }
+    }
+
+    /// Tries a command once, unless the connection is closing. Returns its reply, and its wait if it has
+    /// found nothing.
+    async fn attempt(&self, command: &Command) -> Result<Option<(Reply, Option<Blocked>)>, Reply> {
+        let _permit = self.executor.calls.acquire().await;
+        let parts = self.split_pop(command).await?;
+        let mut last: Option<(Reply, Option<Blocked>)> = None;
+        for words in parts {
+            if self.link.closing.is_requested() {
+                return Ok(None);
+            }
+            let mut result =
+                require_completed(self.send(self.unit(vec![words], command.database)).await)?;
+            let ending = std::mem::take(&mut result.ending);
+            let reply = Reply::Encoded(only_reply(Ok(result))?);
+            let Ending::Blocked(mut blocked) = ending else {
+                return Ok(Some((reply, None)));
+            };
+            if let Some((_, Some(earlier))) = last {
+                blocked.keys.extend(earlier.keys);
+                blocked.retry.clone_from(&command.words);
+            }
+            blocked.keys.sort_unstable();
+            last = Some((reply, Some(blocked)));
+        }
+        Ok(last)
+    }
+
+    /// Splits a valid pop wherever its keys change region, which keeps their priority.
+    async fn split_pop(&self, command: &Command) -> Result<Vec<Vec<Bytes>>, Reply> {
+        let words = &command.words;
+        let spec = commands::find(&words[0]).filter(|_| command.is_any_of(&POP_COMMANDS));
+        let positions = spec
+            .map(|spec| spec.key_positions(words))
+            .unwrap_or_default();
+        let keys: Option<Vec<_>> = positions
+            .iter()
+            .map(|at| raw_key(command.database, &words[*at]))
+            .collect();
+        let (Some(keys), &[first, .., last]) = (keys, &positions[..]) else {
+            return Ok(vec![words.clone()]);
+        };
+        let runs = self
+            .executor
+            .sender
+            .split_by_region(&keys, |key| Some(key))
+            .await
+            .map_err(error_reply)?;
+        let mut next = first;
+        let parts = runs.iter().map(|run| {
+            let mut part = [
+                &words[..first],
+                &words[next..next + run.len()],
+                &words[last + 1..],
+            ]
+            .concat();
+            if command.is_any_of(&["blmpop", "bzmpop"]) {
+                part[first - 1] = run.len().to_string().into();
+            }
+            next += run.len();
+            part
+        });
+        Ok(parts.collect())
+    }
+
+    /// Waits until a key may have changed. Fails if the caller loses a grant.
+    async fn wait(
+        &self,
+        command: &Command,
+        blocked: &Blocked,
+        since: PlacementTime,
+    ) -> Result<(), Reply> {
+        let (sender, is_exclusive) = (&self.executor.sender, blocked.is_exclusive);
+        loop {
+            let runs = sender
+                .split_by_region(&blocked.keys, |it| Some(&it.key))
+                .await
+                .map_err(error_reply)?;
+            let mut waits = Vec::with_capacity(runs.len());
+            for keys in runs {
+                waits.push(
+                    self.wait_at_leader(Wait {
+                        keys: keys.to_vec(),
+                        is_exclusive,
+                        since,
+                    })
+                    .boxed(),
+                );
+            }
+            let (has_changed, ..) = select_all(waits).await;
+            if let Err(denial) = access::check_command(command, &self.caller) {
+                let name = crate::plan::name(&command.words);
+                return Err(access::denial_reply(&self.caller.refused(name, denial)));
+            }
+            if has_changed {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns whether the command should be tried again. After a failure it is, so that it reports an
+    /// outage that lasts.
+    async fn wait_at_leader(&self, wait: Wait) -> bool {
+        let Ok(_slot) = timeout(POLL_INTERVAL, self.executor.waits.acquire()).await else {
+            return true;
+        };
+        let home = wait
+            .keys
+            .first()
+            .map(|it| it.key.clone())
+            .unwrap_or_default();
+        let (request, pause) = (Request::Wait(wait).encode(), sleep(WAIT_TIME_MIN));
+        let response = self
+            .executor
+            .client
+            .units(home, request, Access::Read, WAIT_TIME_MAX)
+            .await;
+        let response = response.ok().and_then(|it| Response::decode(&it).ok());
+        if response != Some(Response::Woken(true)) {
+            pause.await;
+        }
+        response != Some(Response::Woken(false))
+    }
+}

@@ -1,0 +1,103 @@
+//! Executes the commands of a transaction that are not part of its unit.
+//!
+//! They run after the commit. A flush cuts the transaction: the commands before it and those after it are
+//! separate units.
+
+use std::mem::take;
+
+use futures::FutureExt;
+use tinykv_command::effects::Check;
+use tinykv_types::reply::Reply;
+use tinykv_types::unit::UnitResult;
+
+use super::Runner;
+use crate::cluster::refusal;
+use crate::cluster::refusal::Outcome;
+use crate::cluster::scripts::ScriptCall;
+use crate::execute::calls;
+use crate::limits::ANSWER_BYTES_MAX;
+use crate::plan::{Action, Call, Item, Transaction, WatchedKeys};
+
+impl Runner<'_> {
+    /// Executes a transaction that contains calls.
+    pub(super) async fn exec_unbatched(&mut self, transaction: &Transaction) -> Outcome {
+        let executor = self.executor;
+        let (mut checks, mut replies) = (checks(transaction)?, Vec::new());
+        let cuts =
+            |item: &Item| executor.allows_flush && matches!(item.call(), Some(Call::Flush(_)));
+        let mut parts: Vec<_> = transaction.items.split_inclusive(cuts).collect();
+        // An empty transaction still checks the watched keys.
+        parts.resize(parts.len().max(1), &[]);
+        for items in parts {
+            for item in items {
+                if let Some(Call::Script(ScriptCall::Load(text))) = item.call() {
+                    // The unit may run the script. An error is reported when the call itself runs.
+                    let _ = self
+                        .attach_script(tinykv_lua::script_id(text), Some(text))
+                        .await;
+                }
+            }
+            let commands = items.iter().filter_map(Item::command).collect();
+            let mut draft = self.prepare(commands, Some(take(&mut checks))).await;
+            let sent = match draft.unit.take() {
+                Some(unit) => self.send(unit).await,
+                None => Ok(UnitResult::default()),
+            };
+            match draft.finish(sent, &executor.hub).await {
+                Ok(of_unit) => replies.extend(self.merge(items, of_unit).await),
+                Err(error) if replies.is_empty() => return Err(error),
+                Err(error) => {
+                    return Err(refusal::partial_failure_reply(
+                        "the commands up to a flush were executed",
+                        error,
+                    ));
+                }
+            }
+            if replies.iter().map(Reply::size).sum::<usize>() > 2 * ANSWER_BYTES_MAX
+                && replies.len() < transaction.items.len()
+            {
+                return Err(refusal::partial_failure_reply(
+                    "the commands up to a flush were executed",
+                    too_long_error(),
+                ));
+            }
+        }
+        transaction.has_run.get_or_init(|| ());
+        Ok(Reply::Array(replies))
+    }
+
+    /// Executes the actions among `items`, and puts their replies between those of the unit.
+    pub(super) async fn merge(&self, items: &[Item], of_unit: Vec<Reply>) -> Vec<Reply> {
+        let (mut of_unit, mut replies) = (of_unit.into_iter(), Vec::with_capacity(items.len()));
+        let mut bytes = 0;
+        for item in items {
+            let Item::Action(action) = item else {
+                replies.extend(of_unit.next());
+                continue;
+            };
+            let reply = match self.executor.resolve(Action::clone(action), &self.caller) {
+                _ if bytes > ANSWER_BYTES_MAX => too_long_error(),
+                Action::Answer(reply) => reply,
+                Action::Call(call) => calls::dispatch(self.executor, call).boxed().await,
+                other => unreachable!("{other:?} is never queued"),
+            };
+            bytes += reply.size();
+            replies.push(reply);
+        }
+        replies
+    }
+}
+
+/// Returns the state that the watched keys must have.
+pub(super) fn checks(transaction: &Transaction) -> Result<Vec<Check>, Reply> {
+    transaction
+        .watched
+        .as_ref()
+        .map_or(Ok(Vec::new()), WatchedKeys::checks)
+}
+
+fn too_long_error() -> Reply {
+    Reply::error(format!(
+        "the transaction's replies take more than {ANSWER_BYTES_MAX} bytes"
+    ))
+}

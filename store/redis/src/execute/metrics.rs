@@ -1,0 +1,132 @@
+//! The server's metrics.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use crate::plan::ServerInfo;
+
+/// Counts connections, commands and errors.
+#[derive(Debug, Default)]
+pub(crate) struct Metrics {
+    /// Number of open connections.
+    connections: Gauge,
+    /// Number of connections accepted since startup.
+    accepted: Counter,
+    /// Number of connections rejected because of the connection limit.
+    refused: Counter,
+    /// Number of connections that wait in a blocking command.
+    blocked: Gauge,
+    /// Number of keys whose expiry this store awaits.
+    pub(crate) expiry_timers: Gauge,
+    commands: Family<CommandLabels, Counter>,
+    /// The sum of `commands`.
+    commands_total: AtomicU64,
+    errors: Family<ErrorLabels, Counter>,
+    /// The sum of `errors`.
+    errors_total: AtomicU64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct CommandLabels {
+    command: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ErrorLabels {
+    /// The error's category, derived from its first word.
+    kind: &'static str,
+}
+
+/// Counts a connection as blocked until it is dropped.
+pub(crate) struct BlockedGuard<'a>(&'a Gauge);
+
+impl Drop for BlockedGuard<'_> {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
+impl Metrics {
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        let connections = "Open connections of clients of Redis's protocol";
+        registry.register(
+            "tinykv_resp_connections",
+            connections,
+            self.connections.clone(),
+        );
+        let accepted = "Connections accepted from clients of Redis's protocol";
+        registry.register(
+            "tinykv_resp_connections_accepted",
+            accepted,
+            self.accepted.clone(),
+        );
+        let refused = "Connections of clients of Redis's protocol that were refused, because there were too many";
+        registry.register(
+            "tinykv_resp_connections_refused",
+            refused,
+            self.refused.clone(),
+        );
+        let timers = "Keys whose expiry this store awaits for keyspace notifications";
+        registry.register(
+            "tinykv_resp_expiry_timers",
+            timers,
+            self.expiry_timers.clone(),
+        );
+        let commands = "Commands of Redis's protocol, by name";
+        registry.register("tinykv_resp_commands", commands, self.commands.clone());
+        let errors = "Errors answered by Redis's protocol, by their first word";
+        registry.register("tinykv_resp_errors", errors, self.errors.clone());
+    }
+
+    pub(crate) fn on_open(&self) {
+        self.accepted.inc();
+        self.connections.inc();
+    }
+
+    pub(crate) fn on_close(&self) {
+        self.connections.dec();
+    }
+
+    pub(crate) fn on_refused(&self) {
+        self.refused.inc();
+    }
+
+    pub(crate) fn on_block(&self) -> BlockedGuard<'_> {
+        self.blocked.inc();
+        BlockedGuard(&self.blocked)
+    }
+
+    pub(crate) fn on_command(&self, command: &'static str) {
+        self.commands
+            .get_or_create(&CommandLabels { command })
+            .inc();
+        self.commands_total.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts an error reply with the given text.
+    pub(crate) fn on_error(&self, text: &[u8]) {
+        let kind = match text.split(|byte| *byte == b' ').next() {
+            Some(b"UNDETERMINED") => "undetermined",
+            Some(b"TRYAGAIN") => "try_again",
+            Some(b"PARTIAL") => "partial",
+            _ => "refused",
+        };
+        self.errors.get_or_create(&ErrorLabels { kind }).inc();
+        self.errors_total.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Copies the counters that `INFO` reports into `facts`.
+    pub(crate) fn fill_info(&self, facts: &mut ServerInfo) {
+        facts.connections = u64::try_from(self.connections.get()).unwrap_or(0);
+        facts.blocked = u64::try_from(self.blocked.get()).unwrap_or(0);
+        facts.connections_total = self.accepted.get();
+        facts.connections_refused = self.refused.get();
+        facts.commands_total = self.commands_total.load(Ordering::Relaxed);
+        facts.errors_total = self.errors_total.load(Ordering::Relaxed);
+    }
+}

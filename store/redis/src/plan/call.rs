@@ -1,0 +1,178 @@
+//! The requests that commands make to the stores.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_client::PutOptions;
+
+use super::legacy::LegacyCall;
+use super::{ChannelQuery, Job};
+use crate::cluster::keyspace::Keyspace;
+use crate::cluster::scripts::ScriptCall;
+use crate::notifications::ConfigCall;
+
+/// A request to the stores. Its keys are raw keys, and all lengths are already validated.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Call {
+    /// Reads a value.
+    Get(Bytes),
+    /// Reads several values, in the given order.
+    GetMany(Vec<Bytes>),
+    /// Reads the length of a value.
+    Length(Bytes),
+    /// Reads the type of a value.
+    Kind(Bytes),
+    /// Counts the keys that exist. A key listed twice counts twice.
+    Exists(Vec<Bytes>),
+    /// Stores a value.
+    Set {
+        key: Bytes,
+        value: Bytes,
+        /// The write condition and the time to live.
+        options: PutOptions,
+        /// Whether the reply is 1 or 0, rather than `OK` or null.
+        counted: bool,
+    },
+    /// Stores several values.
+    SetMany(Vec<(Bytes, Bytes)>),
+    /// Reads a key's remaining time to live.
+    TimeLeft {
+        key: Bytes,
+        /// The unit of the reply.
+        unit: TimeUnit,
+    },
+    /// Reads a page of keys and returns the next cursor.
+    Scan(Page),
+    /// Counts all keys.
+    Count(Keyspace),
+    /// Appends the keyspace section of `INFO` to this text.
+    InfoKeyspace(String),
+    /// Lists all keys that match a pattern.
+    Keys(Keyspace, Bytes),
+    /// Picks a random key.
+    RandomKey(Keyspace),
+    /// Removes all keys.
+    Flush(Keyspace),
+    /// Reads a byte range of a value. Negative offsets count from the end.
+    GetRange {
+        key: Bytes,
+        /// The offset of the first byte.
+        start: i64,
+        /// The offset of the last byte, inclusive.
+        end: i64,
+    },
+    /// Reports a property of a value as Redis would, for `OBJECT` and `MEMORY USAGE`.
+    Property {
+        key: Bytes,
+        /// The property to report.
+        about: ValueProperty,
+    },
+    /// Manages the stored scripts.
+    Script(ScriptCall),
+    /// Reads or changes the setting of keyspace notifications.
+    Config(ConfigCall),
+    /// Asks all stores about their subscriptions.
+    Channels(ChannelQuery),
+    /// Executes a job.
+    Job(Arc<Job>),
+    /// Executes a command of a cluster version below 6.
+    Legacy(LegacyCall),
+}
+
+/// A request for one page of a `SCAN`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Page {
+    /// The cursor from the previous reply, or 0 to start a scan.
+    pub(crate) cursor: u64,
+    /// The pattern that keys must match.
+    pub(crate) pattern: Option<Bytes>,
+    /// Number of keys to examine.
+    pub(crate) count: u64,
+    /// The type that keys must have, in lowercase.
+    pub(crate) kind: Option<Bytes>,
+    pub(crate) keyspace: Keyspace,
+}
+
+/// A property of a value that `OBJECT` or `MEMORY` reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ValueProperty {
+    /// The name of the value's encoding.
+    Encoding,
+    /// The reference count.
+    References,
+    /// Seconds since the last access.
+    IdleTime,
+    /// The access frequency.
+    Frequency,
+    /// Memory usage in bytes.
+    Memory,
+}
+
+/// The unit of a time in a command or reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TimeUnit {
+    Seconds,
+    Milliseconds,
+}
+
+/// The keys that a call accesses, used to order the calls of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    /// Reads these keys.
+    Read(Vec<Bytes>),
+    /// Writes these keys.
+    Write(Vec<Bytes>),
+    /// May access any key.
+    Everything,
+}
+
+impl Access {
+    /// Returns whether the reply may be as large as the stored data.
+    pub(crate) fn may_reply_with_data(&self) -> bool {
+        !matches!(self, Access::Write(_))
+    }
+}
+
+impl Call {
+    /// Returns the keys of a call that only looks up values or expiries, and `None` for any other.
+    pub(crate) fn point_reads(&self) -> Option<&[Bytes]> {
+        match self {
+            Call::Get(key)
+            | Call::Length(key)
+            | Call::Kind(key)
+            | Call::GetRange { key, .. }
+            | Call::Property { key, .. }
+            | Call::TimeLeft { key, .. } => Some(std::slice::from_ref(key)),
+            Call::GetMany(keys) | Call::Exists(keys) => Some(keys),
+            _ => None,
+        }
+    }
+
+    /// Returns the keys that the call accesses.
+    pub(crate) fn access(&self) -> Access {
+        match self {
+            Call::Get(key)
+            | Call::Length(key)
+            | Call::Kind(key)
+            | Call::GetRange { key, .. }
+            | Call::Property { key, .. }
+            | Call::TimeLeft { key, .. } => Access::Read(vec![key.clone()]),
+            Call::GetMany(keys) | Call::Exists(keys) => Access::Read(keys.clone()),
+            Call::Set { key, .. } => Access::Write(vec![key.clone()]),
+            Call::SetMany(pairs) => {
+                Access::Write(pairs.iter().map(|(key, _)| key.clone()).collect())
+            }
+            Call::Legacy(call) => call.access(),
+            Call::Scan(_)
+            | Call::Count(_)
+            | Call::InfoKeyspace(_)
+            | Call::Keys(..)
+            | Call::Script(_)
+            | Call::Config(_)
+            | Call::Channels(_)
+            | Call::Job(_)
+            | Call::RandomKey(_)
+            | Call::Flush(_) => Access::Everything,
+        }
+    }
+}

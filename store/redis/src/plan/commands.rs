@@ -1,0 +1,161 @@
+//! `COMMAND` and its subcommands, which describe the supported commands to clients and `redis-cli`.
+
+use bytes::Bytes;
+use tinykv_types::commands::{self, Spec};
+use tinykv_types::{glob, number};
+
+use super::{Action, Arguments, Mode, Plan, Reply, Session, help, legacy, syntax_error};
+
+/// Returns the commands that a store serves in a mode.
+pub(super) fn all(mode: Mode) -> impl Iterator<Item = &'static Spec> {
+    commands::all().filter(move |spec| mode == Mode::Units || legacy::supports(spec))
+}
+
+pub(super) fn command(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    let all = || all(session.mode);
+    let find = |name: &Bytes| all().find(|it| it.name.as_bytes().eq_ignore_ascii_case(name));
+    let Some((_, names)) = arguments.words.split_first() else {
+        return plan_reply(Reply::Array(all().map(command_info).collect()));
+    };
+    let named = names.iter().map(find);
+    match (arguments.subcommand().as_str(), names) {
+        ("count", []) => plan_reply(Reply::count(all().count() as u64)),
+        ("list", []) => plan_reply(Reply::names(all().map(|spec| spec.name))),
+        ("list", [by, kind, value]) if by.eq_ignore_ascii_case(b"filterby") => {
+            plan_reply(Reply::names(filter_names(all(), kind, value)?))
+        }
+        ("list", _) => Err(syntax_error()),
+        ("info", []) => plan_reply(Reply::Array(all().map(command_info).collect())),
+        ("info", _) => {
+            let found = named.map(|spec| spec.map_or(Reply::NullArray, command_info));
+            plan_reply(Reply::Array(found.collect()))
+        }
+        ("docs", []) => plan_reply(docs(all())),
+        ("docs", _) => {
+            let mut found: Vec<&Spec> = named.flatten().collect();
+            found.sort_by_key(|spec| spec.name);
+            found.dedup_by_key(|spec| spec.name);
+            plan_reply(docs(found.into_iter()))
+        }
+        ("getkeys", [_, ..]) => {
+            let (_, keys) = keys_of(find(&names[0]), names)?;
+            plan_reply(Reply::Array(keys.into_iter().map(Reply::Bulk).collect()))
+        }
+        ("getkeysandflags", [_, ..]) => {
+            let (spec, keys) = keys_of(find(&names[0]), names)?;
+            let flags: &[&str] = match spec.flags.contains(&"write") {
+                true => &["RW", "access", "update"],
+                false => &["RO", "access"],
+            };
+            let flags = || Reply::Array(flags.iter().map(|flag| Reply::simple(flag)).collect());
+            let keys = keys.into_iter();
+            let keys = keys.map(|key| Reply::Array(vec![Reply::Bulk(key), flags()]));
+            plan_reply(Reply::Array(keys.collect()))
+        }
+        ("help", []) => plan_reply(help(&[
+            "COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+            "(no subcommand)",
+            "    Return details about all commands.",
+            "COUNT",
+            "    Return the number of commands.",
+            "DOCS [<command-name> ...]",
+            "    Return the documentation of commands.",
+            "GETKEYS <full-command>, GETKEYSANDFLAGS <full-command>",
+            "    Return the keys of a command.",
+            "INFO [<command-name> ...]",
+            "    Return details about commands.",
+            "LIST [FILTERBY (MODULE|ACLCAT|PATTERN) <value>]",
+            "    Return the names of the commands.",
+        ])),
+        ("count" | "getkeys" | "getkeysandflags" | "help", _) => {
+            Err(arguments.wrong_subcommand_arity())
+        }
+        _ => Err(arguments.unknown_subcommand()),
+    }
+}
+
+/// Returns the command names that match a `COMMAND LIST FILTERBY` filter.
+fn filter_names(
+    all: impl Iterator<Item = &'static Spec>,
+    kind: &[u8],
+    value: &[u8],
+) -> Result<Vec<&'static str>, Reply> {
+    let value = value.to_ascii_lowercase();
+    let chosen: &dyn Fn(&Spec) -> bool = match &kind.to_ascii_lowercase()[..] {
+        b"module" => &|_| false,
+        b"aclcat" => &|spec| match &value[..] {
+            b"read" => spec.flags.contains(&"readonly"),
+            b"write" => spec.flags.contains(&"write"),
+            b"fast" => spec.flags.contains(&"fast"),
+            b"slow" => !spec.flags.contains(&"fast"),
+            b"keyspace" => spec.group == "generic",
+            b"transaction" => spec.group == "transactions",
+            b"sortedset" => spec.group == "sorted-set",
+            b"blocking" => spec.flags.contains(&"blocking"),
+            group => spec.group.as_bytes() == group,
+        },
+        b"pattern" => &|spec| glob::matches(&value, spec.name.as_bytes()),
+        _ => return Err(syntax_error()),
+    };
+    let chosen = all.filter(|spec| chosen(spec));
+    Ok(chosen.map(|spec| spec.name).collect())
+}
+
+/// Returns the specification and the key arguments of a complete command.
+fn keys_of<'a>(spec: Option<&'a Spec>, words: &[Bytes]) -> Result<(&'a Spec, Vec<Bytes>), Reply> {
+    let spec = spec.ok_or_else(|| Reply::error("Invalid command specified"))?;
+    if !spec.accepts_count(words) {
+        return Err(Reply::error(
+            "Invalid number of arguments specified for command",
+        ));
+    }
+    let keys: Vec<Bytes> = if spec.group == "scripting" {
+        let count = words.get(2).and_then(|count| number::parse(count));
+        let count = count.and_then(|count| usize::try_from(count).ok());
+        let keys = words.iter().skip(3).take(count.unwrap_or(0));
+        keys.cloned().collect()
+    } else {
+        let positions = spec.key_positions(words).into_iter();
+        positions.map(|at| words[at].clone()).collect()
+    };
+    match keys.is_empty() {
+        true => Err(Reply::error("The command has no key arguments")),
+        false => Ok((spec, keys)),
+    }
+}
+
+/// Returns a command's entry in the reply to `COMMAND`.
+fn command_info(spec: &Spec) -> Reply {
+    let flags = spec.flags.iter().map(|flag| Reply::simple(flag));
+    let (first, last, step) = spec.keys;
+    let nothing = || Reply::Array(Vec::new());
+    Reply::Array(vec![
+        Reply::text(spec.name),
+        Reply::Integer(spec.arity),
+        Reply::Array(flags.collect()),
+        Reply::Integer(first),
+        Reply::Integer(last),
+        Reply::Integer(step),
+        nothing(),
+        nothing(),
+        nothing(),
+        nothing(),
+    ])
+}
+
+/// Returns the reply to `COMMAND DOCS` for the given commands.
+fn docs<'a>(specs: impl Iterator<Item = &'a Spec>) -> Reply {
+    let docs = specs.map(|spec| {
+        let doc = Reply::record(vec![
+            ("summary", Reply::text(spec.summary)),
+            ("since", Reply::text("0.1.0")),
+            ("group", Reply::text(spec.group)),
+        ]);
+        (spec.name, doc)
+    });
+    Reply::record(docs.collect())
+}
+
+fn plan_reply(reply: Reply) -> Plan {
+    Ok(Action::Answer(reply))
+}

@@ -1,0 +1,248 @@
+//! Connection management commands.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_keys::Database;
+use tinykv_types::number;
+
+use super::server::{REDIS_VERSION, SERVER};
+use super::{
+    Action, Arguments, Plan, Protocol, Reply, Session, excerpt, help, is_among, syntax_error,
+};
+
+/// Maximum length of a connection's name in bytes.
+const NAME_BYTES_MAX: usize = 1_024;
+
+const NO_PASSWORD: &str = "AUTH <password> called without any password configured for the \
+                           default user. Are you sure your configuration is correct?";
+
+pub(super) fn ping(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    match arguments.words {
+        [] | [_] if session.is_in_subscriber_mode() => {
+            let word = arguments.words.first().cloned().unwrap_or_default();
+            plan_reply(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(word)]))
+        }
+        [] => plan_reply(Reply::simple("PONG")),
+        [word] => plan_reply(Reply::Bulk(word.clone())),
+        _ => Err(arguments.wrong_arity()),
+    }
+}
+
+pub(super) fn echo(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
+    plan_reply(Reply::Bulk(arguments.words[0].clone()))
+}
+
+pub(super) fn select(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    let database = Database::new(arguments.number(0)?);
+    session.database = database.ok_or_else(|| Reply::error("DB index is out of range"))?;
+    session.legacy.has_invalid_database = false;
+    plan_reply(Reply::OK)
+}
+
+pub(super) fn auth(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    match arguments.words {
+        [_] if session.user.is_none() => Err(Reply::error(NO_PASSWORD)),
+        [user] | [user, _] => authenticate(user, session).map(|()| Action::Answer(Reply::OK)),
+        _ => Err(syntax_error()),
+    }
+}
+
+pub(super) fn acl(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    match (arguments.subcommand().as_str(), arguments.words.len()) {
+        ("whoami", 1) => plan_reply(Reply::text(
+            session.user.as_deref().unwrap_or("default").to_owned(),
+        )),
+        ("whoami", _) => Err(arguments.wrong_subcommand_arity()),
+        _ => Err(Reply::error(
+            "only ACL WHOAMI is served: manage users with `tinykv-ctl user`",
+        )),
+    }
+}
+
+/// Completes a login whose secret the connection has already verified. If authentication is
+/// disabled, accepts any password for the default user, like a Redis without passwords.
+fn authenticate(user: &Bytes, session: &Session) -> Result<(), Reply> {
+    match &user[..] {
+        _ if session.user.is_some() => Ok(()),
+        b"default" => Ok(()),
+        _ => Err(Reply::coded_error(
+            "WRONGPASS invalid username-password pair or user is disabled.",
+        )),
+    }
+}
+
+pub(super) fn quit(_: &Arguments<'_>, _: &mut Session) -> Plan {
+    Ok(Action::Quit(Reply::OK))
+}
+
+pub(super) fn reset(_: &Arguments<'_>, session: &mut Session) -> Plan {
+    *session = Session {
+        id: session.id,
+        mode: session.mode,
+        shared: Arc::clone(&session.shared),
+        ..Session::default()
+    };
+    Ok(Action::SwitchProtocol(
+        session.protocol,
+        Reply::simple("RESET"),
+    ))
+}
+
+pub(super) fn hello(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    let mut protocol = session.protocol;
+    if let Some(version) = arguments.words.first() {
+        protocol = match number::parse(version) {
+            Some(2) => Protocol::Resp2,
+            Some(3) => Protocol::Resp3,
+            Some(_) => {
+                return Err(Reply::coded_error("NOPROTO unsupported protocol version"));
+            }
+            None => {
+                return Err(Reply::error(
+                    "Protocol version is not an integer or out of range",
+                ));
+            }
+        };
+    }
+    let mut name = session.name.clone();
+    let mut words = arguments.words.get(1..).unwrap_or_default().iter();
+    while let Some(option) = words.next() {
+        let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
+        match words.as_slice() {
+            [user, _, ..] if is(b"auth") => {
+                authenticate(user, session)?;
+                words.nth(1);
+            }
+            [wanted, ..] if is(b"setname") => {
+                name = checked_name(wanted)?;
+                words.next();
+            }
+            _ => {
+                let option = excerpt(option);
+                return Err(Reply::error(format!(
+                    "Syntax error in HELLO option '{option}'"
+                )));
+            }
+        }
+    }
+    session.name = name;
+    session.protocol = protocol;
+    let about = Reply::record(vec![
+        ("server", Reply::text(SERVER)),
+        ("version", Reply::text(REDIS_VERSION)),
+        ("proto", Reply::Integer(protocol.version())),
+        ("id", Reply::count(session.id)),
+        ("mode", Reply::text("standalone")),
+        ("role", Reply::text("master")),
+        ("modules", Reply::Array(Vec::new())),
+    ]);
+    Ok(Action::SwitchProtocol(protocol, about))
+}
+
+pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    match (arguments.subcommand().as_str(), &arguments.words[1..]) {
+        ("id", []) => plan_reply(Reply::count(session.id)),
+        ("getname", []) if session.name.is_empty() => plan_reply(Reply::Null),
+        ("getname", []) => plan_reply(Reply::Bulk(session.name.clone())),
+        ("setname", [name]) => {
+            session.name = checked_name(name)?;
+            plan_reply(Reply::OK)
+        }
+        // The client's library and its eviction settings have no effect here, and clients are never
+        // paused.
+        ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) | ("unpause", []) => {
+            plan_reply(Reply::OK)
+        }
+        ("info", []) => plan_reply(Reply::verbatim(
+            session
+                .shared
+                .clients
+                .list(session, |id, _| id == session.id),
+        )),
+        ("list", filter) => plan_reply(Reply::verbatim(list(filter, session)?)),
+        ("getredir", []) => plan_reply(Reply::Integer(-1)),
+        ("trackinginfo", []) => plan_reply(Reply::record(vec![
+            ("flags", Reply::names(["off"])),
+            ("redirect", Reply::Integer(-1)),
+            ("prefixes", Reply::Array(Vec::new())),
+        ])),
+        ("tracking", [how]) if how.eq_ignore_ascii_case(b"off") => plan_reply(Reply::OK),
+        ("tracking" | "caching", [_, ..]) => Err(Reply::error(
+            "keys are not tracked for clients: switch the client's own cache off",
+        )),
+        ("reply", [how]) => match &how.to_ascii_lowercase()[..] {
+            b"on" => plan_reply(Reply::OK),
+            b"off" | b"skip" => Err(Reply::error("replies cannot be turned off")),
+            _ => Err(syntax_error()),
+        },
+        ("kill" | "pause" | "unblock", [_, ..]) => {
+            Err(Reply::error("managing other connections is not supported"))
+        }
+        ("help", []) => plan_reply(help(&[
+            "CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+            "GETNAME",
+            "    Return the name of the connection.",
+            "ID",
+            "    Return the ID of the connection.",
+            "INFO",
+            "    Describe this connection.",
+            "LIST [TYPE <type> | ID <id> [<id> ...]]",
+            "    Describe the user's connections to this store.",
+            "SETNAME <name>",
+            "    Set the name of the connection.",
+        ])),
+        (
+            "id" | "getname" | "setname" | "setinfo" | "no-evict" | "no-touch" | "info" | "unpause"
+            | "getredir" | "trackinginfo" | "tracking" | "caching" | "reply" | "kill" | "pause"
+            | "unblock" | "help",
+            _,
+        ) => Err(arguments.wrong_subcommand_arity()),
+
+        _ => Err(arguments.unknown_subcommand()),
+    }
+}
+
+/// Returns the reply to `CLIENT LIST`.
+fn list(filter: &[Bytes], session: &Session) -> Result<String, Reply> {
+    let clients = &session.shared.clients;
+    match filter {
+        [] => Ok(clients.list(session, |_, _| true)),
+        [by, kind] if is_among(by, &["type"]) => match &kind.to_ascii_lowercase()[..] {
+            b"normal" => Ok(clients.list(session, |_, it| !it.is_subscribed)),
+            b"pubsub" => Ok(clients.list(session, |_, it| it.is_subscribed)),
+            b"master" | b"replica" | b"slave" => Ok(String::new()),
+            _ => Err(Reply::error(format!(
+                "Unknown client type '{}'",
+                excerpt(kind)
+            ))),
+        },
+        [by, ids @ ..] if is_among(by, &["id"]) && !ids.is_empty() => {
+            let ids: Option<BTreeSet<_>> = ids.iter().map(|id| number::parse(id)).collect();
+            let ids = ids.ok_or_else(|| Reply::error("Invalid client ID"))?;
+            Ok(clients.list(session, |id, _| ids.contains(&id.cast_signed())))
+        }
+        _ => Err(syntax_error()),
+    }
+}
+
+/// Validates a connection name, which must be short and free of spaces and special characters.
+fn checked_name(name: &Bytes) -> Result<Bytes, Reply> {
+    if !name.iter().all(u8::is_ascii_graphic) {
+        return Err(Reply::error(
+            "Client names cannot contain spaces, newlines or special characters.",
+        ));
+    }
+    if name.len() > NAME_BYTES_MAX {
+        return Err(Reply::error(format!(
+            "the name has {} bytes, {NAME_BYTES_MAX} are allowed",
+            name.len()
+        )));
+    }
+    Ok(name.clone())
+}
+
+fn plan_reply(reply: Reply) -> Plan {
+    Ok(Action::Answer(reply))
+}

@@ -1,0 +1,163 @@
+//! Jobs: commands that start after all earlier commands of their connection, and before all later ones.
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use tinykv_keys::Database;
+use tinykv_types::script::ScriptId;
+use tinykv_types::unit::Message;
+
+use super::{Action, Call, WatchedKeys, direct};
+use crate::cluster::units::{CALL_BYTES_MAX, CALL_UNITS_MAX};
+use crate::protocol::parser::ARGUMENT_COST_BYTES;
+
+/// A command that needs cluster version 6.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Job {
+    /// A command that never waits.
+    Command(Command),
+    /// A command that may wait for an element.
+    Blocking(Command),
+    /// `EXEC`.
+    Transaction(Transaction),
+    /// `WATCH`, with raw keys.
+    Watch {
+        keys: Vec<Bytes>,
+        watched: WatchedKeys,
+    },
+    /// `PUBLISH` or `SPUBLISH`.
+    Publish(Message),
+}
+
+/// A command that a leader executes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Command {
+    pub(crate) words: Vec<Bytes>,
+    pub(crate) database: Database,
+    /// The script of an `EVALSHA`, with its text if the client sent `EVAL`.
+    pub(crate) script: Option<Box<(ScriptId, Option<Bytes>)>>,
+}
+
+/// The commands of an `EXEC`.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Transaction {
+    pub(crate) items: Vec<Item>,
+    pub(crate) watched: Option<WatchedKeys>,
+    /// The memory used by the commands.
+    pub(crate) bytes: usize,
+    /// Set once all commands have run.
+    pub(crate) has_run: Arc<OnceLock<()>>,
+}
+
+/// A command in a transaction.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Item {
+    /// A command of the unit.
+    Command(Command),
+    /// A command that this store executes after the commit.
+    Action(Box<Action>),
+}
+
+impl Command {
+    pub(crate) fn new(words: Vec<Bytes>, database: Database) -> Command {
+        Command {
+            words,
+            database,
+            script: None,
+        }
+    }
+
+    /// Returns whether the command has one of these lowercase names.
+    pub(crate) fn is_any_of(&self, names: &[&str]) -> bool {
+        super::is_among(&self.words[0], names)
+    }
+}
+
+impl Item {
+    pub(crate) fn command(&self) -> Option<&Command> {
+        match self {
+            Item::Command(command) => Some(command),
+            Item::Action(_) => None,
+        }
+    }
+
+    pub(crate) fn call(&self) -> Option<&Call> {
+        match self {
+            Item::Action(action) if let Action::Call(call) = &**action => Some(call),
+            _ => None,
+        }
+    }
+}
+
+impl Job {
+    /// Returns the memory used by the job's words.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Job::Command(command) | Job::Blocking(command) => {
+                let script = command.script.as_ref().and_then(|it| it.1.as_ref());
+                words_memory_bytes(&command.words) + script.map_or(0, Bytes::len)
+            }
+            Job::Transaction(transaction) => transaction.bytes,
+            Job::Watch { keys, .. } => words_memory_bytes(keys),
+            Job::Publish(it) => it.channel.len() + it.payload.len() + 2 * ARGUMENT_COST_BYTES,
+        }
+    }
+
+    /// Returns whether the job can share a call with its neighbours.
+    pub(crate) fn is_batchable(&self) -> bool {
+        match self {
+            Job::Command(_) | Job::Publish(_) => true,
+            Job::Transaction(it) => it.items.iter().all(|item| item.call().is_none()),
+            Job::Blocking(_) | Job::Watch { .. } => false,
+        }
+    }
+
+    /// Returns `first`, and a job for each of the leading `later` calls that can share its call. A direct
+    /// call between two jobs becomes a job, because it would cost a round of its own.
+    pub(crate) fn batch<'a>(
+        first: Arc<Job>,
+        later: impl Iterator<Item = &'a Call>,
+    ) -> Vec<Arc<Job>> {
+        let room = if first.is_batchable() {
+            CALL_UNITS_MAX - 1
+        } else {
+            0
+        };
+        let (mut bytes, mut jobs, mut length) = (first.bytes(), vec![first], 1);
+        for call in later.take(room) {
+            let job = match call {
+                Call::Job(job) if job.is_batchable() => Arc::clone(job),
+                // Keys of several regions would need locks.
+                _ if call.point_reads().is_some_and(|keys| keys.len() > 1) => break,
+                _ if let Some(command) = direct::command_of(call) => {
+                    Arc::new(Job::Command(command))
+                }
+                _ => break,
+            };
+            bytes += job.bytes();
+            if bytes > CALL_BYTES_MAX {
+                break;
+            }
+            jobs.push(job);
+            if matches!(call, Call::Job(_)) {
+                length = jobs.len();
+            }
+        }
+        jobs.truncate(length);
+        jobs
+    }
+}
+
+impl From<Job> for Action {
+    fn from(job: Job) -> Action {
+        Action::Call(Call::Job(Arc::new(job)))
+    }
+}
+
+/// Returns the memory used by a command's words.
+pub(crate) fn words_memory_bytes(words: &[Bytes]) -> usize {
+    words
+        .iter()
+        .map(|word| word.len() + ARGUMENT_COST_BYTES)
+        .sum()
+}

@@ -1,0 +1,122 @@
+//! The state that a connection's commands have set.
+
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use tinykv_keys::Database;
+
+use super::transaction::{MultiQueue, WatchedKeys};
+use super::{Protocol, legacy};
+use crate::cluster::clock::Clock;
+use crate::cluster::keyspace::Keyspace;
+use crate::plan::clients::Clients;
+
+/// The state of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Session {
+    /// The connection id, unique within this process.
+    pub(crate) id: u64,
+    /// The connection's name; empty until the client sets one.
+    pub(crate) name: Bytes,
+    /// The authenticated user.
+    pub(crate) user: Option<String>,
+    /// The most recently requested protocol version.
+    pub(crate) protocol: Protocol,
+    /// The selected database. Like the name, it changes when the command is queued.
+    pub(crate) database: Database,
+    /// The number of subscribed channels, patterns and shard channels.
+    pub(crate) subscriptions: [usize; 3],
+    /// The commands queued since `MULTI`, until `EXEC` or `DISCARD`.
+    pub(crate) backlog: Option<MultiQueue>,
+    /// The keys watched since the last transaction, if any.
+    pub(crate) watched: Option<WatchedKeys>,
+    /// The state before an unanswered `EXEC` that changes it. Later commands wait for [`Session::maybe_undo_transaction`].
+    pub(crate) pending_undo: Option<Undo>,
+    /// The way in which commands are executed. It does not change while a legacy transaction is open.
+    pub(crate) mode: Mode,
+    pub(crate) legacy: legacy::State,
+    pub(crate) shared: Arc<Shared>,
+}
+
+/// The state and settings that all sessions of a store share.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    pub(crate) clients: Clients,
+    /// The cache of lock scripts for [`Mode::Legacy`].
+    pub(crate) scripts: legacy::Scripts,
+    /// The clock used to convert Unix times.
+    pub(crate) clock: Clock,
+    pub(crate) refuses_scripts: bool,
+    /// Maximum encoded size of a transaction's commands.
+    pub(crate) transaction_bytes_max: usize,
+}
+
+/// The way in which a store executes commands. It only moves down this list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// The cluster version is below 6, so there are only strings.
+    #[default]
+    Legacy,
+    /// Commands are direct calls or units.
+    Units,
+}
+
+/// The state to restore if a transaction does not run.
+#[derive(Debug)]
+pub(crate) struct Undo {
+    pub(super) database: Database,
+    pub(super) name: Bytes,
+    pub(super) has_run: Arc<OnceLock<()>>,
+}
+
+impl Session {
+    /// Returns whether commands are being queued.
+    pub(crate) fn is_queueing(&self) -> bool {
+        self.backlog.is_some() || self.legacy.queue.is_some()
+    }
+
+    /// Returns whether a login would be executed rather than refused.
+    pub(crate) fn may_log_in(&self) -> bool {
+        !self.is_queueing() && !self.is_in_subscriber_mode()
+    }
+
+    /// Returns the memory used by the queued commands and the watched keys.
+    pub(crate) fn bytes(&self) -> usize {
+        self.backlog.as_ref().map_or(0, MultiQueue::bytes)
+            + self.legacy.queue.as_ref().map_or(0, legacy::Queue::bytes)
+            + self.watched.as_ref().map_or(0, |it| it.0.lock().bytes)
+    }
+
+    /// Marks the open transaction, if any, as failed after a rejected command, so that `EXEC`
+    /// discards it.
+    pub(crate) fn abort_transaction(&mut self) {
+        self.backlog.iter_mut().for_each(MultiQueue::mark_aborted);
+        self.legacy
+            .queue
+            .iter_mut()
+            .for_each(legacy::Queue::mark_aborted);
+    }
+
+    /// Undoes the changes of the last transaction unless it has run.
+    pub(crate) fn maybe_undo_transaction(&mut self) {
+        if let Some(undo) = self.pending_undo.take() {
+            if undo.has_run.get().is_none() {
+                (self.database, self.name) = (undo.database, undo.name);
+            }
+            self.shared.clients.update(self);
+        }
+    }
+
+    /// Returns whether pushes look like replies, so that most commands are refused.
+    pub(super) fn is_in_subscriber_mode(&self) -> bool {
+        self.protocol == Protocol::Resp2 && self.subscriptions != [0; 3]
+    }
+
+    /// Returns the keys that the connection sees.
+    pub(crate) fn keyspace(&self) -> Keyspace {
+        match self.mode {
+            Mode::Legacy => Keyspace::All,
+            Mode::Units => Keyspace::Database(self.database),
+        }
+    }
+}

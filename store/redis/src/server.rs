@@ -1,0 +1,157 @@
+//! Binds the port and accepts connections.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
+use tinykv_process::accept::{Acceptor, listen};
+use tinykv_process::descriptors;
+use tinykv_process::failure::Failure;
+use tinykv_process::process::Stop;
+use tinykv_process::security::Guard;
+use tinykv_process::spawn::Tasks;
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep};
+
+use crate::connection::{self, MemoryBudget};
+use crate::execute::{Executor, ServerParts};
+use crate::limits::{CONNECTIONS_MAX, MEMORY_POLL_INTERVAL, VERSION_WAIT_MAX};
+use crate::notifications::Notifier;
+
+/// The TCP keepalive time for idle client connections.
+const KEEPALIVE: Duration = Duration::from_secs(300);
+
+/// A bound port that is not serving yet.
+#[derive(Debug)]
+pub struct Listener {
+    acceptor: Acceptor,
+    guard: Arc<Guard>,
+    address: SocketAddr,
+}
+
+impl Listener {
+    /// Binds the port, so that any problem with the address is reported at startup.
+    ///
+    /// # Errors
+    /// [`Failure::Configuration`] when the address is in use or cannot be listened on.
+    pub async fn bind(address: SocketAddr) -> Result<Listener, Failure> {
+        let refuse = |error: std::io::Error| match error.kind() {
+            std::io::ErrorKind::AddrInUse => {
+                Failure::configuration(format!("the --resp-addr {address} is already in use"))
+            }
+            _ => Failure::configuration(format!("cannot listen on --resp-addr {address}: {error}")),
+        };
+        let listener = listen(address).map_err(refuse)?;
+        let address = listener.local_addr().map_err(refuse)?;
+        Ok(Listener {
+            acceptor: Acceptor::new(listener, "RESP", Some(KEEPALIVE)),
+            guard: Arc::default(),
+            address,
+        })
+    }
+
+    /// Returns the listener with `guard` protecting its connections.
+    #[must_use]
+    pub fn with_guard(self, guard: Arc<Guard>) -> Listener {
+        Listener { guard, ..self }
+    }
+
+    /// Returns the bound address, which differs from the requested one if its port was 0.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+/// The Redis protocol server, which holds the state shared by all connections.
+#[derive(Debug)]
+pub struct RespServer {
+    executor: Executor,
+    memory: MemoryBudget,
+    /// Limits the number of open connections.
+    connections: Arc<Semaphore>,
+    accept_failures: Counter,
+}
+
+impl RespServer {
+    /// Creates a server for the connections that `listener` will accept.
+    pub fn new(listener: &Listener, parts: ServerParts) -> RespServer {
+        let connections_max = CONNECTIONS_MAX.min(descriptors::shares().resp);
+        RespServer {
+            memory: MemoryBudget::new(parts.bytes_max),
+            executor: Executor::new(parts, listener.address.port()),
+            connections: Arc::new(Semaphore::new(connections_max)),
+            accept_failures: listener.acceptor.failures(),
+        }
+    }
+
+    /// Registers the server's metrics.
+    pub fn register(&self, registry: &mut Registry) {
+        self.executor.metrics.register(registry);
+        registry.register(
+            "tinykv_resp_accept_failures",
+            "Failed attempts to accept a RESP connection, usually for lack of file descriptors",
+            self.accept_failures.clone(),
+        );
+    }
+
+    /// Accepts connections until `stop` is requested. Each connection runs in its own task and, on
+    /// `stop`, replies to its pending commands before it closes.
+    pub async fn serve(self: Arc<RespServer>, listener: Listener, tasks: Tasks, stop: Stop) {
+        let Listener {
+            mut acceptor,
+            guard,
+            ..
+        } = listener;
+        let started = Instant::now();
+        // A new store would otherwise refuse its first clients because of its cluster version.
+        while self.executor.settings.version().is_none()
+            && started.elapsed() < VERSION_WAIT_MAX
+            && !stop.is_requested()
+        {
+            sleep(MEMORY_POLL_INTERVAL).await;
+        }
+        let notifier = Notifier {
+            client: self.executor.client.clone(),
+            hub: self.executor.hub.clone(),
+            clock: self.executor.shared.clock.clone(),
+            bytes_max: self.memory.bytes_max,
+            timer_count: self.executor.metrics.expiry_timers.clone(),
+        };
+        tasks.spawn("keyspace notifications", notifier.run(stop.clone()).boxed());
+        let mut handshakes = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                stream = acceptor.next(|| {}), if handshakes.len() < guard.handshakes_max() => {
+                    if let (Some(permit), Ok(address)) = (self.admit(&stream), stream.peer_addr()) {
+                        let accepted = Arc::clone(&guard).accept(stream);
+                        handshakes.push(async move { (accepted.await, address, permit) });
+                    }
+                }
+                Some((accepted, address, permit)) = handshakes.next() => {
+                    let Some(accepted) = accepted else { continue };
+                    let (server, stop) = (Arc::clone(&self), stop.clone());
+                    tasks.spawn("resp connection", async move {
+                        connection::serve(&server.executor, &server.memory, accepted, address, stop).await;
+                        drop(permit);
+                    });
+                }
+                () = stop.requested() => return,
+            }
+        }
+    }
+
+    fn admit(&self, stream: &TcpStream) -> Option<OwnedSemaphorePermit> {
+        let permit = Arc::clone(&self.connections).try_acquire_owned().ok();
+        if permit.is_none() {
+            self.executor.metrics.on_refused();
+            // Best effort: the connection is closed whether or not the error is delivered.
+            let _ = stream.try_write(b"-ERR max number of clients reached\r\n");
+        }
+        permit
+    }
+}
