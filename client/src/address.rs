@@ -26,14 +26,14 @@ pub struct Address(Arc<str>);
 /// enough.
 ///
 /// Parsing rejects an invalid address with an error that shows the correct form. The list can be
-/// passed wherever the client takes addresses:
+/// passed to `connect` of each client.
 ///
 /// ```
-/// use tinykv_client::{Options, PlacementAddresses, RawClient};
+/// use tinykv_client::PlacementAddresses;
 ///
 /// # fn main() -> Result<(), tinykv_client::AddressError> {
 /// let placement: PlacementAddresses = "db1:2379,db2:2379".parse()?;
-/// let client = RawClient::new(&placement, Options::default());
+/// assert_eq!(placement.len(), 2);
 ///
 /// let wrong = "https://db1".parse::<PlacementAddresses>();
 /// assert!(wrong.is_err());
@@ -80,7 +80,10 @@ pub enum AddressError {
     #[error("no address was given; give host:port, such as 127.0.0.1:{PLACEMENT_PORT}")]
     Missing,
     /// More addresses were given than a client keeps.
-    #[error("{given} addresses were given; give {ADDRESSES_MAX} at most, some members are enough")]
+    #[error(
+        "{given} addresses were given; give at most {ADDRESSES_MAX} (not every member has to be \
+         listed)"
+    )]
     TooMany {
         /// Number of addresses given.
         given: usize,
@@ -172,7 +175,7 @@ impl fmt::Display for PlacementAddresses {
 }
 
 /// Returns the error message for an address whose server does not implement placement's API.
-pub(crate) fn not_placement(address: &Address) -> String {
+pub(crate) fn not_placement_message(address: &Address) -> String {
     format!(
         "{address} answers, but is not a placement member (perhaps it is a store): give the address \
          of a placement member, by default port {PLACEMENT_PORT}"
@@ -189,7 +192,7 @@ fn parse(text: &str) -> Result<&str, AddressError> {
     let invalid = || AddressError::Invalid {
         address: text.to_owned(),
     };
-    let (host, port) = split(bare).ok_or_else(invalid)?;
+    let (host, port) = split_host_port(bare).ok_or_else(invalid)?;
     let suggestion = || format!("{host}:{}", port.unwrap_or(PLACEMENT_PORT));
     match (scheme, port) {
         (Some(scheme), _) if !scheme.eq_ignore_ascii_case("http") => Err(AddressError::Scheme {
@@ -206,7 +209,7 @@ fn parse(text: &str) -> Result<&str, AddressError> {
 }
 
 /// Splits an address into its host and optional port. An IPv6 host is returned in brackets.
-fn split(address: &str) -> Option<(String, Option<u16>)> {
+fn split_host_port(address: &str) -> Option<(String, Option<u16>)> {
     if is_ipv6(address) {
         return Some((format!("[{address}]"), None));
     }
@@ -220,7 +223,7 @@ fn split(address: &str) -> Option<(String, Option<u16>)> {
     };
     let is_host = match host.strip_prefix('[') {
         Some(rest) => rest.strip_suffix(']').is_some_and(is_ipv6),
-        None => is_name(host),
+        None => is_valid_host(host),
     };
     is_host.then(|| (host.to_owned(), port))
 }
@@ -230,7 +233,7 @@ fn is_ipv6(text: &str) -> bool {
 }
 
 /// Returns whether `host` is a valid host name or IPv4 address.
-fn is_name(host: &str) -> bool {
+fn is_valid_host(host: &str) -> bool {
     let labels: Vec<&str> = host.strip_suffix('.').unwrap_or(host).split('.').collect();
     let is_label = |label: &&str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');

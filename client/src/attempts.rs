@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::routing::{Peer, Route, StoreId};
 
 /// Number of entries kept from the start of a log.
-const HEAD: usize = 4;
+const HEAD_ENTRIES: usize = 4;
 
 /// Number of entries kept from the end of a log.
-const TAIL: usize = 8;
+const TAIL_ENTRIES: usize = 8;
 
 /// The attempts of a call, in order. Consecutive identical attempts share one entry, and the middle
 /// of a long log is omitted.
@@ -23,7 +23,7 @@ pub struct AttemptLog {
     /// The entries that are kept.
     entries: Vec<Attempt>,
     /// Total number of attempts.
-    made: usize,
+    count: usize,
     /// See [`AttemptLog::request_id`].
     pub(crate) request_id: Option<u64>,
     /// Whether the log proves that no attempt took effect. Transactional requests are retried after
@@ -71,7 +71,7 @@ impl AttemptLog {
             started,
             limit,
             entries: Vec::new(),
-            made: 0,
+            count: 0,
             request_id: None,
             is_conclusive: false,
         }
@@ -84,7 +84,7 @@ impl AttemptLog {
 
     /// Records an attempt with its start and end times.
     pub fn add(&mut self, began: Duration, ended_at: Duration, tried: Tried, ended: String) {
-        self.made += 1;
+        self.count += 1;
         let at = began.saturating_sub(self.started);
         if let Some(last) = self.entries.last_mut()
             && (&last.tried, &last.ended) == (&tried, &ended)
@@ -93,8 +93,8 @@ impl AttemptLog {
             last.took = ended_at.saturating_sub(self.started + last.at);
             return;
         }
-        if self.entries.len() == HEAD + TAIL {
-            self.entries.remove(HEAD);
+        if self.entries.len() == HEAD_ENTRIES + TAIL_ENTRIES {
+            self.entries.remove(HEAD_ENTRIES);
         }
         self.entries.push(Attempt {
             at,
@@ -118,7 +118,7 @@ impl AttemptLog {
 
     /// Returns the total number of attempts.
     pub fn len(&self) -> usize {
-        self.made
+        self.count
     }
 
     /// Returns whether no attempt was made.
@@ -142,8 +142,8 @@ impl fmt::Display for AttemptLog {
         write!(f, "\n{} {attempts} failed, {limit} allowed:", self.len())?;
         let shown: usize = self.entries.iter().map(|attempt| attempt.times).sum();
         for (index, attempt) in self.entries.iter().enumerate() {
-            if index == HEAD && shown < self.made {
-                write!(f, "\n  … {} more …", self.made - shown)?;
+            if index == HEAD_ENTRIES && shown < self.count {
+                write!(f, "\n  … {} more …", self.count - shown)?;
             }
             write!(f, "\n  {attempt}")?;
         }

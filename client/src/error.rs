@@ -117,14 +117,14 @@ pub enum Reason {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Conflict {
     /// The value cannot be incremented, because it is not a signed 64-bit decimal integer.
-    #[error("the value is not a decimal integer of 64 bits; only such a value can be added to")]
+    #[error("the value is not a 64-bit decimal integer, so it cannot be incremented")]
     NotAnInteger,
     /// The sum would overflow a signed 64-bit integer.
-    #[error("the sum would not fit into 64 bits; it is from -2^63 to 2^63-1")]
+    #[error("the sum would not fit into 64 bits (-2^63 to 2^63-1)")]
     Overflow,
     /// The value would be too long.
     #[error(
-        "the value would have more than {} bytes, the most a value may have",
+        "the value would exceed the limit of {} bytes",
         tinykv_keys::VALUE_BYTES_MAX
     )]
     TooLong,
@@ -205,11 +205,11 @@ impl Error {
 
     /// Creates the error for an invalid request.
     pub(crate) fn bad_request(what: &'static str) -> Error {
-        Error::before(Reason::BadRequest { what })
+        Error::unsent(Reason::BadRequest { what })
     }
 
     /// Creates a definite failure with an empty attempt log.
-    pub(crate) fn before(reason: Reason) -> Error {
+    pub(crate) fn unsent(reason: Reason) -> Error {
         let story = Box::new(AttemptLog::new(Duration::ZERO, Duration::ZERO));
         Error::DefinitelyNot { reason, story }
     }
@@ -217,7 +217,7 @@ impl Error {
 
 impl From<LimitError> for Error {
     fn from(error: LimitError) -> Error {
-        Error::before(Reason::Invalid(error))
+        Error::unsent(Reason::Invalid(error))
     }
 }
 
@@ -253,7 +253,7 @@ impl BatchError {
     }
 
     /// Creates the error for a batch that failed before anything was sent.
-    pub(crate) fn before(keys: Vec<Bytes>, error: Error) -> BatchError {
+    pub(crate) fn unsent(keys: Vec<Bytes>, error: Error) -> BatchError {
         BatchError {
             applied: Vec::new(),
             failed: vec![FailedPart { keys, error }],

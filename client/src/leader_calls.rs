@@ -55,31 +55,31 @@ impl LeaderCalls {
     pub async fn call(&self, key: Bytes, asked: Asked, patience: Duration) -> Option<Answer> {
         match asked {
             Asked::CheckTxnStatus(request) => {
-                let answer = self.ask(key, request, patience).await;
+                let answer = self.call_leader(key, request, patience).await;
                 answer.map(Answer::CheckTxnStatus)
             }
             Asked::CheckSecondaryLocks(request) => {
-                let answer = self.ask(key, request, patience).await;
+                let answer = self.call_leader(key, request, patience).await;
                 answer.map(Answer::CheckSecondaryLocks)
             }
             Asked::ResolveLock(request) => {
-                let answer = self.ask(key, request, patience).await;
+                let answer = self.call_leader(key, request, patience).await;
                 answer.map(Answer::ResolveLock)
             }
             Asked::BatchRollback(request) => {
-                let answer = self.ask(key, request, patience).await;
+                let answer = self.call_leader(key, request, patience).await;
                 answer.map(Answer::BatchRollback)
             }
             Asked::ScanLock(request) => {
-                let answer = self.ask(key, request, patience).await;
+                let answer = self.call_leader(key, request, patience).await;
                 answer.map(Answer::ScanLock)
             }
             Asked::DeleteRange(request) => {
-                let answer = self.ask(key, request, patience).await;
+                let answer = self.call_leader(key, request, patience).await;
                 answer.map(Answer::DeleteRange)
             }
             Asked::PessimisticRollback(request) => {
-                let answer = self.ask(key, request, patience).await;
+                let answer = self.call_leader(key, request, patience).await;
                 answer.map(Answer::PessimisticRollback)
             }
             // Stores make no other calls.
@@ -113,7 +113,7 @@ impl LeaderCalls {
         called.await.ok().map(|(response, _)| response)
     }
 
-    async fn ask<R: Rpc + Clone>(
+    async fn call_leader<R: Rpc + Clone>(
         &self,
         key: Bytes,
         request: R,

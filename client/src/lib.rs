@@ -76,7 +76,7 @@ pub mod simulation;
 #[doc(hidden)]
 pub mod commit {
     pub use crate::transaction::commit::{Commit, Refusal, Step};
-    pub use crate::transaction::fate::{Fate, Lock};
+    pub use crate::transaction::lock_status::{Fate, Lock};
 }
 
 pub use address::{Address, AddressError, PlacementAddresses};

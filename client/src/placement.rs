@@ -34,7 +34,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
 use crate::address::Address;
-use crate::shell::{Clock, Connections, is_unsent, last_cause};
+use crate::shell::{Clock, Connections, is_unsent, root_cause};
 use erased::{AnyRequest, AnyResponse, downcast};
 use members::Members;
 
@@ -44,10 +44,10 @@ pub use request::{Delivery, PlacementRequest};
 
 /// Time without a response from the leader before the members are asked for the current leader,
 /// in addition to two round trips.
-const SILENCE: Duration = Duration::from_millis(300);
+const LEADER_SILENCE_MAX: Duration = Duration::from_millis(300);
 
 /// Delay between the leader queries to successive members.
-const STAGGER: Duration = Duration::from_millis(50);
+const STAGGER_DELAY: Duration = Duration::from_millis(50);
 
 /// Timeout of one attempt of [`Link::call_until_answered`]. Slightly longer than a placement
 /// election.
@@ -98,11 +98,11 @@ impl Link {
     ) -> Link {
         let clock = Clock::new();
         let connections = Arc::new(Connections::new(clock, credentials));
-        Link::over(clock, connections, addresses, timeout)
+        Link::with_connections(clock, connections, addresses, timeout)
     }
 
     /// Like `new`, but uses an existing connection pool.
-    pub(crate) fn over<A: AsRef<str>>(
+    pub(crate) fn with_connections<A: AsRef<str>>(
         clock: Clock,
         connections: Arc<Connections>,
         addresses: &[A],
@@ -195,7 +195,7 @@ impl Link {
     /// See [`CallError`].
     pub async fn call<R: PlacementRequest>(&self, request: R) -> Result<R::Response, CallError> {
         let deadline = self.clock.now() + self.timeout;
-        self.call_by(request, deadline).await
+        self.call_with_deadline(request, deadline).await
     }
 
     /// Sends a request to the leader and retries through elections. Fails immediately if no member
@@ -215,7 +215,7 @@ impl Link {
                 Delivery::AtMostOnce => deadline,
             };
             *last_deadline.lock() = attempt_deadline;
-            self.call_by(request.clone(), attempt_deadline)
+            self.call_with_deadline(request.clone(), attempt_deadline)
         };
         repeat(RETRY_INTERVAL, attempt, |error| {
             let may_pass = match error {
@@ -234,7 +234,7 @@ impl Link {
     /// Placement may delay a lookup, so a slow response does not prove a failure. While waiting,
     /// this method polls the members for the leader. It resends the request as soon as the leader
     /// changes, unless the request must arrive at most once.
-    pub(crate) async fn call_by<R: PlacementRequest>(
+    pub(crate) async fn call_with_deadline<R: PlacementRequest>(
         &self,
         request: R,
         deadline: Duration,
@@ -264,7 +264,7 @@ impl Link {
                 if request.delivery() == Delivery::AtMostOnce {
                     pending::<()>().await;
                 }
-                sleep(SILENCE + 2 * self.round_trip()).await;
+                sleep(LEADER_SILENCE_MAX + 2 * self.round_trip()).await;
                 self.find_leader(deadline, Some(&leader)).await
             };
             tokio::select! {
@@ -316,12 +316,12 @@ impl Link {
         deadline: Duration,
         silent: Option<&Address>,
     ) -> Result<Address, CallError> {
-        let members = self.members.lock().in_turn();
+        let members = self.members.lock().in_query_order();
         let mut asked: FuturesUnordered<_> = members
             .into_iter()
             .enumerate()
             .map(|(position, member)| async move {
-                sleep(STAGGER * position as u32).await;
+                sleep(STAGGER_DELAY * position as u32).await;
                 let request = pdpb::GetMembersRequest::default();
                 let answer = self.send(&member, &request, deadline).await;
                 (member, answer.map(downcast::<pdpb::GetMembersRequest>))
@@ -330,10 +330,10 @@ impl Link {
         let (mut failure, mut other_cluster) = (None, None);
         while let Some((member, answer)) = asked.next().await {
             let mut members = self.members.lock();
-            match answer.and_then(|response| members.learn(&member, &response)) {
+            match answer.and_then(|response| members.update(&member, &response)) {
                 Ok(leader) if Some(&leader) != silent || leader == member => {
                     self.credentials()
-                        .set_relays(RelayGroup::Members, members.all());
+                        .set_relays(RelayGroup::Members, members.all_addresses());
                     members.set_leader(leader.clone());
                     return Ok(leader);
                 }
@@ -353,18 +353,18 @@ impl Link {
             }
         }
         // Another cluster at only some addresses has taken them over from members that are down.
-        let reason = match (self.wrong_address(), failure.or(other_cluster.map(Ok))) {
+        let reason = match (self.address_error(), failure.or(other_cluster.map(Ok))) {
             (None, Some(Ok(told))) => return Err(told),
             (Some(reason), _) | (None, Some(Err(reason))) => reason,
             (None, None) => "no address was given".to_owned(),
         };
-        let addresses = self.members.lock().given();
+        let addresses = self.members.lock().given_addresses();
         Err(CallError::Unreachable { addresses, reason })
     }
 
     /// Returns an error message if the given addresses can never lead to a member.
-    pub(crate) fn wrong_address(&self) -> Option<String> {
-        self.members.lock().wrong_address()
+    pub(crate) fn address_error(&self) -> Option<String> {
+        self.members.lock().address_error()
     }
 
     fn recipient(&self) -> Recipient {
@@ -419,7 +419,7 @@ impl Link {
             Ok(Err(status)) => match std::error::Error::source(&status) {
                 Some(source) => {
                     self.connections.on_failure(&connection);
-                    let cause = last_cause(source);
+                    let cause = root_cause(source);
                     Err(match is_unsent(&status) {
                         true => unreachable(&cause),
                         false => CallError::NoAnswer {
@@ -432,10 +432,10 @@ impl Link {
                     self.members.lock().add_non_member(member);
                     Err(unreachable("no placement member answers there"))
                 }
-                None => Err(told(&status, about(status.message()))),
+                None => Err(error_from_status(&status, about(status.message()))),
             },
             Err(_) => {
-                self.connections.on_silence(&connection, began);
+                self.connections.on_timeout(&connection, began);
                 Err(CallError::NoAnswer {
                     cause: about("no answer in time"),
                 })
@@ -447,7 +447,7 @@ impl Link {
 const NO_CONNECTION: &str = "no connection in time";
 
 /// Converts a member's gRPC status into a `CallError`.
-fn told(status: &Status, message: String) -> CallError {
+fn error_from_status(status: &Status, message: String) -> CallError {
     let refused = |kind| CallError::Refused {
         kind,
         message: status.message().to_owned(),

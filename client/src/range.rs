@@ -217,7 +217,7 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
 pub(crate) fn check_bound(bound: &[u8]) -> Result<(), Error> {
     match check_key(bound) {
         Err(tinykv_keys::LimitError::EmptyKey) | Ok(()) => Ok(()),
-        Err(error) => Err(Error::before(Reason::Invalid(error))),
+        Err(error) => Err(Error::unsent(Reason::Invalid(error))),
     }
 }
 

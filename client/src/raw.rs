@@ -239,7 +239,7 @@ impl RawClient {
     }
 
     /// Makes all calls of a visit.
-    async fn finish<V>(&self, visit: &mut V) -> Result<(), Error>
+    async fn visit_all<V>(&self, visit: &mut V) -> Result<(), Error>
     where
         V: Visit<Request: Rpc> + Send + Sync,
     {

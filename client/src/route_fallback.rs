@@ -104,19 +104,19 @@ impl InProcess {
 #[derive(Clone)]
 pub struct OwnStore {
     id: StoreId,
-    serve: Arc<Serve>,
+    serve: Arc<Handler>,
 }
 
-type Serve = dyn Fn(http::Request<Body>) -> Served + Send + Sync;
+type Handler = dyn Fn(http::Request<Body>) -> ResponseFuture + Send + Sync;
 
 /// The future of a response.
-type Served = BoxFuture<http::Response<Body>, Infallible>;
+type ResponseFuture = BoxFuture<http::Response<Body>, Infallible>;
 
 impl OwnStore {
     /// Creates a handle to the store `id`, whose gRPC requests are handled by `serve`.
     pub fn new(
         id: StoreId,
-        serve: impl Fn(http::Request<Body>) -> Served + Send + Sync + 'static,
+        serve: impl Fn(http::Request<Body>) -> ResponseFuture + Send + Sync + 'static,
     ) -> OwnStore {
         let serve = Arc::new(serve);
         OwnStore { id, serve }
@@ -137,13 +137,13 @@ impl fmt::Debug for OwnStore {
 impl Service<http::Request<Body>> for OwnStore {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = Served;
+    type Future = ResponseFuture;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Served {
+    fn call(&mut self, request: http::Request<Body>) -> ResponseFuture {
         (self.serve)(request)
     }
 }

@@ -19,7 +19,7 @@ mod silence;
 mod task;
 
 pub(crate) use clock::Clock;
-pub(crate) use connections::{Connections, is_unsent, last_cause};
+pub(crate) use connections::{Connections, is_unsent, root_cause};
 pub(crate) use drive::Driver;
 pub(crate) use parts::PARTS_AT_ONCE;
 pub(crate) use rpc::Rpc;

@@ -2,7 +2,7 @@
 //!
 //! The protocol is Percolator, as TiKV's clients implement it. The cores make the decisions and do
 //! no I/O: [`writes`] merges a transaction's own writes into its reads, [`commit`] defines the
-//! steps of a commit, and [`fate`] decides how to handle another transaction's lock. The other
+//! steps of a commit, and [`lock_status`] decides how to handle another transaction's lock. The other
 //! modules send the resulting requests, with the same calls, routes and retries as raw keys.
 //!
 //! * [`timestamps`]: allocates timestamps from placement, in batches.
@@ -16,7 +16,7 @@ mod error;
 mod timestamp;
 
 pub(crate) mod commit;
-pub(crate) mod fate;
+pub(crate) mod lock_status;
 mod writes;
 
 mod cluster;
@@ -235,7 +235,9 @@ impl TransactionClient {
 
     /// Returns a snapshot of all keys at a timestamp, such as that of a commit.
     pub async fn snapshot_at(&self, at: Timestamp) -> Result<Snapshot, TransactionError> {
-        self.cluster.pass(at, self.cluster.deadline()).await?;
+        self.cluster
+            .advance_past(at, self.cluster.deadline())
+            .await?;
         Ok(Snapshot::new(self.cluster.clone(), at))
     }
 

@@ -12,7 +12,7 @@ use crate::config::{InitialCluster, NAME};
 use crate::machine::{SharedState, engine_key};
 use crate::state::RowChange;
 
-pub(crate) fn seed(
+pub(crate) fn seed_data_dir(
     state: &SharedState,
     cluster_id: u64,
     path: &Path,
@@ -27,8 +27,10 @@ pub(crate) fn seed(
     let version = state.read().cluster_version();
     let mut dir = DataDir::open(OsEnv::shared(), path, Role::Placement)?;
     let group = InitialCluster::parse(NAME, address, &[])?;
-    dir.establish(group.fingerprint(), group.own().id.0)?;
-    dir.record().adopt(version).map_err(Failure::storage)?;
+    dir.establish(group.fingerprint(), group.own_member().id.0)?;
+    dir.record()
+        .adopt_version(version)
+        .map_err(Failure::storage)?;
     let lsm = Lsm::open(
         OsEnv::shared(),
         &dir.engine_dir().join("lsm"),

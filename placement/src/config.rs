@@ -62,7 +62,7 @@ pub struct Args {
 
 /// A member that is known at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FirstMember {
+pub struct InitialMember {
     /// The member's id in the group. For members listed in `--initial-cluster` this is the rank by
     /// name, starting at 1, so every member computes the same ids.
     pub id: PeerId,
@@ -72,7 +72,7 @@ pub struct FirstMember {
     pub address: String,
 }
 
-impl FirstMember {
+impl InitialMember {
     /// Returns the advertised address as a URL.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
@@ -83,7 +83,7 @@ impl FirstMember {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster {
     /// Sorted by id.
-    members: Vec<FirstMember>,
+    members: Vec<InitialMember>,
     /// The id of this member.
     own: PeerId,
     group: u64,
@@ -161,7 +161,7 @@ impl Args {
     ///
     /// # Errors
     /// [`Failure::Configuration`] with one sentence that names the flag.
-    pub fn contacts(&self) -> Result<Vec<String>, Failure> {
+    pub fn join_addresses(&self) -> Result<Vec<String>, Failure> {
         let addresses = self.join.iter().map(|url| {
             let address = url.strip_prefix("http://").unwrap_or(url);
             let address = address.strip_suffix('/').unwrap_or(address);
@@ -186,31 +186,35 @@ impl InitialCluster {
         for entry in entries {
             let (name, address) = parse_entry(entry)?;
             if by_name.values().any(|known| *known == address) {
-                return Err(refuse(format!("the address {address} is there twice")));
+                return Err(invalid_initial_cluster(format!(
+                    "the address {address} is listed twice"
+                )));
             }
             if by_name.insert(name.clone(), address).is_some() {
-                return Err(refuse(format!("the name {name} is there twice")));
+                return Err(invalid_initial_cluster(format!(
+                    "the name {name} is listed twice"
+                )));
             }
         }
         if entries.is_empty() {
             by_name.insert(own_name.to_owned(), own_address.to_owned());
         }
-        let members: Vec<FirstMember> = (1..)
+        let members: Vec<InitialMember> = (1..)
             .zip(by_name)
-            .map(|(rank, (name, address))| FirstMember {
+            .map(|(rank, (name, address))| InitialMember {
                 id: PeerId(rank),
                 name,
                 address,
             })
             .collect();
         let Some(own) = members.iter().find(|member| member.name == own_name) else {
-            return Err(refuse(format!(
-                "this member, {own_name}, is not among them"
+            return Err(invalid_initial_cluster(format!(
+                "this member, {own_name}, is not listed"
             )));
         };
         if own.address != own_address {
-            return Err(refuse(format!(
-                "{own_name} is there with the address {}, but it is reached at {own_address} \
+            return Err(invalid_initial_cluster(format!(
+                "{own_name} is listed with the address {}, but it is reached at {own_address} \
                  (--advertise-addr)",
                 own.address
             )));
@@ -225,7 +229,11 @@ impl InitialCluster {
     }
 
     /// Creates the member list for a member that joined the group with fingerprint `group`.
-    pub(crate) fn joined(group: u64, own: FirstMember, others: Vec<FirstMember>) -> InitialCluster {
+    pub(crate) fn joined(
+        group: u64,
+        own: InitialMember,
+        others: Vec<InitialMember>,
+    ) -> InitialCluster {
         let id = own.id;
         let mut members = others;
         members.push(own);
@@ -244,12 +252,12 @@ impl InitialCluster {
     }
 
     /// Returns all members, sorted by id.
-    pub fn members(&self) -> &[FirstMember] {
+    pub fn members(&self) -> &[InitialMember] {
         &self.members
     }
 
     /// Returns this member.
-    pub fn own(&self) -> &FirstMember {
+    pub fn own_member(&self) -> &InitialMember {
         self.members
             .iter()
             .find(|member| member.id == self.own)
@@ -265,7 +273,7 @@ impl InitialCluster {
     }
 }
 
-fn fingerprint(members: &[FirstMember]) -> u64 {
+fn fingerprint(members: &[InitialMember]) -> u64 {
     // FNV-1a. The algorithm must never change, because data directories store its result.
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for member in members {
@@ -278,7 +286,7 @@ fn fingerprint(members: &[FirstMember]) -> u64 {
 }
 
 fn parse_entry(entry: &str) -> Result<(String, String), Failure> {
-    let expected = || refuse(format!("`{entry}` is not NAME=http://HOST:PORT"));
+    let expected = || invalid_initial_cluster(format!("`{entry}` is not NAME=http://HOST:PORT"));
     let (name, url) = entry.split_once('=').ok_or_else(expected)?;
     let address = url.strip_prefix("http://").unwrap_or(url);
     let address = address.strip_suffix('/').unwrap_or(address);
@@ -302,7 +310,7 @@ pub(crate) fn check_address(address: &str, flag: &str) -> Result<(), Failure> {
     }
 }
 
-fn refuse(what: String) -> Failure {
+fn invalid_initial_cluster(what: String) -> Failure {
     Failure::configuration(format!("invalid --initial-cluster: {what}"))
 }
 

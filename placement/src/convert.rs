@@ -6,7 +6,7 @@ mod feeds;
 mod ids;
 mod network;
 mod operators;
-mod remains;
+mod tombstones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,10 +18,10 @@ use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch, StoreId};
 
 use crate::schedule::{Change, Order};
-use crate::state::{StoreLife, StoreRecord};
+use crate::state::{StoreLifecycle, StoreRecord};
 use crate::view::{
-    Amount, Counted, RegionReport, RegionStats, RegionView, SplitThresholds, StoreState,
-    StoreStats, Unreached,
+    Amount, RegionReport, RegionStats, RegionView, SplitThresholds, StoreState, StoreStats,
+    TrafficSample, UnreachableReport,
 };
 
 pub use feeds::feed_settings_to_proto;
@@ -29,7 +29,7 @@ pub(crate) use feeds::feed_stats_to_proto;
 pub use ids::{split_ids_to_proto, timestamp_to_proto};
 pub(crate) use network::network_to_proto;
 pub use operators::manual_from_proto;
-pub use remains::{remains_from_proto, removed_to_proto};
+pub use tombstones::{removed_to_proto, tombstone_report_from_proto};
 
 fn peer_from_proto(peer: &metapb::Peer) -> Result<Peer, String> {
     let role = match metapb::PeerRole::try_from(peer.role) {
@@ -126,7 +126,7 @@ pub(crate) fn store_from_proto(
         incarnation: header.sender_incarnation,
         start_number: header.sender_start,
         process: 0,
-        life: StoreLife::Serving,
+        life: StoreLifecycle::Serving,
     })
 }
 
@@ -140,9 +140,9 @@ pub(crate) fn labels_to_proto(store: &StoreRecord) -> Vec<metapb::StoreLabel> {
 
 pub(crate) fn store_to_proto(store: &StoreRecord) -> metapb::Store {
     let (state, node_state) = match store.life {
-        StoreLife::Serving => (metapb::StoreState::Up, metapb::NodeState::Serving),
-        StoreLife::Leaving => (metapb::StoreState::Offline, metapb::NodeState::Removing),
-        StoreLife::Tombstone => (metapb::StoreState::Tombstone, metapb::NodeState::Removed),
+        StoreLifecycle::Serving => (metapb::StoreState::Up, metapb::NodeState::Serving),
+        StoreLifecycle::Leaving => (metapb::StoreState::Offline, metapb::NodeState::Removing),
+        StoreLifecycle::Tombstone => (metapb::StoreState::Tombstone, metapb::NodeState::Removed),
     };
     metapb::Store {
         id: store.id.0,
@@ -185,21 +185,24 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
         },
         snapshot_bytes: heartbeat.snapshot_bytes,
         network: heartbeat.network.as_ref().map(network::network_from_proto),
-        unreached: unreached(&heartbeat.unreachable_stores),
+        unreached: unreachable_from_proto(&heartbeat.unreachable_stores),
         feeds: heartbeat.feeds.as_ref().map(feeds::feed_stats_from_proto),
     }
 }
 
 /// Maximum number of unreachable stores accepted from one heartbeat.
-const UNREACHED_MAX: usize = 64;
+const UNREACHABLE_MAX: usize = 64;
 
-fn unreached(told: &[pdpb::UnreachableStore]) -> Vec<Unreached> {
+fn unreachable_from_proto(told: &[pdpb::UnreachableStore]) -> Vec<UnreachableReport> {
     let short = |text: &str| text.chars().take(TEXT_MAX).collect();
-    let told = told.iter().take(UNREACHED_MAX).map(|it| Unreached {
-        store: StoreId(it.store_id),
-        address: short(&it.address),
-        reason: short(&it.reason),
-    });
+    let told = told
+        .iter()
+        .take(UNREACHABLE_MAX)
+        .map(|it| UnreachableReport {
+            store: StoreId(it.store_id),
+            address: short(&it.address),
+            reason: short(&it.reason),
+        });
     told.collect()
 }
 
@@ -259,11 +262,13 @@ pub fn report_from_proto(request: &pdpb::RegionHeartbeatRequest) -> Result<Regio
             keys: request.approximate_keys,
             lag: (request.lag_bytes > 0)
                 .then_some((StoreId(request.lagging_store), request.lag_bytes)),
-            counted: counted(request),
+            traffic: traffic_from_proto(request),
             indivisible: match request.split_refusal() {
                 pdpb::SplitRefusal::NotRefused => None,
-                pdpb::SplitRefusal::TooSmall => Some(crate::view::Indivisible::TooSmall),
-                pdpb::SplitRefusal::KeptTogether => Some(crate::view::Indivisible::KeptTogether),
+                pdpb::SplitRefusal::TooSmall => Some(crate::view::UnsplittableReason::TooSmall),
+                pdpb::SplitRefusal::KeptTogether => {
+                    Some(crate::view::UnsplittableReason::KeptTogether)
+                }
             },
         },
         region,
@@ -271,11 +276,11 @@ pub fn report_from_proto(request: &pdpb::RegionHeartbeatRequest) -> Result<Regio
 }
 
 /// Returns the read and write traffic during a heartbeat's interval, if the heartbeat has one.
-fn counted(request: &pdpb::RegionHeartbeatRequest) -> Option<Counted> {
+fn traffic_from_proto(request: &pdpb::RegionHeartbeatRequest) -> Option<TrafficSample> {
     let interval = request.interval?;
     let (start, end) = (interval.start_timestamp, interval.end_timestamp);
     let seconds = end.checked_sub(start).filter(|seconds| *seconds > 0)?;
-    Some(Counted {
+    Some(TrafficSample {
         read: Amount {
             bytes: request.bytes_read,
             keys: request.keys_read,
@@ -284,7 +289,7 @@ fn counted(request: &pdpb::RegionHeartbeatRequest) -> Option<Counted> {
             bytes: request.bytes_written,
             keys: request.keys_written,
         },
-        over: Duration::from_secs(seconds),
+        interval: Duration::from_secs(seconds),
     })
 }
 

@@ -31,24 +31,24 @@ use tinykv_replica::{Region, StoreId};
 
 use crate::schedule::ClusterModel;
 use crate::schedule::{
-    Action, Cause, Decision, Ended, Ending, Manual, ManualRefusal, Operator, OperatorIds, Order,
-    Progress, Remaining, Rule, Step, decide, plan, remaining,
+    Action, CancelCause, Decision, DrainBacklog, EndedOperator, ManualRefusal, ManualRequest,
+    Operator, OperatorIds, OperatorOutcome, Order, Progress, Rule, Step, backlog, decide, plan,
 };
 use crate::state::{Settings, State};
 use crate::view::{ClusterView, RegionReport, StaleTerm, StoreState, StoreStats};
 
-pub use drains::Pace;
-pub use history::{CancelRefusal, Found, Which};
-pub(crate) use refusals::Refused;
-pub use scatters::Scattering;
-pub use tombstones::{Collected, Remains};
+pub use drains::DrainProgress;
+pub use history::{CancelRefusal, OperatorRef, OperatorSelector};
+pub(crate) use refusals::RefusalRecord;
+pub use scatters::ScatterProgress;
+pub use tombstones::{TombstoneReport, TombstoneResponse};
 
 use drains::Drains;
 use history::History;
-use tombstones::Tombstones;
+use tombstones::TombstoneCollector;
 
 /// Time after which an order is resent if no heartbeat has shown its effect.
-const REPEAT_AFTER: Duration = Duration::from_secs(1);
+const RESEND_AFTER: Duration = Duration::from_secs(1);
 
 /// Interval between plans in the absence of events. Some decisions depend on elapsed time alone.
 const PLAN_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,9 +58,9 @@ const PLAN_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Coordinator {
     view: ClusterModel,
     history: History,
-    refusals: VecDeque<Refused>,
+    refusals: VecDeque<RefusalRecord>,
     drains: Drains,
-    tombstones: Tombstones,
+    tombstones: TombstoneCollector,
     /// Whether an event since the last plan calls for a new one.
     replan: bool,
     /// The time of the last plan.
@@ -69,7 +69,7 @@ pub struct Coordinator {
 
 /// The result of processing a heartbeat or a split.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct ReportOutcome {
     /// Orders to send to region leaders.
     pub orders: Vec<Order>,
     /// Whether a route, a leader or a store's state changed, so that waiting requests should check
@@ -85,7 +85,7 @@ impl Coordinator {
             history: History::default(),
             refusals: VecDeque::new(),
             drains: Drains::default(),
-            tombstones: Tombstones::default(),
+            tombstones: TombstoneCollector::default(),
             replan: true,
             planned_at: now,
         }
@@ -97,14 +97,14 @@ impl Coordinator {
     }
 
     /// Updates the view after a command changed stores, settings or, at bootstrap, regions.
-    pub fn follow(&mut self, state: &State) {
-        self.view.follow_stores(state, self.planned_at);
+    pub fn sync_view(&mut self, state: &State) {
+        self.view.sync_stores(state, self.planned_at);
         if self.view.regions.is_empty() {
             for region in state.routes().regions() {
-                self.view.follow_region(region, &[], self.planned_at);
+                self.view.sync_region(region, &[], self.planned_at);
             }
         }
-        self.tombstones.disturb(self.planned_at);
+        self.tombstones.on_cluster_change(self.planned_at);
         self.replan = true;
     }
 
@@ -130,8 +130,13 @@ impl Coordinator {
 
     /// Handles the report on removed peers in a store's heartbeat. Returns the tombstones that the
     /// store may delete.
-    pub fn on_remains(&mut self, store: StoreId, remains: &Remains, now: Duration) -> Collected {
-        self.tombstones.hear(store, remains, &self.view, now)
+    pub fn on_tombstone_report(
+        &mut self,
+        store: StoreId,
+        remains: &TombstoneReport,
+        now: Duration,
+    ) -> TombstoneResponse {
+        self.tombstones.on_report(store, remains, &self.view, now)
     }
 
     /// Handles the end of a store's heartbeat stream.
@@ -149,29 +154,29 @@ impl Coordinator {
         removed: &[GroupId],
         state: &State,
         now: Duration,
-    ) -> Result<Heard, StaleTerm> {
+    ) -> Result<ReportOutcome, StaleTerm> {
         let id = report.region.id;
-        self.forget(removed, state);
+        self.remove_replaced(removed, state);
         if !removed.is_empty() {
-            self.tombstones.disturb(now);
+            self.tombstones.on_cluster_change(now);
         }
         let Some(route) = state.routes().region(id) else {
-            return Ok(self.settle(&[], removed, state.settings(), now));
+            return Ok(self.advance_operators(&[], removed, state.settings(), now));
         };
         if let Some(known) = self.view.regions.get(&id) {
             known.check_term(&report)?;
         }
         let epoch = |view: &ClusterModel| view.regions.get(&id).map(|known| known.region.epoch);
         let epoch_before = epoch(&self.view);
-        let before = self.visible(id);
-        self.view.follow_region(route, &[], now);
+        let before = self.visible_state(id);
+        self.view.sync_region(route, &[], now);
         self.view.on_region_heartbeat(report, now)?;
         if epoch_before != epoch(&self.view) {
-            self.tombstones.disturb(now);
+            self.tombstones.on_cluster_change(now);
         }
-        let changed = before != self.visible(id);
+        let changed = before != self.visible_state(id);
         self.replan |= changed;
-        let mut heard = self.settle(&[id], removed, state.settings(), now);
+        let mut heard = self.advance_operators(&[id], removed, state.settings(), now);
         heard.changed |= changed;
         Ok(heard)
     }
@@ -183,24 +188,24 @@ impl Coordinator {
         removed: &[GroupId],
         state: &State,
         now: Duration,
-    ) -> Heard {
-        self.forget(removed, state);
+    ) -> ReportOutcome {
+        self.remove_replaced(removed, state);
         let mut ids = Vec::new();
         for part in parts {
             if let Some(route) = state.routes().region(part.id) {
-                self.view.follow_region(route, &[], now);
+                self.view.sync_region(route, &[], now);
                 ids.push(part.id);
             }
         }
-        self.tombstones.disturb(now);
+        self.tombstones.on_cluster_change(now);
         self.replan = true;
-        let mut heard = self.settle(&ids, removed, state.settings(), now);
+        let mut heard = self.advance_operators(&ids, removed, state.settings(), now);
         heard.changed = true;
         heard
     }
 
     /// Removes replaced regions from the view, except those that are in the routes again.
-    fn forget(&mut self, removed: &[GroupId], state: &State) {
+    fn remove_replaced(&mut self, removed: &[GroupId], state: &State) {
         for id in removed {
             if state.routes().region(*id).is_none() {
                 self.view.regions.remove(id);
@@ -209,29 +214,29 @@ impl Coordinator {
     }
 
     /// Returns the externally visible state of a region: leader, epoch, and pending and down peers.
-    fn visible(&self, id: GroupId) -> Option<impl PartialEq + use<>> {
+    fn visible_state(&self, id: GroupId) -> Option<impl PartialEq + use<>> {
         let known = self.view.regions.get(&id)?;
         let pending = known.pending.clone();
         Some((known.leader, known.region.epoch, pending, known.down.len()))
     }
 
     /// Advances the operators of these regions, and the split operators that wait for new regions.
-    fn settle(
+    fn advance_operators(
         &mut self,
         ids: &[GroupId],
         removed: &[GroupId],
         settings: &Settings,
         now: Duration,
-    ) -> Heard {
+    ) -> ReportOutcome {
         let splits = self.view.operators.values().filter(|operator| {
-            let split = matches!(operator.remaining().first(), Some(Step::Split { .. }));
+            let split = matches!(operator.remaining_steps().first(), Some(Step::Split { .. }));
             // Only operators whose region has split are waiting. The others would repeat an order.
             split
                 && self
                     .view
                     .regions
                     .get(&operator.region)
-                    .is_none_or(|region| is_past(operator, region.region.epoch.version))
+                    .is_none_or(|region| has_split(operator, region.region.epoch.version))
         });
         let mut asked: Vec<GroupId> = splits.map(|operator| operator.region).collect();
         asked.extend(ids.iter().chain(removed));
@@ -240,7 +245,7 @@ impl Coordinator {
         let orders = asked
             .into_iter()
             .filter_map(|id| self.advance(id, settings, now));
-        Heard {
+        ReportOutcome {
             orders: orders.collect(),
             changed: !removed.is_empty(),
         }
@@ -283,7 +288,7 @@ impl Coordinator {
         let known = self.view.regions.get(&region)?;
         let was_whole = known.voters().count() >= self.view.replicas_wanted as usize;
         let mut operator = Operator::new(ids, decision, &self.view, settings, now)?;
-        operator.was_whole = was_whole;
+        operator.had_all_voters = was_whole;
         tracing::info!(
             operator = operator.id,
             %region,
@@ -300,7 +305,7 @@ impl Coordinator {
     pub fn admit_manual(
         &mut self,
         region: GroupId,
-        request: &Manual,
+        request: &ManualRequest,
         ids: OperatorIds,
         settings: &Settings,
         now: Duration,
@@ -308,30 +313,38 @@ impl Coordinator {
         let decision =
             decide(&self.view, settings, region, request, now).inspect_err(|refusal| {
                 let (kind, stores) = match *request {
-                    Manual::Split { .. } => ("split", Vec::new()),
-                    Manual::Merge { .. } => ("merge", Vec::new()),
-                    Manual::TransferLeader { to } => ("transfer-leader", vec![to]),
-                    Manual::AddPeer { to } => ("add-replica", vec![to]),
-                    Manual::RemovePeer { from } => ("remove-peer", vec![from]),
-                    Manual::MovePeer { from, to } => ("replace-replica", vec![from, to]),
+                    ManualRequest::Split { .. } => ("split", Vec::new()),
+                    ManualRequest::Merge { .. } => ("merge", Vec::new()),
+                    ManualRequest::TransferLeader { to } => ("transfer-leader", vec![to]),
+                    ManualRequest::AddPeer { to } => ("add-replica", vec![to]),
+                    ManualRequest::RemovePeer { from } => ("remove-peer", vec![from]),
+                    ManualRequest::MovePeer { from, to } => ("replace-replica", vec![from, to]),
                 };
-                self.refuse(kind, (Some(region), stores), refusal.to_string(), now);
+                self.record_refusal(kind, (Some(region), stores), refusal.to_string(), now);
             })?;
         Ok(self.admit(decision, ids, settings, now))
     }
 
     /// Cancels an operator. Its completed steps stay in effect, and it sends no further orders.
-    pub fn cancel(&mut self, which: Which, now: Duration) -> Result<Ended, CancelRefusal> {
+    pub fn cancel(
+        &mut self,
+        which: OperatorSelector,
+        now: Duration,
+    ) -> Result<EndedOperator, CancelRefusal> {
         let running = self.view.operators.values().find(|operator| match which {
-            Which::Operator(id) => operator.id == id,
-            Which::Region(region) => operator.is_on(region),
+            OperatorSelector::Operator(id) => operator.id == id,
+            OperatorSelector::Region(region) => operator.involves(region),
         });
         let Some(region) = running.map(|operator| operator.region) else {
-            return Err(self.history.refuse(which));
+            return Err(self.history.cancel_refusal(which));
         };
         let operator = self.view.operators.take(region).expect("it was found");
-        let ended = self.end(operator, Ending::Cancelled(Cause::ByHand), now);
-        self.view.leave_lacking(region, now);
+        let ended = self.end_operator(
+            operator,
+            OperatorOutcome::Cancelled(CancelCause::ByHand),
+            now,
+        );
+        self.view.start_cooldown_after_removal(region, now);
         Ok(ended)
     }
 
@@ -342,7 +355,7 @@ impl Coordinator {
             .view
             .operators
             .values()
-            .filter(|operator| now.saturating_sub(operator.advanced_at) >= REPEAT_AFTER)
+            .filter(|operator| now.saturating_sub(operator.advanced_at) >= RESEND_AFTER)
             .map(|operator| operator.region)
             .collect();
         waiting
@@ -366,34 +379,40 @@ impl Coordinator {
                 None
             }
             Progress::Ended(ending) => {
-                self.end(operator, ending, now);
+                self.end_operator(operator, ending, now);
                 None
             }
         }
     }
 
-    fn end(&mut self, operator: Operator, ending: Ending, now: Duration) -> Ended {
+    fn end_operator(
+        &mut self,
+        operator: Operator,
+        ending: OperatorOutcome,
+        now: Duration,
+    ) -> EndedOperator {
         if operator.reason.rule == Rule::Manual {
             match operator.action {
                 // No rule can undo a split or a merge.
                 Action::Split { .. } | Action::Merge { .. } => {}
                 // Only if the region had all its replicas. Otherwise it also lacks replicas that
                 // were not removed manually, and may not accept writes yet.
-                Action::RemovePeer { .. } if operator.was_whole => {
-                    self.view.leave_lacking(operator.region, now);
+                Action::RemovePeer { .. } if operator.had_all_voters => {
+                    self.view.start_cooldown_after_removal(operator.region, now);
                 }
-                _ => self.view.leave_alone(operator.region, now),
+                _ => self.view.start_cooldown(operator.region, now),
             }
         }
         let is_stuck = matches!(
             ending,
-            Ending::Timeout | Ending::Cancelled(Cause::StoreUnreachable { .. })
+            OperatorOutcome::Timeout
+                | OperatorOutcome::Cancelled(CancelCause::StoreUnreachable { .. })
         );
         if let Some(store) = operator.awaited_store().filter(|_| is_stuck) {
             self.view.avoid(operator.region, store, now);
         }
-        self.note_scattered(&operator);
-        let ended = Ended {
+        self.charge_scatter_budget(&operator);
+        let ended = EndedOperator {
             operator,
             ending,
             ended_at: now,
@@ -403,7 +422,7 @@ impl Coordinator {
             region = %ended.operator.region,
             kind = ended.operator.action.name(),
             ending = %ended.ending,
-            outcome = ended.outcome(),
+            outcome = ended.failure_message(),
             "operator ends"
         );
         self.replan = true;
@@ -413,36 +432,41 @@ impl Coordinator {
 
     /// Checks the draining stores. Returns those that have been empty long enough to become
     /// tombstones.
-    pub fn look_at_drains(&mut self, state: &State, now: Duration) -> Vec<StoreId> {
-        self.drains.look(state, &self.view, now)
+    pub fn check_drains(&mut self, state: &State, now: Duration) -> Vec<StoreId> {
+        self.drains.check(state, &self.view, now)
     }
 
     /// Returns the data left on a store and the pace of its drain.
-    pub fn drain(&self, store: StoreId, settings: &Settings, now: Duration) -> (Remaining, Pace) {
-        let left = remaining(&self.view, settings, store, now);
-        let pace = self.drains.pace(store, left.regions, now);
+    pub fn drain_status(
+        &self,
+        store: StoreId,
+        settings: &Settings,
+        now: Duration,
+    ) -> (DrainBacklog, DrainProgress) {
+        let left = backlog(&self.view, settings, store, now);
+        let pace = self.drains.progress(store, left.regions, now);
         (left, pace)
     }
 
     /// Returns the ended operators, oldest first.
-    pub fn ended(&self) -> impl DoubleEndedIterator<Item = &Ended> {
+    pub fn ended_operators(&self) -> impl DoubleEndedIterator<Item = &EndedOperator> {
         self.history.iter()
     }
 
     /// Finds an operator by id among the running ones and in the history.
-    pub fn find(&self, id: u64) -> Option<Found<'_>> {
+    pub fn find(&self, id: u64) -> Option<OperatorRef<'_>> {
         let mut running = self.view.operators.values();
         match running.find(|operator| operator.id == id) {
-            Some(operator) => Some(Found::Running(operator)),
-            None => self.history.find(id).map(Found::Ended),
+            Some(operator) => Some(OperatorRef::Running(operator)),
+            None => self.history.find(id).map(OperatorRef::Ended),
         }
     }
 }
 
 /// Returns whether the region of a split operator has split since the operator was created.
-fn is_past(operator: &Operator, version: u64) -> bool {
+fn has_split(operator: &Operator, version: u64) -> bool {
     operator
-        .remaining()
+        .remaining_steps()
         .iter()
         .any(|step| matches!(step, Step::Split { version: before, .. } if version > *before))
 }

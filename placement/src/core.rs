@@ -9,7 +9,7 @@ use tinykv_process::failure::Failure;
 use tinykv_process::identity::Identity;
 use tinykv_process::process::Stop;
 use tinykv_raft::PeerId;
-use tinykv_replica::{Birth, Peer, Region, RegionEpoch, RegionState, StoreId};
+use tinykv_replica::{BirthParams, Peer, Region, RegionEpoch, RegionState, StoreId};
 
 use crate::config::InitialCluster;
 use crate::group::Group;
@@ -66,7 +66,7 @@ impl Core {
         let group = Group::new(platform, state);
         let clients = MemberClients::new(&cluster, group.clone(), Arc::clone(&known_members));
         let clients = Arc::new(clients);
-        let record = record(&cluster, identity);
+        let record = own_record(&cluster, identity);
         let leader_loop = LeaderLoop::new(group.clone(), record.clone(), Arc::clone(&clients));
         let leader_loop = Arc::new(leader_loop);
         Core {
@@ -83,7 +83,8 @@ impl Core {
                 group,
                 record,
                 data_dir,
-                birth: (is_new && cluster.is_founding()).then(|| birth(&cluster)),
+                initial_state: (is_new && cluster.is_founding())
+                    .then(|| initial_group_state(&cluster)),
                 is_joining: !cluster.is_founding(),
             },
         }
@@ -117,7 +118,7 @@ impl Core {
 }
 
 /// Returns the group's initial state, which is the same for all founding members.
-fn birth(cluster: &InitialCluster) -> Birth {
+fn initial_group_state(cluster: &InitialCluster) -> BirthParams {
     let peer = |id: PeerId| Peer::voter(id, StoreId(id.0));
     let region = Region {
         id: GROUP,
@@ -129,8 +130,8 @@ fn birth(cluster: &InitialCluster) -> Birth {
             .collect(),
         ..Region::default()
     };
-    Birth {
-        peer: peer(cluster.own().id),
+    BirthParams {
+        peer: peer(cluster.own_member().id),
         state: RegionState {
             region,
             // All members exist from the start, so the group need not wait for any.
@@ -140,8 +141,8 @@ fn birth(cluster: &InitialCluster) -> Birth {
     }
 }
 
-fn record(cluster: &InitialCluster, identity: Identity) -> MemberRecord {
-    let own = cluster.own();
+fn own_record(cluster: &InitialCluster, identity: Identity) -> MemberRecord {
+    let own = cluster.own_member();
     MemberRecord {
         id: own.id,
         name: own.name.clone(),

@@ -70,41 +70,45 @@ impl LockWaits {
             waits: waits.collect(),
             previous: before.as_ref().map(|before| before.arrived),
         };
-        let circles = self.circles(&report);
+        let circles = self.find_cycles(&report);
         if !report.waits.is_empty() {
             self.reports.insert(store, report);
         }
         circles
     }
 
-    fn circles(&self, report: &Report) -> Vec<Vec<LockWait>> {
-        let at_once = Graph::new(report.waits.keys());
+    fn find_cycles(&self, report: &Report) -> Vec<Vec<LockWait>> {
+        let at_once = WaitGraph::new(report.waits.keys());
         let all = || self.reports.values().chain([report]);
         let moment = all().filter_map(|report| report.previous).min();
         let lasting = all().filter(|report| report.previous.is_some());
         let lasting = lasting.flat_map(|report| &report.waits);
         let lasting = lasting.filter(|(_, since)| Some(**since) <= moment);
-        let lasting = Graph::new(lasting.map(|(wait, _)| wait));
-        let circle = |wait| at_once.circle(wait).or_else(|| lasting.circle(wait));
+        let lasting = WaitGraph::new(lasting.map(|(wait, _)| wait));
+        let circle = |wait| {
+            at_once
+                .find_cycle(wait)
+                .or_else(|| lasting.find_cycle(wait))
+        };
         report.waits.keys().filter_map(circle).collect()
     }
 }
 
 /// A set of simultaneous waits, indexed by waiter.
-struct Graph<'a>(BTreeMap<u64, Vec<&'a LockWait>>);
+struct WaitGraph<'a>(BTreeMap<u64, Vec<&'a LockWait>>);
 
-impl<'a> Graph<'a> {
-    fn new(waits: impl Iterator<Item = &'a LockWait>) -> Graph<'a> {
+impl<'a> WaitGraph<'a> {
+    fn new(waits: impl Iterator<Item = &'a LockWait>) -> WaitGraph<'a> {
         let mut graph = BTreeMap::<u64, Vec<&LockWait>>::new();
         for wait in waits {
             graph.entry(wait.waiter).or_default().push(wait);
         }
-        Graph(graph)
+        WaitGraph(graph)
     }
 
     /// Finds a cycle that starts with `first` and in which `first.waiter` is the youngest
     /// transaction.
-    fn circle(&self, first: &'a LockWait) -> Option<Vec<LockWait>> {
+    fn find_cycle(&self, first: &'a LockWait) -> Option<Vec<LockWait>> {
         let youngest = first.waiter;
         if first.holder > youngest || !self.0.get(&youngest)?.contains(&first) {
             return None;
@@ -114,7 +118,7 @@ impl<'a> Graph<'a> {
         let mut ends = vec![first.holder];
         while let Some(end) = ends.pop() {
             if end == youngest {
-                return Some(path(&reached, first));
+                return Some(cycle_from(&reached, first));
             }
             for wait in self.0.get(&end).into_iter().flatten() {
                 let next = wait.holder;
@@ -129,7 +133,7 @@ impl<'a> Graph<'a> {
 }
 
 /// Returns the waits of the cycle that starts with `first`, in order.
-fn path(reached: &BTreeMap<u64, &LockWait>, first: &LockWait) -> Vec<LockWait> {
+fn cycle_from(reached: &BTreeMap<u64, &LockWait>, first: &LockWait) -> Vec<LockWait> {
     let mut path = Vec::new();
     let mut end = first.waiter;
     loop {

@@ -90,7 +90,7 @@ impl Group {
     }
 
     /// Returns the output of `work`, or `None` if it takes longer than `limit`.
-    pub(crate) async fn within<T>(
+    pub(crate) async fn with_timeout<T>(
         &self,
         limit: Duration,
         work: impl Future<Output = T>,
@@ -111,7 +111,7 @@ impl Group {
     /// established yet.
     pub(crate) fn time_ms(&self) -> u64 {
         let (wall, now) = (self.wall_clock(), self.now());
-        self.clock().follow(wall, now).map_or(0, millis)
+        self.clock().advance(wall, now).map_or(0, to_millis)
     }
 
     /// Returns an unpredictable nonzero number.
@@ -151,7 +151,7 @@ impl Group {
             },
         };
         let deadline = self.now() + CHANGE_TIME_MAX;
-        match self.platform.admin(action, deadline).await {
+        match self.platform.propose_admin(action, deadline).await {
             Outcome::Ok(_) => Ok(()),
             Outcome::DefinitelyNot(refusal) => Err(format!("{refusal:?}")),
             Outcome::Undetermined(doubt) => Err(format!("{doubt:?}")),
@@ -188,6 +188,6 @@ impl Group {
 }
 
 /// Converts a duration to whole milliseconds.
-pub(crate) fn millis(duration: Duration) -> u64 {
+pub(crate) fn to_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -9,22 +9,22 @@
 use std::ops::Range;
 
 /// Number of ids reserved at once. A leader change wastes at most this many.
-pub const RUN: u32 = 1_000;
+pub const ID_BATCH_SIZE: u32 = 1_000;
 
 /// Returns the number of ids that a new cluster skips, so that its first id is a random number of five
 /// digits. Some of TiKV's clients name no cluster, and only these ids keep a request of theirs from
 /// being served by another cluster that has taken over an address.
-pub fn skipped_at_first(random: u64) -> u32 {
+pub fn initial_id_offset(random: u64) -> u32 {
     9_000 + (random % 90_000) as u32
 }
 
 /// The unused part of a reserved id range.
 #[derive(Clone, Debug, Default)]
-pub struct IdRun {
+pub struct IdRange {
     rest: Range<u64>,
 }
 
-impl IdRun {
+impl IdRange {
     /// Allocates `count` consecutive ids. Returns `None` if too few remain.
     pub fn take(&mut self, count: u32) -> Option<Range<u64>> {
         let end = self.rest.start.checked_add(u64::from(count))?;

@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use tinykv_keys::cluster_version::CLOCK_LAG_FROM;
 use tinykv_process::process::Stop;
 use tinykv_process::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN};
 use tinykv_raft::PeerId;
@@ -25,11 +26,8 @@ use crate::leadership::Leadership;
 use crate::members::clients::MemberClients;
 use crate::membership::{Step, next_step};
 use crate::schedule::OperatorIds;
-use crate::state::{Command, FIRST_ID, IDS_PER_COMMAND_MAX, MemberRecord, Reply, StoreLife};
-use crate::timestamps::{Draw, Oracle, Timestamp};
-
-/// The first cluster version that supports [`Command::RecordClockLag`].
-const CLOCK_LAG_FROM: u32 = 6;
+use crate::state::{Command, FIRST_ID, IDS_PER_COMMAND_MAX, MemberRecord, Reply, StoreLifecycle};
+use crate::timestamps::{Allocation, Oracle, Timestamp};
 
 /// The loop's interval while work is in progress.
 const TICK: Duration = Duration::from_millis(50);
@@ -38,16 +36,16 @@ const TICK: Duration = Duration::from_millis(50);
 const LEASE_POLL: Duration = Duration::from_millis(15);
 /// The loop's interval while idle. New work wakes the loop, so this only serves time-driven work.
 /// It is well below the time within which the timestamp bound must be raised.
-const TICK_AT_REST: Duration = Duration::from_millis(250);
+const IDLE_TICK: Duration = Duration::from_millis(250);
 
 /// Timeout for the founding members' responses. After it, the cluster starts at the first version.
-const FOUNDERS_ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
+const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The delay before the loop's next iteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Pace {
+enum Activity {
     /// The loop runs when it is woken, or after the idle interval.
-    AtRest,
+    Idle,
     /// The loop runs soon, to retry or complete work in progress.
     InProgress,
 }
@@ -58,7 +56,7 @@ enum NextStep {
     /// The membership is already as desired.
     None,
     /// A member must catch up first, or a change must complete.
-    Awaited,
+    Wait,
     /// This step can be executed immediately.
     Now(Step),
 }
@@ -72,13 +70,13 @@ pub(crate) struct LeaderLoop {
     member: MemberRecord,
     current: ArcSwapOption<Leadership>,
     /// Serializes the proposals that reserve ids.
-    reserving: tokio::sync::Mutex<()>,
+    reserve_ids_lock: tokio::sync::Mutex<()>,
     /// Serializes the proposals that raise the timestamp bound.
-    raising: tokio::sync::Mutex<()>,
+    raise_bound_lock: tokio::sync::Mutex<()>,
     /// Whether the wall clock was far from placement's time at the last check.
     clock_differs: AtomicBool,
     /// Incremented when this member's leadership starts or ends, or the known leader changes.
-    turns: watch::Sender<u64>,
+    leader_changes: watch::Sender<u64>,
 }
 
 impl LeaderLoop {
@@ -92,10 +90,10 @@ impl LeaderLoop {
             member_clients,
             member,
             current: ArcSwapOption::empty(),
-            reserving: tokio::sync::Mutex::new(()),
-            raising: tokio::sync::Mutex::new(()),
+            reserve_ids_lock: tokio::sync::Mutex::new(()),
+            raise_bound_lock: tokio::sync::Mutex::new(()),
             clock_differs: AtomicBool::new(false),
-            turns: watch::Sender::new(0),
+            leader_changes: watch::Sender::new(0),
         }
     }
 
@@ -126,8 +124,8 @@ impl LeaderLoop {
     /// Returns this member's leadership, waiting up to `patience` for an election to finish.
     /// Returns `None` immediately if another member is known to be the leader.
     pub(crate) async fn await_leadership(&self, patience: Duration) -> Option<Arc<Leadership>> {
-        let mut turns = self.turns.subscribe();
-        let waited = self.group.within(patience, async {
+        let mut turns = self.leader_changes.subscribe();
+        let waited = self.group.with_timeout(patience, async {
             loop {
                 turns.mark_unchanged();
                 if let Some(leadership) = self.leadership() {
@@ -138,7 +136,7 @@ impl LeaderLoop {
                     return None;
                 }
                 // The lease can become valid again without a notification, so poll as well.
-                let _elapsed_or_turned = self.group.within(LEASE_POLL, turns.changed()).await;
+                let _elapsed_or_turned = self.group.with_timeout(LEASE_POLL, turns.changed()).await;
             }
         });
         waited.await.flatten()
@@ -154,25 +152,25 @@ impl LeaderLoop {
             if let Some(taken) = self.take_reserved(leadership, count) {
                 return taken;
             }
-            let _one_at_a_time = self.reserving.lock().await;
+            let _one_at_a_time = self.reserve_ids_lock.lock().await;
             // Another task may have refilled the range while this one waited for the lock.
             if let Some(taken) = self.take_reserved(leadership, count) {
                 return taken;
             }
             if self.group.state().read().next_id() == FIRST_ID {
                 let skip = Command::ReserveIds {
-                    count: ids::skipped_at_first(self.group.random()),
+                    count: ids::initial_id_offset(self.group.random()),
                 };
                 self.group.propose(&skip, Some(leadership.term)).await?;
             }
-            let count = count.clamp(ids::RUN, IDS_PER_COMMAND_MAX);
+            let count = count.clamp(ids::ID_BATCH_SIZE, IDS_PER_COMMAND_MAX);
             let command = Command::ReserveIds { count };
             match self.group.propose(&command, Some(leadership.term)).await? {
                 Reply::Ids { first, count } => {
                     let run = first..first + u64::from(count);
                     leadership.ids.lock().refill(run);
                 }
-                other => return Err(unexpected(&other)),
+                other => return Err(unexpected_reply(&other)),
             }
         }
     }
@@ -194,28 +192,33 @@ impl LeaderLoop {
 
     /// Allocates `count` timestamps, higher than all that any leader has served before. Returns the
     /// largest.
-    pub(crate) async fn draw_timestamps(
+    pub(crate) async fn allocate_timestamps(
         &self,
         leadership: &Leadership,
         count: u32,
     ) -> Result<Timestamp, ProposeError> {
         loop {
-            let drawn = leadership.oracle.lock().draw(count, self.group.time_ms());
+            let drawn = leadership
+                .oracle
+                .lock()
+                .allocate(count, self.group.time_ms());
             match drawn {
                 // The lease is checked after the allocation, because a new leader can start serving
                 // only after this lease has expired.
-                Draw::Drawn { last, .. } if self.group.holds_lease(leadership.term) => {
+                Allocation::Allocated { last, .. } if self.group.holds_lease(leadership.term) => {
                     return Ok(last);
                 }
-                Draw::Drawn { .. } | Draw::NotServing => return Err(ProposeError::NotLeader),
-                Draw::BoundReached => self.raise_bound(leadership).await?,
+                Allocation::Allocated { .. } | Allocation::NotServing => {
+                    return Err(ProposeError::NotLeader);
+                }
+                Allocation::BoundReached => self.raise_bound(leadership).await?,
             }
         }
     }
 
     /// Persists a higher timestamp bound if the oracle needs one.
     async fn raise_bound(&self, leadership: &Leadership) -> Result<(), ProposeError> {
-        let _one_at_a_time = self.raising.lock().await;
+        let _one_at_a_time = self.raise_bound_lock.lock().await;
         let wanted = leadership.oracle.lock().wanted_bound(self.group.time_ms());
         let Some((term, bound_ms)) = wanted else {
             return Ok(());
@@ -226,25 +229,25 @@ impl LeaderLoop {
                 leadership.oracle.lock().raise_bound(term, bound_ms);
                 Ok(())
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_reply(&other)),
         }
     }
 
     /// Runs the loop until `stop` is requested.
     pub(crate) async fn run(&self, stop: Stop) {
         // Subscribe before the first read, so that no change is missed.
-        let mut changes = self.group.platform().changes();
+        let mut changes = self.group.platform().watch_peer();
         let mut known_leader = self.group.known_leader();
-        let mut pace = Pace::InProgress;
+        let mut pace = Activity::InProgress;
         while !stop.is_requested() {
             tokio::select! {
                 biased;
                 () = stop.requested() => break,
-                () = self.pause(pace, &mut changes) => {}
+                () = self.wait_for_work(pace, &mut changes) => {}
             }
             let before = std::mem::replace(&mut known_leader, self.group.known_leader());
             if before != known_leader {
-                self.note_turn();
+                self.notify_leader_change();
             }
             let current = self.current.load_full();
             pace = match current {
@@ -252,32 +255,32 @@ impl LeaderLoop {
                     self.run_tick(&leadership).await
                 }
                 Some(leadership) => {
-                    self.end(&leadership);
-                    Pace::InProgress
+                    self.end_leadership(&leadership);
+                    Activity::InProgress
                 }
                 None if known_leader.leads => {
-                    if let Err(error) = self.begin(known_leader.term).await {
+                    if let Err(error) = self.begin_leadership(known_leader.term).await {
                         tracing::debug!("leadership has not begun yet: {error}");
                     }
-                    Pace::InProgress
+                    Activity::InProgress
                 }
-                None => Pace::AtRest,
+                None => Activity::Idle,
             }
         }
         if let Some(leadership) = self.current.load_full() {
-            self.end(&leadership);
+            self.end_leadership(&leadership);
         }
     }
 
     /// Waits until there may be work to do. Waits at least one tick, so that the events within a
     /// tick are handled together.
-    async fn pause(&self, pace: Pace, changes: &mut watch::Receiver<()>) {
+    async fn wait_for_work(&self, pace: Activity, changes: &mut watch::Receiver<()>) {
         let earliest = self.group.now() + TICK;
-        if pace == Pace::AtRest {
+        if pace == Activity::Idle {
             let leadership = self.current.load_full();
             let wanted = async {
                 match &leadership {
-                    Some(leadership) => leadership.loop_wanted().await,
+                    Some(leadership) => leadership.wait_for_wakeup().await,
                     None => std::future::pending().await,
                 }
             };
@@ -286,7 +289,7 @@ impl LeaderLoop {
                 () = wanted => {}
                 // The platform lives as long as the loop.
                 _ = changes.changed() => {}
-                () = self.group.sleep(TICK_AT_REST) => {}
+                () = self.group.sleep(IDLE_TICK) => {}
             }
         }
         let rest = earliest.saturating_sub(self.group.now());
@@ -295,8 +298,8 @@ impl LeaderLoop {
         }
     }
 
-    async fn begin(&self, term: tinykv_raft::Term) -> Result<(), ProposeError> {
-        let found = Command::Found {
+    async fn begin_leadership(&self, term: tinykv_raft::Term) -> Result<(), ProposeError> {
+        let found = Command::InitCluster {
             cluster_id: self.group.random(),
             version: self.founding_version(term).await?,
         };
@@ -306,7 +309,7 @@ impl LeaderLoop {
         };
         self.register(term).await?;
         let found_ms = self.group.state().read().timestamp_bound_ms();
-        self.begin_time(found_ms).await;
+        self.start_clock(found_ms).await;
         let now_ms = self.group.time_ms();
         let bound_ms = Oracle::first_bound(found_ms, now_ms);
         let raise = Command::RaiseTimestampBound { bound_ms };
@@ -321,7 +324,7 @@ impl LeaderLoop {
         };
         tracing::info!(%term, cluster = id, "this member leads the placement group");
         self.current.store(Some(Arc::new(leadership)));
-        self.note_turn();
+        self.notify_leader_change();
         Ok(())
     }
 
@@ -336,14 +339,14 @@ impl LeaderLoop {
         if !self.group.holds_lease(term) || is_founded() {
             return Err(ProposeError::Refused("the term has just begun".into()));
         }
-        let until = self.group.now() + FOUNDERS_ANSWER_TIME_MAX;
+        let until = self.group.now() + FOUNDERS_TIMEOUT;
         loop {
-            match self.founders_prepare().await {
+            match self.prepare_founders().await {
                 Some(version) => return Ok(version),
                 None if self.group.now() >= until => {
                     tracing::warn!(
                         "a founding member does not answer: the cluster begins at version \
-                         {CLUSTER_VERSION_MIN}; raise cluster_version once all are there"
+                         {CLUSTER_VERSION_MIN}; raise cluster_version once all members are up"
                     );
                     return Ok(CLUSTER_VERSION_MIN);
                 }
@@ -354,10 +357,10 @@ impl LeaderLoop {
 
     /// Returns the version that all founding members have prepared for, or `None` if one does not
     /// respond.
-    async fn founders_prepare(&self) -> Option<u32> {
+    async fn prepare_founders(&self) -> Option<u32> {
         for wanted in [0, CLUSTER_VERSION_MAX] {
-            for member in self.member_clients.ids() {
-                let answer = self.member_clients.ask_to_prepare(member, wanted).await;
+            for member in self.member_clients.initial_ids() {
+                let answer = self.member_clients.request_prepare(member, wanted).await;
                 let answer = answer.ok()?;
                 if answer.known < CLUSTER_VERSION_MAX || answer.required < wanted {
                     return Some(CLUSTER_VERSION_MIN);
@@ -370,9 +373,9 @@ impl LeaderLoop {
 
     /// Starts placement's clock for this leadership. If this process has just started and its wall
     /// clock may be wrong, adopts the time that the other members have kept.
-    async fn begin_time(&self, bound_ms: u64) {
+    async fn start_clock(&self, bound_ms: u64) {
         let (bound, wall) = (Duration::from_millis(bound_ms), self.group.wall_clock());
-        let is_doubtful = self.group.clock().is_doubtful(bound, wall);
+        let is_doubtful = self.group.clock().needs_time_from_members(bound, wall);
         if is_doubtful {
             let members = self.member_clients.all_ids().into_iter();
             let asked = members.map(|member| self.member_clients.greet(member));
@@ -381,7 +384,7 @@ impl LeaderLoop {
             if let Some(time_ms) = told.max().filter(|time_ms| *time_ms > 0) {
                 let now = self.group.now();
                 let time = Duration::from_millis(time_ms);
-                self.group.clock().hear_leader(time, now);
+                self.group.clock().on_leader_time(time, now);
             }
         }
         let lag_ms = self.group.state().read().clock_lag_ms();
@@ -414,7 +417,7 @@ impl LeaderLoop {
     }
 
     /// Logs when the wall clock diverges from placement's time, and when they agree again.
-    fn watch_clock(&self) {
+    fn log_clock_skew(&self) {
         let (wall, now) = (self.group.wall_clock(), self.group.now());
         let ahead_ms = self.group.clock().ahead_ms(wall, now);
         let differs = ahead_ms != 0;
@@ -456,60 +459,61 @@ impl LeaderLoop {
         self.group.state().read().has_removed_member(self.member.id)
     }
 
-    fn end(&self, leadership: &Leadership) {
+    fn end_leadership(&self, leadership: &Leadership) {
         tracing::info!(term = %leadership.term, "this member does not lead any more");
         self.current.store(None);
         leadership.oracle.lock().end();
         leadership.ended.cancel();
-        self.note_turn();
+        self.notify_leader_change();
     }
 
-    fn note_turn(&self) {
-        self.turns.send_modify(|turns| *turns += 1);
+    fn notify_leader_change(&self) {
+        self.leader_changes.send_modify(|turns| *turns += 1);
     }
 
-    async fn run_tick(&self, leadership: &Leadership) -> Pace {
-        let mut pace = Pace::AtRest;
-        self.watch_clock();
+    async fn run_tick(&self, leadership: &Leadership) -> Activity {
+        let mut pace = Activity::Idle;
+        self.log_clock_skew();
         self.record_clock_lag(leadership).await;
         if let Err(error) = self.raise_bound(leadership).await {
             tracing::debug!("the timestamp bound was not raised: {error}");
-            pace = Pace::InProgress;
+            pace = Activity::InProgress;
         }
-        pace = pace.max(self.settle_members(leadership).await);
+        pace = pace.max(self.reconcile_members(leadership).await);
         let settings = *self.group.state().read().settings();
         let now = self.group.now();
         leadership.resend_orders(&settings, now);
-        self.collect(leadership, &settings, now).await;
+        self.maybe_raise_safe_point(leadership, &settings, now)
+            .await;
         self.retire_drained(leadership, now).await;
         for decision in leadership.plan_if_due(&settings, now) {
             let ids = match self.operator_ids(leadership).await {
                 Ok(ids) => ids,
                 Err(error) => {
-                    tracing::debug!("an operator was not begun: {error}");
-                    return Pace::InProgress;
+                    tracing::debug!("cannot start an operator: {error}");
+                    return Activity::InProgress;
                 }
             };
             leadership.admit(decision, ids, &settings, self.group.now());
         }
-        match leadership.is_at_work(&self.group.state().read()) {
-            true => Pace::InProgress,
+        match leadership.has_work_in_progress(&self.group.state().read()) {
+            true => Activity::InProgress,
             false => pace,
         }
     }
 
     /// Moves the group's membership one step toward the desired one.
-    async fn settle_members(&self, leadership: &Leadership) -> Pace {
+    async fn reconcile_members(&self, leadership: &Leadership) -> Activity {
         let step = match self.next_member_step().await {
-            NextStep::None => return Pace::AtRest,
-            NextStep::Awaited => return Pace::InProgress,
+            NextStep::None => return Activity::Idle,
+            NextStep::Wait => return Activity::InProgress,
             NextStep::Now(step) => step,
         };
         match self.group.change_members(step, leadership.term).await {
             Ok(()) => tracing::info!("the placement group has changed: {step:?}"),
             Err(why) => tracing::debug!("the placement group does not change yet: {why}"),
         }
-        Pace::InProgress
+        Activity::InProgress
     }
 
     async fn next_member_step(&self) -> NextStep {
@@ -523,29 +527,29 @@ impl LeaderLoop {
         // Usually no step is needed regardless of the peers' progress. Query the shard only
         // otherwise.
         if region.is_joint() {
-            return NextStep::Awaited;
+            return NextStep::Wait;
         }
         if step(&|_| true).is_none() {
             return NextStep::None;
         }
         let status = self.group.platform().status().await;
         let step = status.and_then(|status| step(&|id| !status.pending_peers.contains(&id)));
-        step.map_or(NextStep::Awaited, NextStep::Now)
+        step.map_or(NextStep::Wait, NextStep::Now)
     }
 
     /// Marks fully drained stores as tombstones.
     async fn retire_drained(&self, leadership: &Leadership, now: Duration) {
         // Lock order: the state, then the coordinator.
-        let drained = leadership.look_at_drains(&self.group.state().read(), now);
+        let drained = leadership.check_drains(&self.group.state().read(), now);
         for store in drained {
-            let life = StoreLife::Tombstone;
+            let life = StoreLifecycle::Tombstone;
             let command = Command::SetStoreLife { store, life };
             match self.group.propose(&command, Some(leadership.term)).await {
                 Ok(Reply::Done) => tracing::info!(%store, "the store has left the cluster"),
                 Ok(other) => tracing::debug!(%store, "the store cannot leave yet: {other:?}"),
                 Err(error) => tracing::debug!(%store, "the store has not left yet: {error}"),
             }
-            leadership.follow(&self.group.state().read());
+            leadership.sync_view(&self.group.state().read());
         }
     }
 
@@ -555,11 +559,11 @@ impl LeaderLoop {
         leadership: &Leadership,
     ) -> Result<OperatorIds, ProposeError> {
         let ids = self.take_ids(leadership, OperatorIds::COUNT).await?;
-        Ok(OperatorIds::of(&ids))
+        Ok(OperatorIds::from_range(&ids))
     }
 }
 
-fn unexpected(reply: &Reply) -> ProposeError {
+fn unexpected_reply(reply: &Reply) -> ProposeError {
     match reply {
         Reply::Refused(refusal) => ProposeError::Refused(refusal.to_string()),
         other => ProposeError::Refused(format!("unexpected reply {other:?}")),

@@ -15,12 +15,14 @@ use tinykv_replica::{Region, StoreId};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::coordinator::{CancelRefusal, Collected, Coordinator, Heard, Remains, Which};
+use crate::coordinator::{
+    CancelRefusal, Coordinator, OperatorSelector, ReportOutcome, TombstoneReport, TombstoneResponse,
+};
 use crate::deadlocks::LockWaits;
-use crate::ids::IdRun;
-use crate::readiness::Readiness;
-use crate::schedule::{Decision, Ended, Manual, ManualRefusal, OperatorIds, Order};
-use crate::state::{Settings, State, StoreLife, StoreRecord};
+use crate::ids::IdRange;
+use crate::readiness::VersionReadiness;
+use crate::schedule::{Decision, EndedOperator, ManualRefusal, ManualRequest, OperatorIds, Order};
+use crate::state::{Settings, State, StoreLifecycle, StoreRecord};
 use crate::timestamps::Oracle;
 use crate::view::{RegionReport, StaleTerm, StoreState, StoreStats};
 
@@ -36,11 +38,11 @@ pub struct Leadership {
     pub(crate) oracle: Mutex<Oracle>,
     /// The reserved ids. They are discarded with the leadership, so a later one starts above all
     /// allocated ids.
-    pub(crate) ids: Mutex<IdRun>,
+    pub(crate) ids: Mutex<IdRange>,
     /// Cancelled when the leadership ends, which ends all streams and waits.
     pub(crate) ended: CancellationToken,
     /// The processes' support for newer cluster versions.
-    readiness: Mutex<Readiness>,
+    readiness: Mutex<VersionReadiness>,
     /// The state of stores, regions and operators.
     coordinator: RwLock<Coordinator>,
     /// The order stream of each store.
@@ -48,14 +50,14 @@ pub struct Leadership {
     /// Incremented whenever a route or a leader becomes known. Region lookups wait on it.
     changes: watch::Sender<u64>,
     /// Wakes the leader loop.
-    loop_wanted: Notify,
+    loop_wakeup: Notify,
     /// The number of the next stream.
     next_stream: AtomicU64,
     /// The lock waits between transactions, for deadlock detection.
     pub(crate) lock_waits: Mutex<LockWaits>,
     /// Whether a timestamp was allocated since the last safe point check, which indicates
     /// transactions.
-    is_drawn: AtomicBool,
+    has_allocated_timestamps: AtomicBool,
     /// The time of the last safe point check.
     last_collection: Mutex<Option<Duration>>,
 }
@@ -72,38 +74,38 @@ impl Leadership {
         Leadership {
             term,
             oracle: Mutex::new(oracle),
-            ids: Mutex::new(IdRun::default()),
+            ids: Mutex::new(IdRange::default()),
             ended: CancellationToken::new(),
             readiness: Mutex::default(),
             coordinator: RwLock::new(Coordinator::new(state, now)),
             streams: Mutex::new(BTreeMap::new()),
             changes: watch::Sender::new(0),
-            loop_wanted: Notify::new(),
+            loop_wakeup: Notify::new(),
             next_stream: AtomicU64::new(1),
             lock_waits: Mutex::default(),
-            is_drawn: AtomicBool::new(false),
+            has_allocated_timestamps: AtomicBool::new(false),
             last_collection: Mutex::new(None),
         }
     }
 
     /// Records that timestamps were allocated.
-    pub(crate) fn note_drawn(&self) {
-        self.is_drawn.store(true, Ordering::Relaxed);
+    pub(crate) fn on_timestamps_allocated(&self) {
+        self.has_allocated_timestamps.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether the safe point should be raised: once per `interval`, if there were
     /// transactions.
-    pub(crate) fn collects(&self, interval: Duration, now: Duration) -> bool {
+    pub(crate) fn should_raise_safe_point(&self, interval: Duration, now: Duration) -> bool {
         let mut last = self.last_collection.lock();
         if last.is_some_and(|last| now < last + interval) {
             return false;
         }
         *last = Some(now);
-        self.is_drawn.swap(false, Ordering::Relaxed)
+        self.has_allocated_timestamps.swap(false, Ordering::Relaxed)
     }
 
     /// Locks the processes' reports on cluster versions. Always lock the replicated state first.
-    pub(crate) fn readiness(&self) -> MutexGuard<'_, Readiness> {
+    pub(crate) fn readiness(&self) -> MutexGuard<'_, VersionReadiness> {
         self.readiness.lock()
     }
 
@@ -118,23 +120,23 @@ impl Leadership {
     }
 
     /// Notifies subscribers that a route or a leader became known.
-    fn note_change(&self) {
+    fn notify_change(&self) {
         self.changes.send_modify(|count| *count += 1);
     }
 
     /// Resolves when the leader loop has work to do. Only that loop may call this.
-    pub(crate) async fn loop_wanted(&self) {
-        self.loop_wanted.notified().await;
+    pub(crate) async fn wait_for_wakeup(&self) {
+        self.loop_wakeup.notified().await;
     }
 
     /// Notifies the leader loop that it has work to do.
     pub(crate) fn wake_loop(&self) {
-        self.loop_wanted.notify_one();
+        self.loop_wakeup.notify_one();
     }
 
     /// Modifies the coordinator from outside the leader loop, and wakes the loop if a new plan is
     /// needed.
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Coordinator) -> T) -> T {
+    pub(crate) fn update_coordinator<T>(&self, change: impl FnOnce(&mut Coordinator) -> T) -> T {
         let mut coordinator = self.coordinator.write();
         let changed = change(&mut coordinator);
         let wants_plan = coordinator.wants_plan();
@@ -146,8 +148,8 @@ impl Leadership {
     }
 
     /// Returns whether operators or drains are in progress. Both need periodic checks.
-    pub(crate) fn is_at_work(&self, state: &State) -> bool {
-        let leaves = |store: &StoreRecord| store.life == StoreLife::Leaving;
+    pub(crate) fn has_work_in_progress(&self, state: &State) -> bool {
+        let leaves = |store: &StoreRecord| store.life == StoreLifecycle::Leaving;
         let operates = self
             .coordinator
             .read()
@@ -159,10 +161,10 @@ impl Leadership {
         operates || state.stores().values().any(leaves)
     }
 
-    /// See [`Coordinator::follow`].
-    pub(crate) fn follow(&self, state: &State) {
-        self.change(|coordinator| coordinator.follow(state));
-        self.note_change();
+    /// See [`Coordinator::sync_view`].
+    pub(crate) fn sync_view(&self, state: &State) {
+        self.update_coordinator(|coordinator| coordinator.sync_view(state));
+        self.notify_change();
     }
 
     /// Handles a store heartbeat and returns the store's new state.
@@ -173,17 +175,25 @@ impl Leadership {
         settings: &Settings,
         now: Duration,
     ) -> StoreState {
-        let (state, changed) =
-            self.change(|coordinator| coordinator.on_store_heartbeat(store, stats, settings, now));
+        let (state, changed) = self.update_coordinator(|coordinator| {
+            coordinator.on_store_heartbeat(store, stats, settings, now)
+        });
         if changed {
-            self.note_change();
+            self.notify_change();
         }
         state
     }
 
-    /// See [`Coordinator::on_remains`].
-    pub(crate) fn on_remains(&self, store: StoreId, remains: &Remains, now: Duration) -> Collected {
-        self.coordinator.write().on_remains(store, remains, now)
+    /// See [`Coordinator::on_tombstone_report`].
+    pub(crate) fn on_tombstone_report(
+        &self,
+        store: StoreId,
+        remains: &TombstoneReport,
+        now: Duration,
+    ) -> TombstoneResponse {
+        self.coordinator
+            .write()
+            .on_tombstone_report(store, remains, now)
     }
 
     /// See [`Coordinator::on_region_heartbeat`]; sends the orders.
@@ -194,9 +204,10 @@ impl Leadership {
         state: &State,
         now: Duration,
     ) -> Result<(), StaleTerm> {
-        let heard =
-            self.change(|coordinator| coordinator.on_region_heartbeat(report, removed, state, now));
-        self.pass_on(heard?);
+        let heard = self.update_coordinator(|coordinator| {
+            coordinator.on_region_heartbeat(report, removed, state, now)
+        });
+        self.dispatch(heard?);
         Ok(())
     }
 
@@ -208,14 +219,15 @@ impl Leadership {
         state: &State,
         now: Duration,
     ) {
-        let heard = self.change(|coordinator| coordinator.on_split(parts, removed, state, now));
-        self.pass_on(heard);
+        let heard =
+            self.update_coordinator(|coordinator| coordinator.on_split(parts, removed, state, now));
+        self.dispatch(heard);
     }
 
-    fn pass_on(&self, heard: Heard) {
+    fn dispatch(&self, heard: ReportOutcome) {
         self.send(heard.orders);
         if heard.changed {
-            self.note_change();
+            self.notify_change();
         }
     }
 
@@ -242,30 +254,35 @@ impl Leadership {
     pub(crate) fn admit_manual(
         &self,
         region: GroupId,
-        request: &Manual,
+        request: &ManualRequest,
         ids: OperatorIds,
         settings: &Settings,
         now: Duration,
     ) -> Result<(), ManualRefusal> {
-        let order = self
-            .change(|coordinator| coordinator.admit_manual(region, request, ids, settings, now));
+        let order = self.update_coordinator(|coordinator| {
+            coordinator.admit_manual(region, request, ids, settings, now)
+        });
         self.send(order?);
         Ok(())
     }
 
     /// See [`Coordinator::scatter`].
     pub(crate) fn scatter(&self, ids: Option<&[GroupId]>) -> Result<(), ManualRefusal> {
-        self.change(|coordinator| coordinator.scatter(ids))
+        self.update_coordinator(|coordinator| coordinator.scatter(ids))
     }
 
     /// See [`Coordinator::cancel`].
-    pub(crate) fn cancel(&self, which: Which, now: Duration) -> Result<Ended, CancelRefusal> {
-        self.change(|coordinator| coordinator.cancel(which, now))
+    pub(crate) fn cancel(
+        &self,
+        which: OperatorSelector,
+        now: Duration,
+    ) -> Result<EndedOperator, CancelRefusal> {
+        self.update_coordinator(|coordinator| coordinator.cancel(which, now))
     }
 
-    /// See [`Coordinator::look_at_drains`].
-    pub(crate) fn look_at_drains(&self, state: &State, now: Duration) -> Vec<StoreId> {
-        self.coordinator.write().look_at_drains(state, now)
+    /// See [`Coordinator::check_drains`].
+    pub(crate) fn check_drains(&self, state: &State, now: Duration) -> Vec<StoreId> {
+        self.coordinator.write().check_drains(state, now)
     }
 
     /// See [`Coordinator::resend_orders`]; sends the orders.
@@ -309,7 +326,7 @@ impl Leadership {
         }
         streams.remove(&store);
         drop(streams);
-        self.change(|coordinator| coordinator.on_stream_ended(store));
-        self.note_change();
+        self.update_coordinator(|coordinator| coordinator.on_stream_ended(store));
+        self.notify_change();
     }
 }

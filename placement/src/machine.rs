@@ -22,9 +22,9 @@ use crate::state::{Command, Reply, Row, RowChange, State};
 pub(crate) const GROUP: GroupId = GroupId(1);
 
 /// First byte of the engine keys of rows.
-const ROWS: u8 = b'p';
+const ROW_PREFIX: u8 = b'p';
 /// First byte of the engine key of a group's description.
-const GROUPS: u8 = b'g';
+const GROUP_PREFIX: u8 = b'g';
 
 /// The state as of the last applied entry: one writer, many readers.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +40,7 @@ impl SharedState {
     /// In debug builds, if this thread already holds a guard.
     pub fn read(&self) -> StateGuard<'_> {
         debug_assert!(
-            !LOOKS.replace(true),
+            !HOLDS_GUARD.replace(true),
             "this thread looks at the state already: with a writer waiting, both wait for ever"
         );
         StateGuard {
@@ -51,7 +51,7 @@ impl SharedState {
 
 thread_local! {
     /// Whether this thread holds a [`StateGuard`].
-    static LOOKS: Cell<bool> = const { Cell::new(false) };
+    static HOLDS_GUARD: Cell<bool> = const { Cell::new(false) };
 }
 
 /// A read guard. The state does not change while it is held.
@@ -70,7 +70,7 @@ impl Deref for StateGuard<'_> {
 
 impl Drop for StateGuard<'_> {
     fn drop(&mut self) {
-        LOOKS.set(false);
+        HOLDS_GUARD.set(false);
     }
 }
 
@@ -92,19 +92,19 @@ impl StateMachine for Machine {
     type Command = Command;
 
     fn ranges(_region: &Region) -> Vec<KeyRange> {
-        vec![rows()]
+        vec![row_range()]
     }
 
     fn state_key(group: GroupId) -> Bytes {
         let mut key = BytesMut::with_capacity(9);
-        key.put_u8(GROUPS);
+        key.put_u8(GROUP_PREFIX);
         key.put_u64(group.0);
         key.freeze()
     }
 
     fn decode(command: &Bytes) -> Result<Command, Refusal> {
         Command::decode(command).map_err(|_| Refusal::Malformed {
-            problem: "no command of the placement group",
+            problem: "not a command of the placement group",
         })
     }
 
@@ -113,7 +113,7 @@ impl StateMachine for Machine {
     }
 
     fn restore(&mut self, _state: &RegionState, reader: &dyn Reader) -> Result<(), ReadError> {
-        let pairs = reader.scan(&rows())?;
+        let pairs = reader.scan(&row_range())?;
         let stored = pairs.into_iter().map(|(key, value)| Row {
             key: key.slice(1..),
             value,
@@ -142,16 +142,16 @@ impl StateMachine for Machine {
     }
 }
 
-fn rows() -> KeyRange {
+fn row_range() -> KeyRange {
     KeyRange {
-        start: Bytes::from_static(&[ROWS]),
-        end: Bytes::from_static(&[ROWS + 1]),
+        start: Bytes::from_static(&[ROW_PREFIX]),
+        end: Bytes::from_static(&[ROW_PREFIX + 1]),
     }
 }
 
 pub(crate) fn engine_key(row: &[u8]) -> Bytes {
     let mut key = BytesMut::with_capacity(1 + row.len());
-    key.put_u8(ROWS);
+    key.put_u8(ROW_PREFIX);
     key.put_slice(row);
     key.freeze()
 }

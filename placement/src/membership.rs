@@ -80,7 +80,7 @@ pub fn next_step(
 /// `member`. `silent` lists the members that do not respond to the leader, with the duration.
 /// `behind` lists those that have not acknowledged the leader's log; after an election, that
 /// includes every member that has not responded yet.
-pub fn why_needed(
+pub fn removal_blocker(
     region: &Region,
     member: PeerId,
     silent: &[(PeerId, Duration)],
@@ -97,8 +97,8 @@ pub fn why_needed(
     let is_enough = staying.len() - away > staying.len() / 2;
     (!is_enough && !staying.is_empty()).then(|| {
         format!(
-            "of the {} members that would stay {away} do not answer or lack entries, and the group \
-             would stand still: bring them back, or add others first",
+            "of the {} members that would remain, {away} do not answer or lack entries, so the \
+             group would lose its quorum: bring them back, or add others first",
             staying.len()
         )
     })
@@ -108,17 +108,21 @@ pub fn why_needed(
 ///
 /// # Errors
 /// A message for the administrator if no such member is waiting to join.
-pub fn invited<'s>(state: &'s State, name: &str, url: &str) -> Result<&'s MemberRecord, String> {
+pub fn find_invited<'s>(
+    state: &'s State,
+    name: &str,
+    url: &str,
+) -> Result<&'s MemberRecord, String> {
     let mut members = state.members().values();
     match members.find(|it| it.name == name) {
         None => Err(format!(
-            "no member {name} was added to the placement group: `tinykv-ctl member add {name} {}` \
-             does that",
+            "no member {name} was added to the placement group: run `tinykv-ctl member add {name} \
+             {}`",
             url.trim_start_matches("http://")
         )),
         Some(member) if !member.is_invited() => Err(format!(
-            "member {name} has joined already, with another data directory: bring that back, or \
-             remove the member and add it again"
+            "member {name} has joined already, with another data directory: restore that \
+             directory, or remove the member and add it again"
         )),
         Some(member) if member.url != url => Err(format!(
             "member {name} was added with the address {}, but is reached at {url} \
@@ -131,11 +135,11 @@ pub fn invited<'s>(state: &'s State, name: &str, url: &str) -> Result<&'s Member
 
 /// The reason why a member's registration is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Objection {
+pub enum RegistrationError {
     /// The member should retry later, for the given reason.
-    Later(&'static str),
+    RetryLater(&'static str),
     /// The member's identity does not match, so it may not participate. Holds the message for it.
-    Foreign(String),
+    IdentityMismatch(String),
 }
 
 /// Checks, on the contacted member, whether a registration may be proposed. `known` is the
@@ -146,29 +150,31 @@ pub enum Objection {
 /// and its vote may be needed for its own removal.
 ///
 /// # Errors
-/// See [`Objection`].
+/// See [`RegistrationError`].
 pub fn check_registration(
     state: &State,
     region: &Region,
     known: Option<u64>,
     record: &MemberRecord,
-) -> Result<(), Objection> {
+) -> Result<(), RegistrationError> {
     let is_removed = state.has_removed_member(record.id);
     let is_listed = state.members().contains_key(&record.id) || is_removed;
     match known {
-        None if !is_listed => Err(Objection::Later(
+        None if !is_listed => Err(RegistrationError::RetryLater(
             "this member has not met all the others yet",
         )),
-        Some(known) if known != record.incarnation => Err(Objection::Foreign(format!(
-            "member {} is not the one that founded the placement group: its data directory is \
-             another one",
-            record.name
-        ))),
+        Some(known) if known != record.incarnation => {
+            Err(RegistrationError::IdentityMismatch(format!(
+                "member {} is not the one that founded the placement group: it has a different data \
+             directory",
+                record.name
+            )))
+        }
         _ if is_removed
             && region.peer(record.id).is_some()
             && !planted(Mutant::LeavingMemberRefused) =>
         {
-            Err(Objection::Later(
+            Err(RegistrationError::RetryLater(
                 "it is being removed from the placement group",
             ))
         }

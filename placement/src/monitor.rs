@@ -20,9 +20,9 @@ use crate::problems::Problem;
 use crate::view::ClusterView;
 
 /// Time between two samples.
-pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
-const KEPT_MS: u64 = 3_600_000;
+const RETENTION_MS: u64 = 3_600_000;
 
 /// A disk space forecast needs 15 minutes of samples and extends at most 30 days ahead.
 const FORECAST_SAMPLES_MIN: usize = 180;
@@ -44,8 +44,8 @@ pub(crate) struct Sample {
     calls_per_s: f64,
     p50_us: Option<u64>,
     p99_us: Option<u64>,
-    reads: Calls,
-    writes: Calls,
+    reads: CallStats,
+    writes: CallStats,
     failed_per_s: f64,
     leader_changes: usize,
     bands: Vec<bands::Band>,
@@ -55,15 +55,15 @@ pub(crate) struct Sample {
 
 /// The rate and the latencies of one kind of call.
 #[derive(Debug, Serialize)]
-struct Calls {
+struct CallStats {
     per_s: f64,
     p50_us: Option<u64>,
     p99_us: Option<u64>,
 }
 
-impl Calls {
+impl CallStats {
     /// Aggregates the calls that `count` selects from each bucket.
-    fn of(answers: &[(StoreId, SampleResponse)], count: fn(&Bucket) -> u64) -> Calls {
+    fn aggregate(answers: &[(StoreId, SampleResponse)], count: fn(&Bucket) -> u64) -> CallStats {
         let (mut latencies, mut per_s) = (BTreeMap::new(), 0.0);
         for (_, answer) in answers {
             for bucket in answer.latencies.iter().filter(|it| count(it) > 0) {
@@ -71,7 +71,7 @@ impl Calls {
                 per_s += rate(count(bucket), answer);
             }
         }
-        Calls {
+        CallStats {
             per_s,
             p50_us: percentile(&latencies, 50),
             p99_us: percentile(&latencies, 99),
@@ -86,7 +86,7 @@ impl Monitor {
         answers: &[(StoreId, SampleResponse)],
         at_ms: u64,
     ) {
-        let all = Calls::of(answers, |it| it.calls);
+        let all = CallStats::aggregate(answers, |it| it.calls);
         self.leaders.retain(|id, _| view.regions.contains_key(id));
         let led = view
             .regions
@@ -96,14 +96,14 @@ impl Monitor {
             .stores
             .iter()
             .filter(|(id, _)| answers.iter().any(|(store, _)| store == *id));
-        self.samples.retain(|it| it.at_ms + KEPT_MS > at_ms);
+        self.samples.retain(|it| it.at_ms + RETENTION_MS > at_ms);
         self.samples.push_back(Sample {
             at_ms,
             calls_per_s: all.per_s,
             p50_us: all.p50_us,
             p99_us: all.p99_us,
-            reads: Calls::of(answers, |it| it.reads),
-            writes: Calls::of(answers, |it| it.calls.saturating_sub(it.reads)),
+            reads: CallStats::aggregate(answers, |it| it.reads),
+            writes: CallStats::aggregate(answers, |it| it.calls.saturating_sub(it.reads)),
             failed_per_s: answers
                 .iter()
                 .map(|(_, it)| rate(it.failed_calls, it))
@@ -115,7 +115,7 @@ impl Monitor {
                         .is_some_and(|it| it != *store)
                 })
                 .count(),
-            bands: bands::of(view, answers),
+            bands: bands::from_samples(view, answers),
             free_bytes: heard
                 .map(|(id, store)| (*id, store.stats.available_bytes))
                 .collect(),
@@ -123,7 +123,11 @@ impl Monitor {
     }
 
     /// Records the current problems and returns the time each was first seen.
-    pub(crate) fn date(&mut self, problems: &[Problem], now_ms: u64) -> &BTreeMap<String, u64> {
+    pub(crate) fn track_problems(
+        &mut self,
+        problems: &[Problem],
+        now_ms: u64,
+    ) -> &BTreeMap<String, u64> {
         let since = |it: &Problem| {
             (
                 it.id.clone(),

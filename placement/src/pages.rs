@@ -28,11 +28,11 @@ use crate::state::{Settings, StoreRecord};
 use crate::view::StoreState;
 
 /// Maximum number of full stores that `/health` lists.
-const NAMED_MAX: usize = 5;
+const LISTED_STORES_MAX: usize = 5;
 
 /// The handles that any member needs to forward a page request to the leader.
 #[derive(Clone)]
-pub(crate) struct ToLeader {
+pub(crate) struct LeaderProxy {
     pub(crate) service: Service,
     pub(crate) credentials: Credentials,
     /// Ends the event streams at shutdown.
@@ -45,12 +45,12 @@ pub(crate) fn router(
     node: &NodeHandle<Machine>,
     server: &Server,
     probes: &Probes,
-    leader: ToLeader,
+    leader: LeaderProxy,
 ) -> Router {
     let mut registry = Registry::default();
     scrape::register(&mut registry, node);
     server.register(&mut registry);
-    registry.register_collector(Box::new(Figures {
+    registry.register_collector(Box::new(Metrics {
         leader_loop: Arc::clone(leader_loop),
     }));
     pages::router(Arc::new(registry))
@@ -70,7 +70,7 @@ pub(crate) fn health(leader_loop: &LeaderLoop, readiness: Readiness) -> Health {
                 let StoreRecord { id, address, .. } = &store.record;
                 format!("; store {id} ({address}) has no space on its disk")
             });
-            let full: String = full.take(NAMED_MAX).collect();
+            let full: String = full.take(LISTED_STORES_MAX).collect();
             (true, format!("this member leads the placement group{full}"))
         }
         (None, Some(_)) if readiness != Readiness::Ready => (false, readiness.to_string()),
@@ -83,17 +83,17 @@ pub(crate) fn health(leader_loop: &LeaderLoop, readiness: Readiness) -> Health {
 }
 
 /// Metrics that are computed at scrape time.
-struct Figures {
+struct Metrics {
     leader_loop: Arc<LeaderLoop>,
 }
 
-impl std::fmt::Debug for Figures {
+impl std::fmt::Debug for Metrics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Figures").finish_non_exhaustive()
+        f.debug_struct("Metrics").finish_non_exhaustive()
     }
 }
 
-impl Collector for Figures {
+impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let mut gauge = |name: &str, help: &str, value: u64| {
             let gauge = ConstGauge::new(value);
@@ -201,7 +201,7 @@ fn encode_network(
     let lags = lag_bytes(view)
         .into_iter()
         .map(|(store, bytes)| (store.to_string(), bytes as f64));
-    scrape::labelled_gauge(
+    scrape::encode_labelled_gauge(
         encoder,
         (
             "tinykv_placement_lag_bytes",
@@ -213,7 +213,7 @@ fn encode_network(
     let zones = zones(view, settings)
         .into_iter()
         .map(|it| (it.name, it.majorities as f64));
-    scrape::labelled_gauge(
+    scrape::encode_labelled_gauge(
         encoder,
         (
             "tinykv_placement_zone_majorities",

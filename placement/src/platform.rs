@@ -12,16 +12,16 @@ use std::time::Duration;
 
 use tinykv_env::Env;
 use tinykv_node::regions::directory::RegionView;
-use tinykv_process::identity::Starts;
+use tinykv_process::identity::StartHistory;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };
 use tinykv_raft::{PeerId, Term};
-use tinykv_replica::{AdminAction, Birth, Command, GroupStatus, Outcome};
+use tinykv_replica::{AdminAction, BirthParams, Command, GroupStatus, Outcome};
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::readiness::Knowledge;
+use crate::readiness::SupportedVersions;
 use crate::state::Reply;
 
 pub(crate) use node::NodePlatform;
@@ -41,11 +41,11 @@ pub trait Platform: Send + Sync {
     /// Returns the term and the expiry of the peer's leader lease, on the monotonic clock.
     fn lease(&self) -> Option<(Term, Duration)>;
     /// Subscribes to future changes of [`Platform::peer`].
-    fn changes(&self) -> watch::Receiver<()>;
+    fn watch_peer(&self) -> watch::Receiver<()>;
     /// Requests the peer's status from its shard.
     fn status(&self) -> PlatformFuture<'_, Option<GroupStatus>>;
     /// Creates the peer of a founding member.
-    fn create(&self, birth: Birth);
+    fn create(&self, birth: BirthParams);
     /// Proposes a command and waits until it is applied locally. If `term` is given, the command is
     /// proposed only in that term.
     fn propose(
@@ -55,15 +55,19 @@ pub trait Platform: Send + Sync {
         deadline: Duration,
     ) -> PlatformFuture<'_, Outcome<Reply>>;
     /// Changes the membership, or transfers leadership.
-    fn admin(&self, action: AdminAction, deadline: Duration) -> PlatformFuture<'_, Outcome<Reply>>;
+    fn propose_admin(
+        &self,
+        action: AdminAction,
+        deadline: Duration,
+    ) -> PlatformFuture<'_, Outcome<Reply>>;
 
     /// Returns the process starts recorded in the data directory, ending with the current one.
-    fn starts(&self) -> Starts;
+    fn starts(&self) -> StartHistory;
     /// Records in the data directory that the leader has registered this start.
     fn confirm_start(&self) -> PlatformFuture<'_, ()>;
     /// Returns the cluster versions that this member supports. If `wanted` is nonzero and
     /// supported, first marks the data directory so that it rejects programs without that version.
-    fn prepare_for(&self, wanted: u32) -> PlatformFuture<'_, Knowledge>;
+    fn prepare_for(&self, wanted: u32) -> PlatformFuture<'_, SupportedVersions>;
 
     /// Calls `Greet` on the member at `url`. The future may never resolve.
     fn greet(

@@ -60,7 +60,7 @@ impl Problem {
 }
 
 /// Returns all problems found in an overview.
-pub fn of(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
+pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
     let (mut problems, total) = (Vec::new(), overview.regions_total);
     if overview.leader_member_id == 0 {
         problems.push(Problem::new(
@@ -85,9 +85,9 @@ pub fn of(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
     let first_of_stores = problems.len();
     for status in &overview.stores {
         let probe = probes.get(&id_of(status));
-        let mut own = of_store(status, is_running(status, overview, probe));
+        let mut own = store_problems(status, is_running(status, overview, probe));
         if own.is_empty() {
-            own.extend(unready(status, probe));
+            own.extend(readiness_problem(status, probe));
         }
         problems.extend(own);
     }
@@ -98,7 +98,8 @@ pub fn of(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         let (text, command) = match may_serve {
             true => (
                 format!(
-                    "placement hears at most half of the replicas of {count} of {total} regions"
+                    "placement hears from at most half of the replicas of {count} of {total} \
+                     regions"
                 ),
                 "doctor",
             ),
@@ -151,7 +152,7 @@ fn is_running(status: &StoreStatus, overview: &OverviewResponse, probe: Option<&
         || links.any(|it| it.store_id == id_of(status))
 }
 
-fn unready(status: &StoreStatus, probe: Option<&Probe>) -> Option<Problem> {
+fn readiness_problem(status: &StoreStatus, probe: Option<&Probe>) -> Option<Problem> {
     let state = match probe {
         Some(Probe::Ready) => return None,
         Some(Probe::Silent(error)) => format!("does not answer ({error})"),
@@ -174,7 +175,7 @@ fn unready(status: &StoreStatus, probe: Option<&Probe>) -> Option<Problem> {
     ))
 }
 
-fn of_store(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
+fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
     let store = status.store.clone().unwrap_or_default();
     let (id, address, mut problems) = (store.id, store.address, Vec::new());
     if is_silent(status) {

@@ -16,10 +16,10 @@ use tinykv_process::identity::{DataDir, Identity, Role};
 use tinykv_process::memory::{DECODE_BYTES_MAX, Shares};
 use tinykv_process::probes::Probes;
 use tinykv_process::process::Stop;
-use tinykv_process::reachable::warn_if_chosen;
-use tinykv_process::security::{FOLLOW_INTERVAL, Guard};
+use tinykv_process::reachable::warn_if_wildcard;
+use tinykv_process::security::{Guard, POLICY_POLL_INTERVAL};
 use tinykv_process::server::{Listener, Server};
-use tinykv_process::spawn::{Fatal, Tasks};
+use tinykv_process::spawn::{FatalHandler, Tasks};
 use tinykv_proto::etcdserverpb::kv_server::KvServer;
 use tinykv_proto::explain::process_server::ProcessServer;
 use tinykv_proto::keyspacepb::keyspace_server::KeyspaceServer;
@@ -33,7 +33,7 @@ use tokio::runtime::Handle;
 use tonic::service::Routes;
 use tonic::transport::Endpoint;
 
-use crate::config::{Args, FirstMember, InitialCluster};
+use crate::config::{Args, InitialCluster, InitialMember};
 use crate::core::{Core, CoreParts};
 use crate::machine::{Machine, SharedState};
 use crate::members::joining::find_group;
@@ -57,7 +57,7 @@ pub struct Member {
     parent: Parent,
     credentials: Credentials,
     tasks: Tasks,
-    fatal: Fatal,
+    fatal: FatalHandler,
 }
 
 impl Member {
@@ -67,7 +67,7 @@ impl Member {
     /// # Errors
     /// [`Failure::Configuration`] for an invalid setting or an address in use, [`Failure::Storage`]
     /// for a directory that is in use, is damaged or belongs to another member.
-    pub async fn start(args: &Args, fatal: Fatal) -> Result<Member, Failure> {
+    pub async fn start(args: &Args, fatal: FatalHandler) -> Result<Member, Failure> {
         let credentials = args.common.credentials()?;
         let listener = Listener::bind(args.listen_address()?).await?;
         let founders = founders(args, &listener)?;
@@ -79,17 +79,17 @@ impl Member {
             (&env, dir.path()),
             [args.addr],
         )?;
-        let server = listener.guarded(Arc::clone(&guard)).start();
+        let server = listener.with_guard(Arc::clone(&guard)).start();
         let known_members = KnownMembers::open(Arc::clone(&env), dir.path())?;
         let known_members = Arc::new(known_members);
         let cluster =
             find_cluster(args, founders, &server, &dir, &known_members, &credentials).await?;
         check_addresses(&cluster)?;
-        let identity = establish(&mut dir, args, &cluster)?;
+        let identity = establish_identity(&mut dir, args, &cluster)?;
         if args.advertise_addr.is_none() {
-            warn_if_chosen(args.addr, &cluster.own().address);
+            warn_if_wildcard(args.addr, &cluster.own_member().address);
         }
-        let memory = Shares::find(args.common.memory.map(|size| size.0))?;
+        let memory = Shares::for_process(args.common.memory.map(|size| size.0))?;
         let mut options = EngineOptions::default();
         limit_engine(&memory, &mut options);
         options.lsm.open_tables_max = descriptors::shares().tables;
@@ -127,15 +127,15 @@ impl Member {
         let parent = Parent {
             data_dir: args.data_dir.clone(),
             addr: server.address(),
-            advertised: cluster.own().address.clone(),
+            advertised: cluster.own_member().address.clone(),
             resp_addr: None,
             security: args.common.security.clone(),
             memory: memory.budget,
             seed: Box::new(move |request, path, address| {
-                cloning::seed(&cloned, request.cluster_id, path, address)
+                cloning::seed_data_dir(&cloned, request.cluster_id, path, address)
             }),
         };
-        let server = server.answering_to(is_recipient(identity, state.clone()));
+        let server = server.with_recipient_check(is_recipient(identity, state.clone()));
         let core = Core::new(CoreParts {
             platform: Arc::new(NodePlatform::new(node.handle(), env, directory, resolver)),
             state,
@@ -184,7 +184,7 @@ impl Member {
             &self.node.handle(),
             &self.server,
             &probes,
-            pages::ToLeader {
+            pages::LeaderProxy {
                 service: self.core.service(),
                 credentials: self.credentials,
                 stop: core_stop.clone(),
@@ -204,7 +204,7 @@ impl Member {
                 .add_service(probes.service());
         let state = self.core.leader_loop().group().state().clone();
         let (leader_loop, registration) = self.core.run(core_stop.clone());
-        self.tasks.spawn_lasting("leader_loop", leader_loop);
+        self.tasks.spawn_long_running("leader_loop", leader_loop);
 
         self.tasks.spawn(
             "policy",
@@ -258,9 +258,9 @@ async fn follow_policy(guard: Arc<Guard>, state: SharedState, stop: Stop) {
     loop {
         let policy = state.read().policy();
         if policy.revision > 0 {
-            guard.adopt(policy).await;
+            guard.adopt_policy(policy).await;
         }
-        if tokio::time::timeout(FOLLOW_INTERVAL, stop.requested())
+        if tokio::time::timeout(POLICY_POLL_INTERVAL, stop.requested())
             .await
             .is_ok()
         {
@@ -272,7 +272,7 @@ async fn follow_policy(guard: Arc<Guard>, state: SharedState, stop: Stop) {
 /// Runs a member in this process until `stop` is requested.
 pub(crate) async fn run(args: Args, stop: Stop) -> Result<(), Failure> {
     let member = tokio::select! {
-        member = Member::start(&args, Fatal::exit_process()) => member?,
+        member = Member::start(&args, FatalHandler::exit_process()) => member?,
         // A joining member can wait indefinitely for a response, so startup must be interruptible.
         () = stop.requested() => return Ok(()),
     };
@@ -290,7 +290,7 @@ pub(crate) async fn run(args: Args, stop: Stop) -> Result<(), Failure> {
 /// Returns the founding members from the arguments, or `None` if `--join` is given. They apply only
 /// if the data directory does not record a join.
 fn founders(args: &Args, listener: &Listener) -> Result<Option<InitialCluster>, Failure> {
-    match args.contacts()?.is_empty() {
+    match args.join_addresses()?.is_empty() {
         true => args.initial_cluster(listener.address()).map(Some),
         false => Ok(None),
     }
@@ -312,14 +312,14 @@ async fn find_cluster(
                 dir,
                 known_members,
                 (&args.name, &own),
-                &args.contacts()?,
+                &args.join_addresses()?,
                 credentials,
             )
             .await
         }
         Some(_) if known_members.joined().is_some() => Err(Failure::storage(format!(
-            "the data directory {} is that of a member that joined: start it with --join, not with \
-             --initial-cluster",
+            "the data directory {} belongs to a member that joined: start it with --join, not \
+             with --initial-cluster",
             args.data_dir.display()
         ))),
         Some(founders) => Ok(founders),
@@ -328,23 +328,23 @@ async fn find_cluster(
 
 /// Checks that the other members' addresses form valid HTTP endpoints.
 fn check_addresses(cluster: &InitialCluster) -> Result<(), Failure> {
-    let own = cluster.own();
+    let own = cluster.own_member();
     let mut others = cluster.members().iter().filter(|it| it.id != own.id);
     match others.find(|member| Endpoint::from_shared(member.url()).is_err()) {
         None => Ok(()),
-        Some(FirstMember { address, .. }) => Err(Failure::configuration(format!(
+        Some(InitialMember { address, .. }) => Err(Failure::configuration(format!(
             "invalid --initial-cluster: `{address}` is not a valid address"
         ))),
     }
 }
 
 /// Binds the data directory to this member at its first start.
-fn establish(
+fn establish_identity(
     dir: &mut DataDir,
     args: &Args,
     cluster: &InitialCluster,
 ) -> Result<Identity, Failure> {
-    let own = cluster.own();
+    let own = cluster.own_member();
     match dir.identity() {
         None => dir.establish(cluster.fingerprint(), own.id.0),
         Some(identity) if identity.member_id != own.id.0 => Err(Failure::storage(format!(

@@ -11,21 +11,21 @@ use tinykv_replica::StoreId;
 use crate::state::State;
 
 /// Maximum number of obstacles listed in one message.
-const NAMED_MAX: usize = 3;
+const LISTED_MAX: usize = 3;
 
 /// A process's report on cluster versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Knowledge {
+pub struct SupportedVersions {
     /// The newest version that its program supports.
     pub known: u32,
     /// The version that a program must support to start on its data directory.
     pub required: u32,
 }
 
-impl Knowledge {
+impl SupportedVersions {
     /// Converts the values of a message, in which 0 means the first version.
-    pub fn told(known: u32, required: u32) -> Knowledge {
-        Knowledge {
+    pub fn from_proto(known: u32, required: u32) -> SupportedVersions {
+        SupportedVersions {
             known: known.max(CLUSTER_VERSION_MIN),
             required: required.max(CLUSTER_VERSION_MIN),
         }
@@ -43,17 +43,17 @@ pub enum Process {
 
 /// The version reports received since this leadership started.
 #[derive(Debug, Default)]
-pub struct Readiness {
-    heard: BTreeMap<Process, Knowledge>,
+pub struct VersionReadiness {
+    reports: BTreeMap<Process, SupportedVersions>,
     wanted: Option<u32>,
     /// The versions in force in the responses to each store's last two heartbeats, oldest first.
     sent: BTreeMap<StoreId, [u32; 2]>,
 }
 
-impl Readiness {
+impl VersionReadiness {
     /// Records a process's report.
-    pub fn hear(&mut self, process: Process, knowledge: Knowledge) {
-        self.heard.insert(process, knowledge);
+    pub fn on_report(&mut self, process: Process, knowledge: SupportedVersions) {
+        self.reports.insert(process, knowledge);
     }
 
     /// Records the version in force that the response to a store's heartbeat carries.
@@ -70,36 +70,36 @@ impl Readiness {
     }
 
     /// Discards the report of a process that does not respond.
-    pub fn miss(&mut self, process: Process) {
-        self.heard.remove(&process);
+    pub fn discard_report(&mut self, process: Process) {
+        self.reports.remove(&process);
     }
 
     /// Returns a store's latest report.
-    pub fn of_store(&self, store: StoreId) -> Option<Knowledge> {
-        self.heard.get(&Process::Store(store)).copied()
+    pub fn store_versions(&self, store: StoreId) -> Option<SupportedVersions> {
+        self.reports.get(&Process::Store(store)).copied()
     }
 
     /// Returns the version that data directories should prepare for, or 0 for none.
-    pub fn wanted(&self) -> u32 {
+    pub fn wanted_version(&self) -> u32 {
         self.wanted.unwrap_or(0)
     }
 
     /// Starts or stops the preparation of data directories for a version.
-    pub fn want(&mut self, version: Option<u32>) {
+    pub fn set_wanted(&mut self, version: Option<u32>) {
         self.wanted = version;
     }
 
     /// Returns the newest version that all processes support, or the active version if some have
     /// not reported.
-    pub fn possible(&self, state: &State) -> u32 {
-        let known = processes(state).map(|process| Some(self.heard.get(&process)?.known));
+    pub fn possible_version(&self, state: &State) -> u32 {
+        let known = processes(state).map(|process| Some(self.reports.get(&process)?.known));
         let lowest = known.min().flatten().unwrap_or(0);
         lowest.max(state.cluster_version())
     }
 
     /// Returns a clause that lists the processes not known to support `version`, or `None` if all
     /// support it.
-    pub fn why_unknown(&self, state: &State, version: u32) -> Option<String> {
+    pub fn why_unsupported(&self, state: &State, version: u32) -> Option<String> {
         self.obstacles(state, |process, knowledge| match knowledge {
             Some(knowledge) if knowledge.known >= version => None,
             Some(knowledge) => Some(format!(
@@ -122,13 +122,18 @@ impl Readiness {
     fn obstacles(
         &self,
         state: &State,
-        judge: impl Fn(&Named<'_>, Option<&Knowledge>) -> Option<String>,
+        judge: impl Fn(&DisplayProcess<'_>, Option<&SupportedVersions>) -> Option<String>,
     ) -> Option<String> {
         let mut clauses: Vec<String> = processes(state)
-            .filter_map(|process| judge(&Named { process, state }, self.heard.get(&process)))
+            .filter_map(|process| {
+                judge(
+                    &DisplayProcess { process, state },
+                    self.reports.get(&process),
+                )
+            })
             .collect();
-        let further = clauses.len().saturating_sub(NAMED_MAX);
-        clauses.truncate(NAMED_MAX);
+        let further = clauses.len().saturating_sub(LISTED_MAX);
+        clauses.truncate(LISTED_MAX);
         if further > 0 {
             clauses.push(format!("{further} more processes are not ready"));
         }
@@ -144,12 +149,12 @@ fn processes(state: &State) -> impl Iterator<Item = Process> {
 }
 
 /// Displays a process with its address.
-struct Named<'s> {
+struct DisplayProcess<'s> {
     process: Process,
     state: &'s State,
 }
 
-impl fmt::Display for Named<'_> {
+impl fmt::Display for DisplayProcess<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.process {
             Process::Member(id) => match self.state.members().get(&id) {
@@ -174,7 +179,7 @@ mod tests {
 
     fn state() -> State {
         let mut state = State::default();
-        let founded = Command::Found {
+        let founded = Command::InitCluster {
             cluster_id: 7,
             version: 1,
         };
@@ -215,22 +220,25 @@ mod tests {
     #[test]
     fn a_version_is_possible_once_all_processes_support_it() {
         let state = with_stores(state());
-        let mut readiness = Readiness::default();
-        let (new, old) = (Knowledge::told(2, 0), Knowledge::told(0, 0));
-        readiness.hear(Process::Member(PeerId(1)), new);
-        readiness.hear(Process::Store(StoreId(1_001)), old);
-        assert_eq!(readiness.possible(&state), 1);
+        let mut readiness = VersionReadiness::default();
+        let (new, old) = (
+            SupportedVersions::from_proto(2, 0),
+            SupportedVersions::from_proto(0, 0),
+        );
+        readiness.on_report(Process::Member(PeerId(1)), new);
+        readiness.on_report(Process::Store(StoreId(1_001)), old);
+        assert_eq!(readiness.possible_version(&state), 1);
         assert_eq!(
-            readiness.why_unknown(&state, 2).as_deref(),
+            readiness.why_unsupported(&state, 2).as_deref(),
             Some(
                 "store 1001 at a:1001 runs a release that knows cluster version 1 at most; store \
                  1002 at a:1002 does not answer"
             )
         );
-        readiness.hear(Process::Store(StoreId(1_001)), new);
-        readiness.hear(Process::Store(StoreId(1_002)), new);
-        assert_eq!(readiness.possible(&state), 2);
-        assert_eq!(readiness.why_unknown(&state, 2), None);
+        readiness.on_report(Process::Store(StoreId(1_001)), new);
+        readiness.on_report(Process::Store(StoreId(1_002)), new);
+        assert_eq!(readiness.possible_version(&state), 2);
+        assert_eq!(readiness.why_unsupported(&state, 2), None);
         assert_eq!(
             readiness.why_unprepared(&state, 2).as_deref(),
             Some(
@@ -243,7 +251,7 @@ mod tests {
 
     #[test]
     fn a_version_is_adopted_after_a_further_heartbeat_of_every_store() {
-        let (state, mut readiness) = (with_stores(state()), Readiness::default());
+        let (state, mut readiness) = (with_stores(state()), VersionReadiness::default());
         for (store, version) in [(1_001, 2), (1_001, 2), (1_002, 1), (1_002, 2), (1_002, 2)] {
             assert!(!readiness.is_adopted(&state, 2));
             readiness.on_response(StoreId(store), version);

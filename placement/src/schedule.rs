@@ -30,10 +30,10 @@ mod reason;
 mod replicas;
 mod running;
 mod safety;
-mod scales;
 mod scatter;
 mod scores;
 mod step;
+mod store_loads;
 #[cfg(test)]
 mod tests;
 
@@ -46,18 +46,18 @@ use tinykv_replica::{RegionEpoch, StoreId};
 
 use crate::state::Settings;
 use crate::view::RegionView;
-use scales::Weighed;
+use store_loads::StoreLoad;
 
-pub use drain::{Remaining, remaining};
-pub use evict::eviction_blocked;
-pub(crate) use forecast::{Simulation, Speed};
-pub use manual::{Manual, ManualRefusal, SPLIT_KEYS_MAX, check_free, decide};
+pub use drain::{DrainBacklog, backlog};
+pub use evict::eviction_blockers;
+pub(crate) use forecast::{MoveSpeed, Simulation};
+pub use manual::{ManualRefusal, ManualRequest, SPLIT_KEYS_MAX, check_available, decide};
 pub use merging::Merge;
 pub use model::ClusterModel;
-pub use operator::{Ended, Operator, OperatorIds};
-pub use order::{Cause, Change, Ending, Order, Progress};
-pub use reason::{Fact, Loser, Neighbour, Reason, Rule, Why};
-pub(crate) use replicas::blocked;
+pub use operator::{EndedOperator, Operator, OperatorIds};
+pub use order::{CancelCause, Change, OperatorOutcome, Order, Progress};
+pub use reason::{Fact, Neighbour, Reason, RejectedStore, Rejection, Rule};
+pub(crate) use replicas::blocked_repairs;
 pub use running::Operators;
 pub use scatter::SCATTERS_MAX;
 pub use scores::Scores;
@@ -88,8 +88,8 @@ impl Decision {
         action: Action,
         rule: Rule,
         facts: Vec<Fact>,
-        (store, count): Weighed,
-        losers: Vec<Loser>,
+        (store, count): StoreLoad,
+        losers: Vec<RejectedStore>,
     ) -> Decision {
         Decision {
             region: region.region.id,
@@ -97,7 +97,7 @@ impl Decision {
             action,
             reason: Reason {
                 chosen: Some((store, i64::from(count))),
-                losers,
+                rejected: losers,
                 ..Reason::new(rule, facts)
             },
         }
@@ -169,13 +169,13 @@ pub fn plan(view: &ClusterModel, settings: &Settings, now: Duration) -> Vec<Deci
     let room = OPERATORS_MAX.saturating_sub(view.operators.len());
     let mut decisions = replicas::check(cluster, room);
     let rules: [Planner; 7] = [
-        evict::check,
-        isolation::mend,
+        evict::plan,
+        isolation::improve,
         scatter::scatter,
         hot_regions::spread,
         balance_regions::balance,
         balance_leaders::balance,
-        merge_small::check,
+        merge_small::plan,
     ];
     for rule in rules {
         let left = room - decisions.len();

@@ -14,7 +14,7 @@ mod dashboard;
 mod explain;
 mod heartbeats;
 mod history;
-mod kept;
+mod kept_prefixes;
 mod keyspaces;
 mod lock_waits;
 mod member_calls;
@@ -41,8 +41,8 @@ use tinykv_proto::pdpb;
 use tinykv_raft::PeerId;
 use tonic::{Response, Status};
 
-use crate::config::{FirstMember, InitialCluster};
-use crate::group::{Group, ProposeError, millis};
+use crate::config::{InitialCluster, InitialMember};
+use crate::group::{Group, ProposeError, to_millis};
 use crate::leader_loop::LeaderLoop;
 use crate::leadership::Leadership;
 use crate::members::clients::MemberClients;
@@ -56,21 +56,21 @@ pub(crate) use overview::{count_complete, count_stores};
 pub(crate) use zones::{lag_bytes, zones};
 
 /// A stream of responses.
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Maximum time that a request waits for an election. It is just under the two-second timeout of
 /// released clients, some of which lose writes when a lookup fails (WIRE A2).
-const PATIENCE: Duration = Duration::from_millis(1_900);
+const ELECTION_WAIT_MAX: Duration = Duration::from_millis(1_900);
 
 /// Delay between two attempts to find the leader.
-const SEARCH_PAUSE: Duration = Duration::from_millis(20);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The location of the placement leader.
 enum Leader {
     /// This member is the leader.
-    Here(Arc<Leadership>),
+    Local(Arc<Leadership>),
     /// Another member is the leader.
-    There(PeerId),
+    Remote(PeerId),
 }
 
 /// The implementation of all services. Cheap to clone.
@@ -84,13 +84,13 @@ struct Shared {
     member_clients: Arc<MemberClients>,
     known_members: Arc<KnownMembers>,
     /// The members known at startup.
-    first: Vec<FirstMember>,
+    initial_members: Vec<InitialMember>,
     client_kinds: ClientKinds,
     /// Serializes changes to the policy and the backup record, because each revision builds on the
     /// previous one.
-    revision_turn: tokio::sync::Mutex<()>,
+    revision_lock: tokio::sync::Mutex<()>,
     /// Serializes simulations, each of which occupies a CPU core.
-    simulation_turn: Arc<tokio::sync::Mutex<()>>,
+    simulation_lock: Arc<tokio::sync::Mutex<()>>,
     /// Locked after the state and the coordinator.
     monitor: parking_lot::Mutex<Monitor>,
 }
@@ -107,10 +107,10 @@ impl Service {
                 leader_loop,
                 member_clients,
                 known_members,
-                first: cluster.members().to_vec(),
+                initial_members: cluster.members().to_vec(),
                 client_kinds: ClientKinds::default(),
-                revision_turn: tokio::sync::Mutex::default(),
-                simulation_turn: Arc::default(),
+                revision_lock: tokio::sync::Mutex::default(),
+                simulation_lock: Arc::default(),
                 monitor: parking_lot::Mutex::default(),
             }),
         }
@@ -144,10 +144,10 @@ impl Service {
 
     /// Returns this member's leadership, waiting for an election to finish. Fails with UNAVAILABLE
     /// if this member is not the leader.
-    async fn lead(&self) -> Result<Arc<Leadership>, Status> {
+    async fn require_leadership(&self) -> Result<Arc<Leadership>, Status> {
         match self.find_leader().await {
-            Some(Leader::Here(leadership)) => Ok(leadership),
-            Some(Leader::There(_)) | None => Err(Status::unavailable(
+            Some(Leader::Local(leadership)) => Ok(leadership),
+            Some(Leader::Remote(_)) | None => Err(Status::unavailable(
                 "this member does not lead the placement group",
             )),
         }
@@ -158,25 +158,27 @@ impl Service {
     async fn find_leader(&self) -> Option<Leader> {
         let search = async {
             loop {
-                if let Some(leadership) = self.leader_loop().await_leadership(PATIENCE).await {
-                    return Leader::Here(leadership);
+                if let Some(leadership) =
+                    self.leader_loop().await_leadership(ELECTION_WAIT_MAX).await
+                {
+                    return Leader::Local(leadership);
                 }
                 if let Some(other) = self.group().known_leader().leader
                     && self.confirms_leadership(other).await
                 {
-                    return Leader::There(other);
+                    return Leader::Remote(other);
                 }
-                self.group().sleep(SEARCH_PAUSE).await;
+                self.group().sleep(LEADER_POLL_INTERVAL).await;
             }
         };
-        self.group().within(PATIENCE, search).await
+        self.group().with_timeout(ELECTION_WAIT_MAX, search).await
     }
 
     /// Asks a member whether it leads. A silent member is awaited only until Raft has given it up.
     async fn confirms_leadership(&self, member: PeerId) -> bool {
         let replaced = async {
             while self.group().known_leader().leader == Some(member) {
-                self.group().sleep(SEARCH_PAUSE).await;
+                self.group().sleep(LEADER_POLL_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -194,7 +196,7 @@ impl Service {
         let own = self.cluster_id()?;
         let asked = request.map_or(0, |header| header.cluster_id);
         if asked == own {
-            Ok(success(own))
+            Ok(success_header(own))
         } else {
             Err(Status::failed_precondition(format!(
                 "the request is for cluster {asked}, this is cluster {own}"
@@ -209,7 +211,7 @@ impl Service {
         request: Option<&pdpb::RequestHeader>,
     ) -> Result<pdpb::ResponseHeader, Status> {
         match request.map_or(0, |header| header.cluster_id) {
-            0 => Ok(success(self.cluster_id()?)),
+            0 => Ok(success_header(self.cluster_id()?)),
             _ => self.header(request),
         }
     }
@@ -217,7 +219,7 @@ impl Service {
     /// Returns the cluster id. Fails with UNAVAILABLE until the first leader has chosen it.
     fn cluster_id(&self) -> Result<u64, Status> {
         let id = self.group().state().read().cluster_id();
-        id.ok_or_else(|| Status::unavailable("the placement group has not begun to work yet"))
+        id.ok_or_else(|| Status::unavailable("the placement group is not ready yet"))
     }
 }
 
@@ -228,7 +230,7 @@ async fn respond<T>(
     answer.await.map(Response::new)
 }
 
-fn success(cluster_id: u64) -> pdpb::ResponseHeader {
+fn success_header(cluster_id: u64) -> pdpb::ResponseHeader {
     pdpb::ResponseHeader {
         cluster_id,
         error: None,
@@ -236,7 +238,7 @@ fn success(cluster_id: u64) -> pdpb::ResponseHeader {
 }
 
 /// Adds an error to a response header.
-fn failure(
+fn error_header(
     mut header: pdpb::ResponseHeader,
     kind: pdpb::ErrorType,
     message: impl Into<String>,
@@ -249,7 +251,7 @@ fn failure(
 }
 
 /// Adds the error for a rejected command to a response header.
-fn refusal(header: pdpb::ResponseHeader, refusal: &Refusal) -> pdpb::ResponseHeader {
+fn refusal_header(header: pdpb::ResponseHeader, refusal: &Refusal) -> pdpb::ResponseHeader {
     let kind = match refusal {
         Refusal::AlreadyBootstrapped => pdpb::ErrorType::AlreadyBootstrapped,
         Refusal::NotBootstrapped => pdpb::ErrorType::NotBootstrapped,
@@ -277,7 +279,7 @@ fn refusal(header: pdpb::ResponseHeader, refusal: &Refusal) -> pdpb::ResponseHea
         | Refusal::CopiedDirectory { .. }
         | Refusal::StaleRegion { .. } => pdpb::ErrorType::Unknown,
     };
-    failure(header, kind, refusal.to_string())
+    error_header(header, kind, refusal.to_string())
 }
 
 /// Converts any proposal error into UNAVAILABLE, so that the client retries. Placement commands are

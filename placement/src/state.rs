@@ -16,7 +16,7 @@ mod access;
 mod backups;
 mod command;
 mod history;
-mod kept;
+mod kept_prefixes;
 mod labels;
 mod levels;
 mod members;
@@ -35,23 +35,22 @@ use std::sync::Arc;
 
 use tinykv_access::Policy;
 use tinykv_mutants::{Mutant, planted};
-use tinykv_process::identity::Starts;
+use tinykv_process::identity::StartHistory;
 use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{PeerRole, Region, StoreId};
 
-pub use access::POLICY_FROM;
-pub use backups::{BACKUPS_FROM, Backups};
+pub use backups::Backups;
 pub use command::Command;
-pub use history::{HISTORY_FROM, History};
-pub use kept::{KEPT_PREFIXES_FROM, KeptPrefixes};
+pub use history::History;
+pub use kept_prefixes::KeptPrefixes;
 pub use levels::{LEVELS_MAX, Level, Levels};
 pub use members::MEMBERS_MAX;
-pub use records::{MemberRecord, StoreLife, StoreRecord};
+pub use records::{MemberRecord, StoreLifecycle, StoreRecord};
 pub use reply::{Refusal, Reply};
-pub use routes::{Replaced, Routes};
+pub use routes::{InsertOutcome, Routes};
 pub use rows::{DecodeError, RestoreError, Row, RowChange};
-pub use settings::{FEEDS_FROM, STORE_HEARTBEAT_INTERVAL_MS, Settings};
+pub use settings::{STORE_HEARTBEAT_INTERVAL_MS, Settings};
 
 /// The lowest id that is allocated. Smaller ids are reserved for members of the placement group.
 pub const FIRST_ID: u64 = 1_000;
@@ -165,14 +164,14 @@ impl State {
     }
 
     /// Returns the stores that must not have leaders.
-    pub fn evicted(&self) -> &BTreeSet<StoreId> {
+    pub fn evicted_stores(&self) -> &BTreeSet<StoreId> {
         &self.evicted
     }
 
     /// Returns whether the store has permanently left the cluster.
     pub fn has_left(&self, store: StoreId) -> bool {
         let life = self.stores.get(&store).map(|record| record.life);
-        life == Some(StoreLife::Tombstone) || self.forgotten.contains(&store)
+        life == Some(StoreLifecycle::Tombstone) || self.forgotten.contains(&store)
     }
 
     /// Returns the registered and invited members of the group.
@@ -187,14 +186,14 @@ impl State {
 
     /// Returns whether a store cannot leave because too few others would remain for the replicas.
     pub fn is_needed(&self, id: StoreId) -> bool {
-        self.serving().any(|store| store.id == id)
-            && self.serving().count() <= self.replicas_wanted() as usize
+        self.serving_stores().any(|store| store.id == id)
+            && self.serving_stores().count() <= self.replicas_wanted() as usize
     }
 
     /// Returns the stores that are neither draining nor tombstones.
-    fn serving(&self) -> impl Iterator<Item = &StoreRecord> {
+    fn serving_stores(&self) -> impl Iterator<Item = &StoreRecord> {
         let stores = self.stores.values();
-        stores.filter(|store| store.life == StoreLife::Serving)
+        stores.filter(|store| store.life == StoreLifecycle::Serving)
     }
 
     /// Returns a region with a peer on the store, if there is one.
@@ -206,7 +205,7 @@ impl State {
     /// Returns the number of voters that every region should have: the configured count, or fewer
     /// if there are not enough serving stores.
     pub fn replicas_wanted(&self) -> u32 {
-        let serving = u32::try_from(self.serving().count()).unwrap_or(u32::MAX);
+        let serving = u32::try_from(self.serving_stores().count()).unwrap_or(u32::MAX);
         self.settings.replica_count.min(serving).max(1)
     }
 
@@ -235,17 +234,17 @@ impl State {
     /// Applies one command and appends the changed rows to `changes`.
     pub fn apply(&mut self, command: Command, changes: &mut Vec<RowChange>) -> Reply {
         let result = match command {
-            Command::Found {
+            Command::InitCluster {
                 cluster_id,
                 version,
-            } => Ok(self.found(cluster_id, version, changes)),
+            } => Ok(self.init_cluster(cluster_id, version, changes)),
             Command::RaiseClusterVersion {
                 version,
                 members,
                 stores,
             } => self.raise_cluster_version(version, &members, &stores, changes),
             Command::RegisterMember(member) => {
-                self.register_member(member, &Starts::default(), changes)
+                self.register_member(member, &StartHistory::default(), changes)
             }
             Command::StartMember { member, starts } => {
                 self.register_member(member, &starts, changes)
@@ -262,7 +261,7 @@ impl State {
                 Ok(self.raise_timestamp_bound(time_ms, changes))
             }
             Command::Bootstrap { store, regions } => self.bootstrap(store, regions, changes),
-            Command::PutStore(store) => self.put_store(store, &Starts::default(), changes),
+            Command::PutStore(store) => self.put_store(store, &StartHistory::default(), changes),
             Command::StartStore { store, starts } => self.put_store(store, &starts, changes),
             Command::SetStoreLife { store, life } => self.set_store_life(store, life, changes),
             Command::EvictLeaders { store } => self.evict_leaders(store, changes),
@@ -286,7 +285,7 @@ impl State {
             Command::UpdateRegions { regions } => self.update_regions(regions, changes),
             Command::ChangeSettings(settings) => self.change_settings(settings, changes),
             Command::ChangeSetting { name, value } => {
-                let changed = self.settings.with(&name, &value);
+                let changed = self.settings.with_setting(&name, &value);
                 changed
                     .map_err(|what| Refusal::BadSettings { what })
                     .and_then(|settings| self.change_settings(settings, changes))
@@ -295,7 +294,12 @@ impl State {
         result.unwrap_or_else(Reply::Refused)
     }
 
-    fn found(&mut self, cluster_id: u64, version: u32, changes: &mut Vec<RowChange>) -> Reply {
+    fn init_cluster(
+        &mut self,
+        cluster_id: u64,
+        version: u32,
+        changes: &mut Vec<RowChange>,
+    ) -> Reply {
         if self.cluster_id == 0 && cluster_id != 0 {
             self.cluster_id = cluster_id;
             changes.push(self.cluster_row());
@@ -357,7 +361,7 @@ impl State {
             };
         }
         check_first_regions(&store, &regions)?;
-        self.check_store(&store, &Starts::default())?;
+        self.check_store(&store, &StartHistory::default())?;
         self.merge_labels(&mut store)?;
         self.check_ids(&regions)?;
         self.bootstrapped = true;
@@ -470,13 +474,13 @@ fn check_disjoint(regions: &[Region]) -> Result<(), Refusal> {
 /// bootstrapping store.
 fn check_first_regions(store: &StoreRecord, regions: &[Region]) -> Result<(), Refusal> {
     let bad = |what: String| Refusal::BadBootstrap { what };
-    if store.life != StoreLife::Serving {
+    if store.life != StoreLifecycle::Serving {
         return Err(bad("the store is leaving".into()));
     }
     let mut ids: Vec<GroupId> = Vec::new();
     let mut expected_start: Option<&[u8]> = Some(&[]);
     for region in regions {
-        routes::check_shape(region)?;
+        routes::check_well_formed(region)?;
         if expected_start != Some(&region.start[..]) {
             return Err(bad(format!(
                 "region {} leaves a gap or overlaps",
@@ -496,7 +500,7 @@ fn check_first_regions(store: &StoreRecord, regions: &[Region]) -> Result<(), Re
             )));
         }
         if ids.contains(&region.id) {
-            return Err(bad(format!("region {} is there twice", region.id)));
+            return Err(bad(format!("region {} is listed twice", region.id)));
         }
         ids.push(region.id);
         expected_start = (!region.end.is_empty()).then_some(&region.end[..]);

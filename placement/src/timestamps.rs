@@ -43,10 +43,10 @@ impl Timestamp {
 
 /// The result of a timestamp allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Draw {
+pub enum Allocation {
     /// The batch was allocated. Its timestamps are consecutive and have the same physical part.
     /// They may be served only if the lease of `term` is still valid.
-    Drawn {
+    Allocated {
         /// The largest timestamp of the batch.
         last: Timestamp,
         /// The term in which the batch was allocated.
@@ -61,12 +61,12 @@ pub enum Draw {
 /// The source of timestamps of one process.
 #[derive(Clone, Debug, Default)]
 pub struct Oracle {
-    serving: Option<Serving>,
+    serving: Option<ServingState>,
 }
 
 /// The oracle's state while this member is the leader and the term's first bound is applied.
 #[derive(Clone, Debug)]
-struct Serving {
+struct ServingState {
     /// The Raft term of this leadership.
     term: u64,
     /// The largest allocated timestamp. Initially, the one just before the first.
@@ -75,7 +75,7 @@ struct Serving {
     bound_ms: u64,
     /// Whether timestamps were requested since the bound was raised. An idle oracle causes no
     /// writes.
-    asked: bool,
+    has_requests: bool,
 }
 
 impl Oracle {
@@ -95,14 +95,14 @@ impl Oracle {
             first < bound_ms,
             "the bound {bound_ms} of term {term} leaves no room above {first}"
         );
-        self.serving = Some(Serving {
+        self.serving = Some(ServingState {
             term,
             last: Timestamp {
                 physical_ms: first,
                 logical: 0,
             },
             bound_ms,
-            asked: false,
+            has_requests: false,
         });
     }
 
@@ -118,7 +118,7 @@ impl Oracle {
             && serving.term == term
         {
             serving.bound_ms = serving.bound_ms.max(bound_ms);
-            serving.asked = false;
+            serving.has_requests = false;
         }
     }
 
@@ -127,20 +127,20 @@ impl Oracle {
     pub fn wanted_bound(&self, now_ms: u64) -> Option<(u64, u64)> {
         let serving = self.serving.as_ref()?;
         let position = now_ms.max(serving.last.physical_ms);
-        (serving.asked && position + REFILL_MS >= serving.bound_ms)
+        (serving.has_requests && position + REFILL_MS >= serving.bound_ms)
             .then_some((serving.term, position + WINDOW_MS))
     }
 
     /// Allocates `count` consecutive timestamps (1 to [`BATCH_MAX`]).
-    pub fn draw(&mut self, count: u32, now_ms: u64) -> Draw {
+    pub fn allocate(&mut self, count: u32, now_ms: u64) -> Allocation {
         assert!(
             (1..=BATCH_MAX).contains(&count),
             "the caller checks the size of a batch, not {count}"
         );
         let Some(serving) = &mut self.serving else {
-            return Draw::NotServing;
+            return Allocation::NotServing;
         };
-        serving.asked = true;
+        serving.has_requests = true;
         let last = serving.last;
         let mut physical_ms = now_ms.max(last.physical_ms);
         // The first logical number of a millisecond is 1, so that every batch is above `last`.
@@ -155,7 +155,7 @@ impl Oracle {
             logical = count - 1;
         }
         if physical_ms >= serving.bound_ms {
-            return Draw::BoundReached;
+            return Allocation::BoundReached;
         }
         let next = Timestamp {
             physical_ms,
@@ -163,7 +163,7 @@ impl Oracle {
         };
         assert!(next > last, "{next:?} follows {last:?}");
         serving.last = next;
-        Draw::Drawn {
+        Allocation::Allocated {
             last: next,
             term: serving.term,
         }

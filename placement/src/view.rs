@@ -7,9 +7,9 @@
 //! A heartbeat never reverts a region to an older leader (M8). A lower term is rejected here, and
 //! an older epoch is rejected earlier by [`Routes::check`](crate::state::Routes::check).
 
-mod allowance;
+mod addition_limit;
 mod flow;
-mod reach;
+mod reachability;
 mod regions;
 mod stores;
 #[cfg(test)]
@@ -21,19 +21,19 @@ use std::time::Duration;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Region, StoreId};
 
-use crate::state::{Settings, State, StoreLife, StoreRecord};
+use crate::state::{Settings, State, StoreLifecycle, StoreRecord};
 
-pub use allowance::Allowance;
-pub use flow::{Amount, Counted, Flow};
-pub use reach::{Reach, Unreached};
-pub use regions::{Indivisible, RegionReport, RegionStats, RegionView, StaleTerm};
+pub use addition_limit::AdditionLimit;
+pub use flow::{Amount, Flow, TrafficSample};
+pub use reachability::{Reachability, UnreachableReport};
+pub use regions::{RegionReport, RegionStats, RegionView, StaleTerm, UnsplittableReason};
 pub use stores::{FeedStats, NetworkStats, SplitThresholds, StoreState, StoreStats, StoreView};
 
 /// Time for which the rules skip a region after a manual operator ends, unless one of its voters is
 /// unhealthy.
-pub const HANDS_OFF: Duration = Duration::from_secs(60);
+pub const MANUAL_COOLDOWN: Duration = Duration::from_secs(60);
 /// Time for which a region's operators prefer other stores after an operator got stuck on one.
-const AVOIDED_FOR: Duration = Duration::from_secs(10 * 60);
+const AVOID_DURATION: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of avoided pairs of region and store. Further pairs are not recorded.
 const AVOIDED_MAX: usize = 10_000;
 
@@ -50,7 +50,7 @@ pub struct ClusterView {
     /// Stores that must not have leaders.
     pub evicted: BTreeSet<StoreId>,
     /// The connectivity failures between stores.
-    pub reach: Reach,
+    pub reachability: Reachability,
     /// The stores on which a region's operator got stuck, with the time until which other stores
     /// are preferred. Dropped when the leadership ends.
     pub avoided: BTreeMap<(GroupId, StoreId), Duration>,
@@ -60,16 +60,16 @@ pub struct ClusterView {
     /// leadership ends.
     pub scattering: BTreeMap<GroupId, u32>,
     /// Regions that were recently changed manually. Dropped when the leadership ends.
-    pub left_alone: BTreeMap<GroupId, LeftAlone>,
+    pub cooldowns: BTreeMap<GroupId, Cooldown>,
 }
 
 /// The period in which the rules skip a region after a manual change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LeftAlone {
+pub struct Cooldown {
     /// The end of the period. The region is skipped only while it is healthy.
     pub until: Duration,
     /// Whether a peer was removed manually, so that the missing replica is intentional.
-    pub lacks_on_purpose: bool,
+    pub allows_missing_voter: bool,
 }
 
 impl ClusterView {
@@ -79,36 +79,37 @@ impl ClusterView {
             since: now,
             ..ClusterView::default()
         };
-        view.follow_stores(state, now);
+        view.sync_stores(state, now);
         for region in state.routes().regions() {
             view.regions
-                .insert(region.id, RegionView::unheard(region.clone()));
+                .insert(region.id, RegionView::from_route(region.clone()));
         }
         view
     }
 
     /// Updates the stores and the replica count from the replicated state.
-    pub fn follow_stores(&mut self, state: &State, now: Duration) {
+    pub fn sync_stores(&mut self, state: &State, now: Duration) {
         self.replicas_wanted = state.replicas_wanted();
-        self.evicted.clone_from(state.evicted());
+        self.evicted.clone_from(state.evicted_stores());
         self.stores.retain(|id, _| state.stores().contains_key(id));
         for record in state.stores().values() {
-            self.follow_store(record, now);
+            self.sync_store(record, now);
         }
     }
 
-    fn follow_store(&mut self, record: &StoreRecord, now: Duration) {
+    fn sync_store(&mut self, record: &StoreRecord, now: Duration) {
         match self.stores.get_mut(&record.id) {
             Some(known) => {
                 let start = |of: &StoreRecord| (of.peer_address.clone(), of.start_number);
-                if start(&known.record) != start(record) || record.life == StoreLife::Tombstone {
-                    self.reach.forget(record.id);
+                if start(&known.record) != start(record) || record.life == StoreLifecycle::Tombstone
+                {
+                    self.reachability.forget(record.id);
                 }
                 known.record = record.clone();
             }
             None => {
                 self.stores
-                    .insert(record.id, StoreView::unheard(record.clone(), now));
+                    .insert(record.id, StoreView::from_record(record.clone(), now));
             }
         }
     }
@@ -116,17 +117,17 @@ impl ClusterView {
     /// Updates a region's description from the replicated state. `removed` lists the regions that
     /// it replaced; their operators detect this when they are next advanced. A description that has
     /// been superseded in the meantime is ignored (M8).
-    pub fn follow_region(&mut self, region: &Region, removed: &[GroupId], now: Duration) {
+    pub fn sync_region(&mut self, region: &Region, removed: &[GroupId], now: Duration) {
         for id in removed {
             self.regions.remove(id);
         }
         match self.regions.get_mut(&region.id) {
             Some(known) if region.epoch.is_behind(known.region.epoch) => {}
-            Some(known) => known.follow(region, now),
+            Some(known) => known.update_region(region, now),
             None => {
                 let born = RegionView {
-                    cut_at: Some(now),
-                    ..RegionView::unheard(region.clone())
+                    split_at: Some(now),
+                    ..RegionView::from_route(region.clone())
                 };
                 self.regions.insert(region.id, born);
             }
@@ -142,7 +143,7 @@ impl ClusterView {
         now: Duration,
     ) -> bool {
         let damaged = self.damaged_peers(store, &stats);
-        self.reach.hear(store, &stats.unreached, now);
+        self.reachability.on_report(store, &stats.unreached, now);
         match self.stores.get_mut(&store) {
             Some(known) => {
                 known.on_heartbeat(stats, settings, now);
@@ -176,18 +177,18 @@ impl ClusterView {
     ) -> Result<(), StaleTerm> {
         let id = report.region.id;
         let store = report.leader.store;
-        let unheard = || RegionView::unheard(report.region.clone());
+        let unheard = || RegionView::from_route(report.region.clone());
         let known = self.regions.entry(id).or_insert_with(unheard);
         let silent = report.down.clone();
         known.on_heartbeat(report, now)?;
         for (peer, silence) in silent {
             let peer = known.region.peer(peer);
             if let Some(store) = peer.and_then(|peer| self.stores.get_mut(&peer.store)) {
-                store.on_missed(silence, now);
+                store.on_peer_down(silence, now);
             }
         }
         if let Some(store) = self.stores.get_mut(&store) {
-            store.on_sign_of_life(now);
+            store.on_message(now);
         }
         Ok(())
     }
@@ -217,7 +218,7 @@ impl ClusterView {
     pub fn avoid(&mut self, region: GroupId, store: StoreId, now: Duration) {
         self.avoided.retain(|_, until| *until > now);
         if self.avoided.len() < AVOIDED_MAX {
-            self.avoided.insert((region, store), now + AVOIDED_FOR);
+            self.avoided.insert((region, store), now + AVOID_DURATION);
         }
     }
 
@@ -234,31 +235,31 @@ impl ClusterView {
     }
 
     /// Makes the rules skip the region for a while after a manual change.
-    pub fn leave_alone(&mut self, region: GroupId, now: Duration) {
-        self.left_alone.retain(|_, alone| alone.until > now);
-        let alone = LeftAlone {
-            until: now + HANDS_OFF,
-            lacks_on_purpose: false,
+    pub fn start_cooldown(&mut self, region: GroupId, now: Duration) {
+        self.cooldowns.retain(|_, alone| alone.until > now);
+        let alone = Cooldown {
+            until: now + MANUAL_COOLDOWN,
+            allows_missing_voter: false,
         };
-        self.left_alone.insert(region, alone);
+        self.cooldowns.insert(region, alone);
     }
 
-    /// Like [`ClusterView::leave_alone`], and also marks the region's missing replicas as
+    /// Like [`ClusterView::start_cooldown`], and also marks the region's missing replicas as
     /// intentional.
-    pub fn leave_lacking(&mut self, region: GroupId, now: Duration) {
-        self.leave_alone(region, now);
-        if let Some(alone) = self.left_alone.get_mut(&region) {
-            alone.lacks_on_purpose = true;
+    pub fn start_cooldown_after_removal(&mut self, region: GroupId, now: Duration) {
+        self.start_cooldown(region, now);
+        if let Some(alone) = self.cooldowns.get_mut(&region) {
+            alone.allows_missing_voter = true;
         }
     }
 
     /// Returns the number of peers and leaders on each store.
-    pub fn counts(&self) -> BTreeMap<StoreId, Counts> {
-        self.count(self.regions.values())
+    pub fn store_counts(&self) -> BTreeMap<StoreId, Counts> {
+        self.store_counts_for(self.regions.values())
     }
 
-    /// Like [`ClusterView::counts`], but only for these regions.
-    pub fn count<'a>(
+    /// Like [`ClusterView::store_counts`], but only for these regions.
+    pub fn store_counts_for<'a>(
         &self,
         regions: impl Iterator<Item = &'a RegionView>,
     ) -> BTreeMap<StoreId, Counts> {

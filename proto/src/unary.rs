@@ -98,14 +98,14 @@ pub(crate) fn serve<S, M, B>(
     server: &mut server::Grpc<Codec>,
     mut method: S,
     request: http::Request<B>,
-) -> Boxed<'_, http::Response<Body>>
+) -> BoxedFuture<'_, http::Response<Body>>
 where
     S: UnaryService<M, Response: Message + 'static, Future: Send + 'static> + Send + 'static,
     M: Message + Default,
     B: tonic::codegen::Body<Data = Bytes> + Send + 'static,
     B::Error: Into<StdError>,
 {
-    let method = move |request: Request<Bytes>| -> Result<Answer, Status> {
+    let method = move |request: Request<Bytes>| -> Result<ResponseFuture, Status> {
         let (metadata, extensions, bytes) = request.into_parts();
         let answer = method.call(Request::from_parts(metadata, extensions, decode(bytes)?));
         Ok(Box::pin(async { Ok(answer.await?.map(outgoing)) }))
@@ -118,15 +118,15 @@ where
 }
 
 /// The future of a method's response.
-type Answer = BoxFuture<Response<Outgoing>, Status>;
+type ResponseFuture = BoxFuture<Response<Outgoing>, Status>;
 
-type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+type BoxedFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Starts a method of any service. It fails at once if the request cannot be decoded.
-type Start = Box<dyn FnOnce(Request<Bytes>) -> Result<Answer, Status> + Send>;
+type MethodHandler = Box<dyn FnOnce(Request<Bytes>) -> Result<ResponseFuture, Status> + Send>;
 
 /// Serves one unary call as two streams of one message, which is the same on the wire.
-struct Method(Option<Start>);
+struct Method(Option<MethodHandler>);
 
 impl StreamingService<Bytes> for Method {
     type Response = Outgoing;
@@ -158,7 +158,7 @@ fn serve_erased(
     server: &mut server::Grpc<Codec>,
     method: Method,
     request: http::Request<Body>,
-) -> Boxed<'_, http::Response<Body>> {
+) -> BoxedFuture<'_, http::Response<Body>> {
     Box::pin(server.streaming(method, request))
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tinykv_cluster::chaos::{self, End, Nemesis, Options};
+use tinykv_cluster::chaos::{self, Nemesis, Options, RunOutcome};
 
 #[test]
 fn histories_are_linearizable_while_processes_die_and_are_cut_off() {
@@ -13,7 +13,7 @@ fn histories_are_linearizable_while_processes_die_and_are_cut_off() {
         seed: 1,
         keep: None,
         recovery_limit: Duration::from_secs(60),
-        patience: Duration::from_secs(2),
+        fault_time_max: Duration::from_secs(2),
         limit: Duration::from_secs(180),
     };
     let survived = |report: &chaos::Report| {
@@ -21,11 +21,11 @@ fn histories_are_linearizable_while_processes_die_and_are_cut_off() {
         Ok(())
     };
     match chaos::run(crate::binary(), &options, survived) {
-        Ok(End::Done(reports, skipped)) => {
+        Ok(RunOutcome::Done(reports, skipped)) => {
             assert_eq!((reports.len(), skipped.len()), (2, 0), "{skipped:?}");
         }
-        Ok(End::Skipped(reason)) => tinykv_cluster::skip("chaos", &reason),
-        Ok(End::Interrupted) => panic!("interrupted"),
+        Ok(RunOutcome::Skipped(reason)) => tinykv_cluster::skip("chaos", &reason),
+        Ok(RunOutcome::Interrupted) => panic!("interrupted"),
         Err(problem) => panic!("{problem}"),
     }
 }

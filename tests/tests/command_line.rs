@@ -179,7 +179,7 @@ fn files_round_trip_through_import_and_export() {
     // Keep the pipe open: waiting would close it, and the import could see EOF before the signal.
     let _open = import.stdin.take();
     site.cluster
-        .until(&["count"], |answer| answer.contains(r#""count": 2"#));
+        .poll_until(&["count"], |answer| answer.contains(r#""count": 2"#));
     let id = import.id().to_string();
     let killed = Command::new("kill")
         .args(["-INT", &id])

@@ -29,7 +29,7 @@ impl Site {
     fn come_back(&mut self, store: usize) {
         self.0.start(Node::Store(store)).expect("started");
         let address = self.0.address(Node::Store(store)).to_owned();
-        self.0.until(&["store", "list"], |stores| {
+        self.0.poll_until(&["store", "list"], |stores| {
             let stores: serde_json::Value = serde_json::from_str(stores).expect("JSON");
             let mut stores = stores.as_array().expect("a list").iter();
             stores.any(|store| store["address"] == address.as_str() && store["state"] == "up")
@@ -47,7 +47,7 @@ impl Site {
     /// Asserts that a store running on the stale copy exits and reports the reason.
     fn assert_ends(&mut self, store: usize) {
         let node = Node::Store(store);
-        let ended = runtime().block_on(async { timeout(LIMIT, self.0.end_of(node)).await });
+        let ended = runtime().block_on(async { timeout(LIMIT, self.0.wait_for_exit(node)).await });
         let Ok(ended) = ended else {
             panic!("it goes on\n{}", self.0.logs());
         };
@@ -74,7 +74,7 @@ fn site() -> Site {
     let binary = crate::binary();
     let mut site = Site(Cluster::new(binary, 1, 4).expect("a plan"));
     site.0.start_stores(3);
-    site.0.done(&["put", "greeting", "hello"]);
+    site.0.ctl_ok(&["put", "greeting", "hello"]);
     site
 }
 
@@ -87,7 +87,7 @@ fn only_the_first_started_copy_of_a_store_keeps_running() {
     for _start in 0..3 {
         site.assert_refused(0);
     }
-    site.0.until(&["status"], |_| true);
+    site.0.poll_until(&["status"], |_| true);
 
     // The reverse case: the original starts first, so the copy is rejected.
     site.0.kill(Node::Store(3)).expect("killed");
@@ -95,10 +95,14 @@ fn only_the_first_started_copy_of_a_store_keeps_running() {
     site.copy(3, 0);
     site.come_back(3);
     site.assert_refused(0);
-    site.0.until(&["status"], |_| true);
+    site.0.poll_until(&["status"], |_| true);
     site.0
-        .until(&["get", "greeting"], |answer| answer.contains("hello"));
-    assert_eq!(site.0.ended(Node::Store(3)).expect("ours"), None, "it runs");
+        .poll_until(&["get", "greeting"], |answer| answer.contains("hello"));
+    assert_eq!(
+        site.0.poll_exit(Node::Store(3)).expect("ours"),
+        None,
+        "it runs"
+    );
 }
 
 #[test]
@@ -124,6 +128,6 @@ fn a_store_exits_when_a_later_copy_of_its_directory_is_admitted() {
         site.0.start(peer).expect("started");
     }
     site.0
-        .until(&["get", "greeting"], |answer| answer.contains("hello"));
-    site.0.until(&["status"], |_| true);
+        .poll_until(&["get", "greeting"], |answer| answer.contains("hello"));
+    site.0.poll_until(&["status"], |_| true);
 }

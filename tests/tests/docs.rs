@@ -71,7 +71,7 @@ fn every_file_that_a_page_names_exists() {
 }
 
 #[test]
-fn every_link_between_pages_leads_somewhere() {
+fn every_link_between_pages_resolves() {
     let mut broken = BTreeSet::new();
     for page in pages() {
         for link in links(&read(&page)) {

@@ -33,8 +33,8 @@ fn on_hosts(members: usize, test: impl FnOnce(&mut Cluster, &mut Network) + Send
 }
 
 fn pin_leaders(cluster: &Cluster) {
-    cluster.done(&["config", "set", "leader_difference_max", "1000"]);
-    cluster.done(&["config", "set", "hot_limit", "0"]);
+    cluster.ctl_ok(&["config", "set", "leader_difference_max", "1000"]);
+    cluster.ctl_ok(&["config", "set", "hot_limit", "0"]);
 }
 
 fn id_of(cluster: &Cluster, store: usize) -> u64 {
@@ -59,7 +59,7 @@ fn lead(cluster: &Cluster, key: &str, store: usize) {
 }
 
 fn lead_placement(cluster: &Cluster, name: &str) {
-    cluster.until(&["member", "leader", "transfer", name], |_| true);
+    cluster.poll_until(&["member", "leader", "transfer", name], |_| true);
 }
 
 fn connect(cluster: &Cluster, store: usize) -> Connection {
@@ -74,7 +74,11 @@ fn redis(cluster: &Cluster, store: usize, line: &str) -> Answer {
 
 /// Returns the status code of a store's page.
 fn page(cluster: &Cluster, store: usize, path: &str) -> u16 {
-    within_limit(http::answer(cluster.address(Node::Store(store)), path)).0
+    within_limit(http::get_with_status(
+        cluster.address(Node::Store(store)),
+        path,
+    ))
+    .0
 }
 
 /// Returns the sum of a store's series that start with `name`.

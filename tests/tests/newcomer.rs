@@ -19,7 +19,7 @@ fn an_older_follower_and_a_newcomer_elect_a_leader_without_placement() {
     cluster.start(Node::Placement(0)).expect("started");
     for store in 0..3 {
         cluster.start(Node::Store(store)).expect("started");
-        cluster.until(&["store", "list"], |list| {
+        cluster.poll_until(&["store", "list"], |list| {
             let stores: Vec<Value> = serde_json::from_str(list).expect("JSON");
             stores.iter().filter(|it| it["regions"] != 0).count() > store
         });

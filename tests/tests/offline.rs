@@ -28,11 +28,12 @@ impl Site {
             .collect();
         let file = self.cluster.log_dir().join("records.tsv");
         std::fs::write(&file, &records).expect("a file");
-        self.cluster.done(&["import", &file.to_string_lossy()]);
-        self.cluster.done(&["region", "split", "key0250", "--wait"]);
-        self.cluster.done(&["put", "key0250", "after the split"]);
+        self.cluster.ctl_ok(&["import", &file.to_string_lossy()]);
+        self.cluster
+            .ctl_ok(&["region", "split", "key0250", "--wait"]);
+        self.cluster.ctl_ok(&["put", "key0250", "after the split"]);
         // So far only a majority must have all writes. `check` waits until every replica does.
-        self.cluster.done(&["check"]);
+        self.cluster.ctl_ok(&["check"]);
         records.replace("value 250\n", "after the split\n")
     }
 
@@ -61,7 +62,7 @@ fn a_stopped_store_is_exported_without_being_changed() {
     let mut site = Site::start();
     let records = site.fill();
     site.cluster
-        .done(&["put", "short-lived", "v", "--ttl", "0.001"]);
+        .ctl_ok(&["put", "short-lived", "v", "--ttl", "0.001"]);
     let running = site.cluster.ctl(&["export", "--data-dir", &site.dir(0)]);
     assert_eq!(running.status.code(), Some(1));
     assert!(
@@ -72,10 +73,13 @@ fn a_stopped_store_is_exported_without_being_changed() {
     for store in 0..3 {
         let dir = site.dir(store);
         let before = contents(Path::new(&dir));
-        assert_eq!(site.cluster.done(&["export", "--data-dir", &dir]), records);
+        assert_eq!(
+            site.cluster.ctl_ok(&["export", "--data-dir", &dir]),
+            records
+        );
         let some = site
             .cluster
-            .done(&["export", "--data-dir", &dir, "--prefix", "key025"]);
+            .ctl_ok(&["export", "--data-dir", &dir, "--prefix", "key025"]);
         assert_eq!(some.lines().count(), 10);
         assert!(
             contents(Path::new(&dir)) == before,
@@ -123,31 +127,35 @@ fn one_surviving_store_of_three_recovers_the_cluster() {
         Some(1),
         "consent is needed: {refused:?}"
     );
-    let report = site.cluster.done(&["recover", "--data-dir", &dir, "--yes"]);
+    let report = site
+        .cluster
+        .ctl_ok(&["recover", "--data-dir", &dir, "--yes"]);
     assert!(report.contains("\"recovered\": true"), "{report}");
-    let again = site.cluster.done(&["recover", "--data-dir", &dir, "--yes"]);
+    let again = site
+        .cluster
+        .ctl_ok(&["recover", "--data-dir", &dir, "--yes"]);
     assert!(
         again.contains("\"recovered\": false"),
         "nothing is left to do: {again}"
     );
     // Wait until placement knows that the stores are gone, or it would assign them replicas.
-    site.cluster.until(&["store", "list"], |stores| {
+    site.cluster.poll_until(&["store", "list"], |stores| {
         stores.matches("\"disconnected\"").count() == 3
     });
     site.cluster.start(Node::Store(0)).expect("started");
     site.cluster
-        .until(&["put", "key0000", "written after it"], |_| true);
+        .poll_until(&["put", "key0000", "written after it"], |_| true);
     let expected = records.replace("value 0\n", "written after it\n");
-    assert_eq!(site.cluster.done(&["export"]), expected);
+    assert_eq!(site.cluster.ctl_ok(&["export"]), expected);
     for store in [3, 4] {
         site.cluster.start(Node::Store(store)).expect("started");
     }
-    site.cluster.until(&["region", "list"], |regions| {
+    site.cluster.poll_until(&["region", "list"], |regions| {
         let regions: serde_json::Value = serde_json::from_str(regions).expect("JSON");
         let regions = regions.as_array().expect("a list");
         !regions.is_empty() && regions.iter().all(|region| region["complete"] == true)
     });
-    assert_eq!(site.cluster.done(&["export"]), expected);
+    assert_eq!(site.cluster.ctl_ok(&["export"]), expected);
 }
 
 #[test]
@@ -155,10 +163,10 @@ fn transactional_keys_are_exported_and_imported() {
     let mut cluster = Cluster::new(crate::binary(), 1, 1).expect("a plan");
     cluster.start_stores(1);
     let long = "x".repeat(5_000);
-    cluster.done(&["put", "raw", "1"]);
-    cluster.done(&["txn", "put", "alice", "old", "gone", "1", "zoe", &long]);
-    cluster.done(&["txn", "put", "alice", "=90"]);
-    cluster.done(&["txn", "del", "gone"]);
+    cluster.ctl_ok(&["put", "raw", "1"]);
+    cluster.ctl_ok(&["txn", "put", "alice", "old", "gone", "1", "zoe", &long]);
+    cluster.ctl_ok(&["txn", "put", "alice", "=90"]);
+    cluster.ctl_ok(&["txn", "del", "gone"]);
     let expected = format!("alice\t=90\nzoe\t{long}\n");
     let export = |cluster: &Cluster, flags: &[&str], records: &str, left_out: &str| {
         let output = cluster.ctl(&[&["export"], flags].concat());
@@ -184,8 +192,8 @@ fn transactional_keys_are_exported_and_imported() {
         "",
         "formulas: 1;",
     );
-    cluster.done(&["txn", "del", "alice", "zoe"]);
-    cluster.done(&["import", "--txn", &file]);
+    cluster.ctl_ok(&["txn", "del", "alice", "zoe"]);
+    cluster.ctl_ok(&["import", "--txn", &file]);
     export(
         &cluster,
         &["--txn"],

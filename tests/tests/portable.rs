@@ -77,5 +77,5 @@ fn contents(connection: &mut Connection) -> Vec<Answer> {
 }
 
 fn export(cluster: &Cluster) -> String {
-    cluster.done(&["export", "--records", "jsonl"])
+    cluster.ctl_ok(&["export", "--records", "jsonl"])
 }

@@ -26,7 +26,7 @@ fn commands(page: &str) -> Vec<(String, String)> {
 fn the_commands_of_the_readme_and_the_backup_page_work() {
     let mut cluster = Cluster::new(crate::binary(), 1, 3).expect("a plan");
     cluster.start_stores(3);
-    cluster.done(&["put", "orders/1", "tea"]);
+    cluster.ctl_ok(&["put", "orders/1", "tea"]);
     let programs = cluster.log_dir().join("target/release");
     std::fs::create_dir_all(&programs).expect("a directory");
     std::os::unix::fs::symlink(cluster.binary(), programs.join("tinykv-ctl")).expect("a link");

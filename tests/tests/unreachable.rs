@@ -16,7 +16,7 @@ fn started(stores: usize) -> Cluster {
     let binary = crate::binary();
     let mut cluster = Cluster::new(binary, 1, stores).expect("a plan");
     cluster.start_stores(3);
-    cluster.done(&["put", "greeting", "hello"]);
+    cluster.ctl_ok(&["put", "greeting", "hello"]);
     cluster
 }
 
@@ -31,7 +31,7 @@ fn is_drained(mut cluster: Cluster, lost: Node, another: Node) {
         cluster.start(node).expect("started");
     }
     let listed = |wanted: &dyn Fn(&Value) -> bool| {
-        cluster.until(&["store", "list"], |stores| {
+        cluster.poll_until(&["store", "list"], |stores| {
             let stores: Value = serde_json::from_str(stores).expect("JSON");
             at(&stores, &nobody).is_some_and(wanted)
         });
@@ -40,12 +40,12 @@ fn is_drained(mut cluster: Cluster, lost: Node, another: Node) {
         let from = store["unreachable_from"].as_array();
         store["state"] == "up" && from.is_some_and(|from| !from.is_empty())
     });
-    let stores: Value = serde_json::from_str(&cluster.done(&["store", "list"])).expect("JSON");
+    let stores: Value = serde_json::from_str(&cluster.ctl_ok(&["store", "list"])).expect("JSON");
     let id = at(&stores, &nobody).expect("it is listed")["id"].to_string();
-    cluster.done(&["store", "drain", &id]);
+    cluster.ctl_ok(&["store", "drain", &id]);
     listed(&|store| store["regions"] == 0);
-    assert!(cluster.done(&["get", "greeting"]).contains("hello"));
-    cluster.done(&["check"]);
+    assert!(cluster.ctl_ok(&["get", "greeting"]).contains("hello"));
+    cluster.ctl_ok(&["check"]);
 }
 
 #[test]

@@ -20,13 +20,13 @@ use super::history::{Action, Operation, Outcome, Value};
 /// Returns a description of the first torn scan.
 pub(super) fn check(history: &[Operation]) -> Result<(), String> {
     let writes = Writes::of(history);
-    for reads in groups(history, |action| *action == Action::Get) {
-        let torn = match writes.have_an_instant(&reads) {
-            true => writes.half_a_batch(&reads),
+    for reads in group_operations(history, |action| *action == Action::Get) {
+        let torn = match writes.can_coexist(&reads) {
+            true => writes.find_torn_batch(&reads),
             false => Some("its values were never there at the same time".to_owned()),
         };
         if let Some(why) = torn {
-            let shown = reads.iter().map(|read| (&read.key, found(read)));
+            let shown = reads.iter().map(|read| (&read.key, value_read(read)));
             return Err(format!(
                 "a scan of client {} from {} to {} is torn, {why}: {:?}",
                 reads[0].client,
@@ -40,7 +40,7 @@ pub(super) fn check(history: &[Operation]) -> Result<(), String> {
 }
 
 /// Groups the matching operations by client and `at_once` number.
-fn groups(history: &[Operation], is: impl Fn(&Action) -> bool) -> Vec<Vec<&Operation>> {
+fn group_operations(history: &[Operation], is: impl Fn(&Action) -> bool) -> Vec<Vec<&Operation>> {
     let mut groups: BTreeMap<(u64, u64), Vec<&Operation>> = BTreeMap::new();
     for operation in history.iter().filter(|it| is(&it.action)) {
         if let Some(number) = operation.at_once {
@@ -51,7 +51,7 @@ fn groups(history: &[Operation], is: impl Fn(&Action) -> bool) -> Vec<Vec<&Opera
     groups.into_values().collect()
 }
 
-fn found(read: &Operation) -> Option<&Value> {
+fn value_read(read: &Operation) -> Option<&Value> {
     match &read.outcome {
         Outcome::Found(found) => found.as_ref(),
         _ => None,
@@ -100,7 +100,7 @@ impl<'a> Writes<'a> {
                 writes.effective.entry(key).or_default().push(times);
             }
         }
-        for batch in groups(history, |action| matches!(action, Action::Put(_))) {
+        for batch in group_operations(history, |action| matches!(action, Action::Put(_))) {
             let number = batch[0].at_once.unwrap_or_default();
             let keys = batch.iter().map(|put| (put.key.as_str(), *put));
             let id = (batch[0].client, number);
@@ -110,17 +110,17 @@ impl<'a> Writes<'a> {
     }
 
     /// Returns whether all values read can have coexisted at some instant during the reads.
-    fn have_an_instant(&self, reads: &[&Operation]) -> bool {
+    fn can_coexist(&self, reads: &[&Operation]) -> bool {
         let (mut first, mut last) = (reads[0].begin, reads[0].end);
         for read in reads {
-            let (from, upto) = self.span(&read.key, found(read));
+            let (from, upto) = self.visible_interval(&read.key, value_read(read));
             (first, last) = (first.max(from), last.min(upto));
         }
         first <= last
     }
 
     /// Returns the widest interval in which the key can have held the value.
-    fn span(&self, key: &str, value: Option<&Value>) -> (u64, u64) {
+    fn visible_interval(&self, key: &str, value: Option<&Value>) -> (u64, u64) {
         let (from, written_until) = match value {
             None if self.deletions.contains_key(key) => return (0, u64::MAX),
             None => (0, 0),
@@ -141,15 +141,15 @@ impl<'a> Writes<'a> {
 
     /// Describes a partially visible batch: the reads saw its value at one key, and an older value
     /// at another.
-    fn half_a_batch(&self, reads: &[&Operation]) -> Option<String> {
+    fn find_torn_batch(&self, reads: &[&Operation]) -> Option<String> {
         reads.iter().find_map(|read| {
             let write = self
                 .writers
-                .get(&(read.key.as_str(), found(read)?.as_str()))?;
+                .get(&(read.key.as_str(), value_read(read)?.as_str()))?;
             let batch = self.batches.get(&(write.client, write.at_once?))?;
             let missing = reads.iter().find(|other| {
                 let put = batch.get(other.key.as_str());
-                put.is_some_and(|put| self.is_from_before(&other.key, found(other), put.begin))
+                put.is_some_and(|put| self.predates(&other.key, value_read(other), put.begin))
             })?;
             let (one, other) = (&read.key, &missing.key);
             Some(format!(
@@ -160,7 +160,7 @@ impl<'a> Writes<'a> {
 
     /// Returns whether the value read certainly predates a write that started at `begin`, and so
     /// cannot be visible after that write took effect.
-    fn is_from_before(&self, key: &str, value: Option<&Value>, begin: u64) -> bool {
+    fn predates(&self, key: &str, value: Option<&Value>, begin: u64) -> bool {
         match value {
             None => {
                 let mut deletions = self.deletions.get(key).into_iter().flatten();

@@ -92,7 +92,7 @@ impl fmt::Display for Violation {
 
 /// Statistics of a successful check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Checked {
+pub struct CheckStats {
     /// Number of registers, lists and counters.
     pub keys: usize,
     /// Number of operations that returned a successful response.
@@ -102,16 +102,16 @@ pub struct Checked {
 }
 
 /// Maximum number of configurations that a search visits per key before it is undecided.
-pub const BUDGET: usize = 2_000_000;
+pub const SEARCH_STATES_MAX: usize = 2_000_000;
 
 /// Checks a history whose keys are initially empty: first each key, then the multi-key operations.
 ///
 /// # Errors
 /// Reports the first key, in key order, for which no valid order was found, or else the first torn
 /// scan.
-pub fn check(history: &[Operation]) -> Result<Checked, Violation> {
+pub fn check(history: &[Operation]) -> Result<CheckStats, Violation> {
     let mut by_key: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
-    let mut checked = Checked::default();
+    let mut checked = CheckStats::default();
     for operation in history {
         checked.succeeded += usize::from(operation.succeeded());
         checked.unknown += usize::from(operation.outcome == Outcome::Unknown);
@@ -120,7 +120,7 @@ pub fn check(history: &[Operation]) -> Result<Checked, Violation> {
     checked.keys = by_key.len();
     for (key, operations) in by_key {
         let key = key.to_owned();
-        match verdict(&operations) {
+        match check_key(&operations) {
             Ok(search::Verdict::Linearizable) => {}
             Ok(search::Verdict::Undecided { visited }) => {
                 return Err(Violation::Undecided { key, visited });
@@ -137,9 +137,9 @@ pub fn check(history: &[Operation]) -> Result<Checked, Violation> {
 }
 
 /// Searches for a valid order of the operations on one key.
-fn verdict(operations: &[&Operation]) -> Result<search::Verdict, String> {
-    Ok(match model::prepare(operations)? {
-        Some(items) => search::search(items, BUDGET),
+fn check_key(operations: &[&Operation]) -> Result<search::Verdict, String> {
+    Ok(match model::prepare_steps(operations)? {
+        Some(items) => search::search(items, SEARCH_STATES_MAX),
         None => search::Verdict::Impossible,
     })
 }
@@ -173,7 +173,7 @@ fn smallest_bad_prefix(operations: &[&Operation]) -> Vec<Operation> {
     let is_bad = |end: &u64| {
         let prefix = prefix(*end);
         let prefix: Vec<&Operation> = prefix.iter().collect();
-        verdict(&prefix) == Ok(search::Verdict::Impossible)
+        check_key(&prefix) == Ok(search::Verdict::Impossible)
     };
     let first_bad = ends.partition_point(|end| !is_bad(end));
     ends.get(first_bad)

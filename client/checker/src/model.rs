@@ -24,12 +24,12 @@ pub(super) enum Step {
     /// A compare-and-swap without a response. It swaps if the content matches.
     MaybeSwap { expected: Content, new: Content },
     /// An append or increment, with its starting value and its amount.
-    Move { from: From, by: i64 },
+    Add { from: StartValue, by: i64 },
 }
 
 /// The values from which an append or increment can start. An empty key counts as 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum From {
+pub(super) enum StartValue {
     /// Exactly this value.
     Exactly(i64),
     /// This value or a higher one.
@@ -38,15 +38,15 @@ pub(super) enum From {
 
 /// An operation that the search must place in the order.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Placeable {
+pub(super) struct TimedStep {
     pub(super) step: Step,
     pub(super) begin: u64,
-    /// The end time, or [`OPEN`] if the operation may never take effect.
+    /// The end time, or [`OPEN_END`] if the operation may never take effect.
     pub(super) end: u64,
 }
 
 /// The end time of an operation with an unknown outcome.
-const OPEN: u64 = u64::MAX;
+const OPEN_END: u64 = u64::MAX;
 
 impl Step {
     pub(super) fn is_read(self) -> bool {
@@ -54,9 +54,9 @@ impl Step {
     }
 }
 
-impl Placeable {
+impl TimedStep {
     pub(super) fn is_open(&self) -> bool {
-        self.end == OPEN
+        self.end == OPEN_END
     }
 }
 
@@ -67,11 +67,11 @@ pub(super) fn apply(step: Step, content: Content) -> Option<Content> {
         Step::Write(new) => Some(new),
         Step::Swap { found, left } => (found == content).then_some(left),
         Step::MaybeSwap { expected, new } => Some(if content == expected { new } else { content }),
-        Step::Move { from, by } => {
+        Step::Add { from, by } => {
             let at = content.unwrap_or(0);
             let fits = match from {
-                From::Exactly(from) => at == from,
-                From::AtLeast(from) => at >= from,
+                StartValue::Exactly(from) => at == from,
+                StartValue::AtLeast(from) => at >= from,
             };
             let to = at.checked_add(by);
             to.filter(|_| fits).map(Some)
@@ -84,7 +84,7 @@ pub(super) fn apply(step: Step, content: Content) -> Option<Content> {
 ///
 /// # Errors
 /// Fails if the history is malformed.
-pub(super) fn prepare(operations: &[&Operation]) -> Result<Option<Vec<Placeable>>, String> {
+pub(super) fn prepare_steps(operations: &[&Operation]) -> Result<Option<Vec<TimedStep>>, String> {
     let has = |is: fn(&Action) -> bool| operations.iter().any(|it| is(&it.action));
     let is_list = has(|action| matches!(action, Action::Append(_)));
     let is_counter = has(|action| matches!(action, Action::Increment(_)));
@@ -95,37 +95,37 @@ pub(super) fn prepare(operations: &[&Operation]) -> Result<Option<Vec<Placeable>
         )
     });
     match (is_register, is_list, is_counter) {
-        (_, false, false) => Ok(register(operations)),
-        (false, true, false) => list(operations),
-        (false, false, true) => Ok(counter(operations)),
+        (_, false, false) => Ok(register_steps(operations)),
+        (false, true, false) => list_steps(operations),
+        (false, false, true) => Ok(counter_steps(operations)),
         _ => Err("it is used as more than one of register, list and counter".to_owned()),
     }
 }
 
 /// Converts the relevant operations into steps. Returns `None` if one of them is impossible.
-fn place(
+fn to_steps(
     operations: &[&Operation],
-    mut step: impl FnMut(&Operation) -> Known,
-) -> Option<Vec<Placeable>> {
+    mut step: impl FnMut(&Operation) -> Classification,
+) -> Option<Vec<TimedStep>> {
     let mut items = Vec::new();
     for operation in operations {
         let Operation { begin, end, .. } = **operation;
         let (step, end) = match (&operation.action, &operation.outcome) {
             (_, Outcome::DefinitelyNot) | (Action::Get, Outcome::Unknown) => continue,
             (_, outcome) => match step(operation) {
-                Known::Step(step) if *outcome == Outcome::Unknown => (step, OPEN),
-                Known::Step(step) => (step, end),
-                Known::Irrelevant => continue,
-                Known::Impossible => return None,
+                Classification::Step(step) if *outcome == Outcome::Unknown => (step, OPEN_END),
+                Classification::Step(step) => (step, end),
+                Classification::Irrelevant => continue,
+                Classification::Impossible => return None,
             },
         };
-        items.push(Placeable { step, begin, end });
+        items.push(TimedStep { step, begin, end });
     }
     Some(items)
 }
 
 /// The classification of an operation.
-enum Known {
+enum Classification {
     /// The search must place this step.
     Step(Step),
     /// The operation can be omitted: any valid order remains valid without it.
@@ -134,26 +134,29 @@ enum Known {
     Impossible,
 }
 
-fn register(operations: &[&Operation]) -> Option<Vec<Placeable>> {
-    let seen: BTreeSet<&Value> = operations.iter().flat_map(|it| seen(it)).collect();
-    let written = operations.iter().filter_map(|it| written(&it.action));
+fn register_steps(operations: &[&Operation]) -> Option<Vec<TimedStep>> {
+    let seen: BTreeSet<&Value> = operations
+        .iter()
+        .flat_map(|it| observed_values(it))
+        .collect();
+    let written = operations.iter().filter_map(|it| written_value(&it.action));
     let numbers: BTreeMap<&Value, i64> = seen.iter().copied().chain(written).zip(0..).collect();
     let number = |value: &Option<Value>| value.as_ref().map(|value| numbers[value]);
     let write = |value: &Value| Some(numbers[value]);
-    place(operations, |operation| {
-        Known::Step(match (&operation.action, &operation.outcome) {
+    to_steps(operations, |operation| {
+        Classification::Step(match (&operation.action, &operation.outcome) {
             // No client observed the value.
             (Action::Put(new) | Action::CompareAndSwap { new, .. }, Outcome::Unknown)
                 if !seen.contains(new) =>
             {
-                return Known::Irrelevant;
+                return Classification::Irrelevant;
             }
             (Action::Get, Outcome::Found(found)) => Step::Read(number(found)),
             (Action::Put(new), Outcome::Done | Outcome::Unknown) => Step::Write(write(new)),
             (Action::Delete, Outcome::Done | Outcome::Unknown) => Step::Write(None),
             (Action::CompareAndSwap { expected, new }, Outcome::Swapped { swapped, previous }) => {
                 if (previous == expected) != *swapped {
-                    return Known::Impossible;
+                    return Classification::Impossible;
                 }
                 let found = number(previous);
                 let left = if *swapped { write(new) } else { found };
@@ -163,13 +166,13 @@ fn register(operations: &[&Operation]) -> Option<Vec<Placeable>> {
                 expected: number(expected),
                 new: write(new),
             },
-            _ => return Known::Impossible,
+            _ => return Classification::Impossible,
         })
     })
 }
 
 /// Returns the value that an operation may have written.
-fn written(action: &Action) -> Option<&Value> {
+fn written_value(action: &Action) -> Option<&Value> {
     match action {
         Action::Put(new) | Action::CompareAndSwap { new, .. } => Some(new),
         Action::Get | Action::Delete | Action::Append(_) | Action::Increment(_) => None,
@@ -177,7 +180,7 @@ fn written(action: &Action) -> Option<&Value> {
 }
 
 /// Returns the values that an operation observed, or that an open compare-and-swap may depend on.
-fn seen(operation: &Operation) -> impl Iterator<Item = &Value> {
+fn observed_values(operation: &Operation) -> impl Iterator<Item = &Value> {
     let told = match &operation.outcome {
         Outcome::Found(found) => found.as_ref(),
         Outcome::Swapped { previous, .. } => previous.as_ref(),
@@ -190,34 +193,34 @@ fn seen(operation: &Operation) -> impl Iterator<Item = &Value> {
     told.into_iter().chain(expected)
 }
 
-fn counter(operations: &[&Operation]) -> Option<Vec<Placeable>> {
-    place(operations, |operation| {
-        Known::Step(match (&operation.action, &operation.outcome) {
+fn counter_steps(operations: &[&Operation]) -> Option<Vec<TimedStep>> {
+    to_steps(operations, |operation| {
+        Classification::Step(match (&operation.action, &operation.outcome) {
             (Action::Get, Outcome::Found(None)) => Step::Read(None),
             (Action::Get, Outcome::Found(Some(text))) => match text.parse() {
                 Ok(number) => Step::Read(Some(number)),
-                Err(_) => return Known::Impossible,
+                Err(_) => return Classification::Impossible,
             },
             (Action::Increment(by), Outcome::Sum(sum)) => match sum.checked_sub(*by) {
-                Some(from) => Step::Move {
-                    from: From::Exactly(from),
+                Some(from) => Step::Add {
+                    from: StartValue::Exactly(from),
                     by: *by,
                 },
-                None => return Known::Impossible,
+                None => return Classification::Impossible,
             },
-            (Action::Increment(by), Outcome::Unknown) => Step::Move {
-                from: From::AtLeast(i64::MIN),
+            (Action::Increment(by), Outcome::Unknown) => Step::Add {
+                from: StartValue::AtLeast(i64::MIN),
                 by: *by,
             },
-            _ => return Known::Impossible,
+            _ => return Classification::Impossible,
         })
     })
 }
 
 /// # Errors
 /// Fails if an element cannot be distinguished from the others.
-fn list(operations: &[&Operation]) -> Result<Option<Vec<Placeable>>, String> {
-    let elements = elements(operations)?;
+fn list_steps(operations: &[&Operation]) -> Result<Option<Vec<TimedStep>>, String> {
+    let elements = appended_elements(operations)?;
     let longest = operations.iter().filter_map(|it| match &it.outcome {
         Outcome::Found(found) => found.as_deref(),
         _ => None,
@@ -234,7 +237,7 @@ fn list(operations: &[&Operation]) -> Result<Option<Vec<Placeable>>, String> {
         at += element.len() as i64;
     }
     let step = |operation: &Operation| {
-        Known::Step(match (&operation.action, &operation.outcome) {
+        Classification::Step(match (&operation.action, &operation.outcome) {
             (Action::Get, Outcome::Found(None)) => Step::Read(None),
             (Action::Get, Outcome::Found(Some(text))) if longest.starts_with(text) => {
                 Step::Read(Some(text.len() as i64))
@@ -243,8 +246,8 @@ fn list(operations: &[&Operation]) -> Result<Option<Vec<Placeable>>, String> {
                 let by = element.len() as i64;
                 let seen = places.get(element.as_str()).copied();
                 let from = match (outcome, seen) {
-                    (Outcome::Unknown, None) => From::AtLeast(longest.len() as i64),
-                    (Outcome::Unknown, Some(place)) => From::Exactly(place),
+                    (Outcome::Unknown, None) => StartValue::AtLeast(longest.len() as i64),
+                    (Outcome::Unknown, Some(place)) => StartValue::Exactly(place),
                     (Outcome::Appended(length), seen) => {
                         let from = (*length as i64).saturating_sub(by);
                         let fits = match seen {
@@ -252,22 +255,22 @@ fn list(operations: &[&Operation]) -> Result<Option<Vec<Placeable>>, String> {
                             None => from >= longest.len() as i64,
                         };
                         if !fits {
-                            return Known::Impossible;
+                            return Classification::Impossible;
                         }
-                        From::Exactly(from)
+                        StartValue::Exactly(from)
                     }
-                    _ => return Known::Impossible,
+                    _ => return Classification::Impossible,
                 };
-                Step::Move { from, by }
+                Step::Add { from, by }
             }
-            _ => return Known::Impossible,
+            _ => return Classification::Impossible,
         })
     };
-    Ok(place(operations, step))
+    Ok(to_steps(operations, step))
 }
 
 /// Returns the appended elements, excluding rejected appends.
-fn elements<'a>(operations: &[&'a Operation]) -> Result<BTreeSet<&'a str>, String> {
+fn appended_elements<'a>(operations: &[&'a Operation]) -> Result<BTreeSet<&'a str>, String> {
     let mut elements = BTreeSet::new();
     for operation in operations {
         let Action::Append(element) = &operation.action else {

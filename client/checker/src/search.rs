@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::model::{Content, Placeable, apply};
+use super::model::{Content, TimedStep, apply};
 
 /// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,13 +13,13 @@ pub(super) enum Verdict {
 }
 
 /// Searches for an order of all completed operations and any subset of the open ones.
-pub(super) fn search(items: Vec<Placeable>, budget: usize) -> Verdict {
+pub(super) fn search(items: Vec<TimedStep>, budget: usize) -> Verdict {
     let mut items = items;
     items.sort_by_key(|item| (item.begin, item.end));
-    let twins = twins(&items);
+    let twins = previous_duplicates(&items);
     Search {
         items,
-        twins,
+        previous_duplicates: twins,
         visited: HashSet::new(),
         budget,
     }
@@ -28,9 +28,9 @@ pub(super) fn search(items: Vec<Placeable>, budget: usize) -> Verdict {
 
 struct Search {
     /// The operations, sorted by start time.
-    items: Vec<Placeable>,
+    items: Vec<TimedStep>,
     /// For each open operation, the previous open operation with the same step, if any.
-    twins: Vec<Option<usize>>,
+    previous_duplicates: Vec<Option<usize>>,
     visited: HashSet<(Vec<u64>, Content)>,
     budget: usize,
 }
@@ -49,21 +49,21 @@ impl Search {
         let mut first_free = 0;
         let mut next = 0;
         loop {
-            while first_free < self.items.len() && bit(&placed, first_free) {
+            while first_free < self.items.len() && has_bit(&placed, first_free) {
                 first_free += 1;
             }
             if self.only_open_left(&placed, first_free) {
                 return Verdict::Linearizable;
             }
-            match self.candidate(&placed, first_free.max(next), first_free, content) {
+            match self.next_candidate(&placed, first_free.max(next), first_free, content) {
                 Some((item, left)) => {
-                    set(&mut placed, item, true);
+                    set_bit(&mut placed, item, true);
                     if self.visited.insert((placed.clone(), left)) {
                         choices.push(Choice { item, content });
                         content = left;
                         next = 0;
                     } else {
-                        set(&mut placed, item, false);
+                        set_bit(&mut placed, item, false);
                         next = item + 1;
                     }
                     if self.visited.len() > self.budget {
@@ -76,7 +76,7 @@ impl Search {
                     let Some(choice) = choices.pop() else {
                         return Verdict::Impossible;
                     };
-                    set(&mut placed, choice.item, false);
+                    set_bit(&mut placed, choice.item, false);
                     content = choice.content;
                     next = choice.item + 1;
                     first_free = first_free.min(choice.item);
@@ -90,13 +90,14 @@ impl Search {
     }
 
     fn only_open_left(&self, placed: &[u64], first_free: usize) -> bool {
-        (first_free..self.items.len()).all(|item| bit(placed, item) || self.items[item].is_open())
+        (first_free..self.items.len())
+            .all(|item| has_bit(placed, item) || self.items[item].is_open())
     }
 
     /// Returns the first unplaced operation at or after `from` that may come next: it started
     /// before any unplaced operation ended, and the content allows it. Among identical open
     /// operations, only the earliest is tried.
-    fn candidate(
+    fn next_candidate(
         &self,
         placed: &[u64],
         from: usize,
@@ -105,17 +106,17 @@ impl Search {
     ) -> Option<(usize, Content)> {
         let mut earliest_end = u64::MAX;
         for item in first_free..self.items.len() {
-            let Placeable { begin, end, step } = self.items[item];
+            let TimedStep { begin, end, step } = self.items[item];
             // Items are sorted by start time, so all remaining ones also start after this end.
             if begin > earliest_end {
                 return None;
             }
-            if bit(placed, item) {
+            if has_bit(placed, item) {
                 continue;
             }
             earliest_end = earliest_end.min(end);
             if item >= from
-                && self.twins[item].is_none_or(|twin| bit(placed, twin))
+                && self.previous_duplicates[item].is_none_or(|twin| has_bit(placed, twin))
                 && let Some(left) = apply(step, content)
             {
                 return Some((item, left));
@@ -125,9 +126,9 @@ impl Search {
     }
 }
 
-fn twins(items: &[Placeable]) -> Vec<Option<usize>> {
-    let twin = |(index, item): (usize, &Placeable)| {
-        let is_same = |other: &Placeable| other.is_open() && other.step == item.step;
+fn previous_duplicates(items: &[TimedStep]) -> Vec<Option<usize>> {
+    let twin = |(index, item): (usize, &TimedStep)| {
+        let is_same = |other: &TimedStep| other.is_open() && other.step == item.step;
         match item.is_open() {
             true => items[..index].iter().rposition(is_same),
             false => None,
@@ -136,11 +137,11 @@ fn twins(items: &[Placeable]) -> Vec<Option<usize>> {
     items.iter().enumerate().map(twin).collect()
 }
 
-fn bit(set: &[u64], index: usize) -> bool {
+fn has_bit(set: &[u64], index: usize) -> bool {
     set[index / 64] >> (index % 64) & 1 == 1
 }
 
-fn set(set: &mut [u64], index: usize, value: bool) {
+fn set_bit(set: &mut [u64], index: usize, value: bool) {
     if value {
         set[index / 64] |= 1 << (index % 64);
     } else {

@@ -16,7 +16,7 @@ use tinykv_access::Policy;
 use tinykv_tls::{PROCESS_UNIT, Tls};
 
 use crate::failure::Failure;
-use crate::private::{self, Readers};
+use crate::private::{self, FileMode};
 
 /// The base name of the authority's own files.
 pub(crate) const CA: &str = "ca";
@@ -25,7 +25,7 @@ pub(crate) const PROCESS: &str = "process";
 pub(crate) const ADMIN: &str = "admin";
 
 /// Validity periods in days: the default for an issued certificate, and that of an authority.
-pub(crate) const DAYS: u16 = 730;
+pub(crate) const CERTIFICATE_DAYS: u16 = 730;
 const AUTHORITY_DAYS: u16 = 3650;
 /// Certificates are backdated by this amount, to allow for machines whose clocks are behind.
 const CLOCK_SLACK: Duration = Duration::from_hours(1);
@@ -61,9 +61,9 @@ impl Authority<'_> {
     pub(crate) fn create(self, former: &str) -> Result<(), Failure> {
         let name = format!(
             "TinyKV authority {:08x}",
-            u32::from_le_bytes(private::random())
+            u32::from_le_bytes(private::random_bytes())
         );
-        let mut params = params(&name, &[], AUTHORITY_DAYS)?;
+        let mut params = certificate_params(&name, &[], AUTHORITY_DAYS)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = new_key()?;
@@ -72,7 +72,7 @@ impl Authority<'_> {
 
     /// Issues a user certificate, or a process certificate if `hosts` is not empty.
     pub(crate) fn issue(self, name: &str, hosts: &[String], days: u16) -> Result<(), Failure> {
-        let mut params = params(name, hosts, days)?;
+        let mut params = certificate_params(name, hosts, days)?;
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -86,7 +86,7 @@ impl Authority<'_> {
                 .push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         let issuer = Issuer::from_ca_cert_pem(
-            &self.issuing()?,
+            &self.issuer_pem()?,
             KeyPair::from_pem(&private::read(&self.key(CA))?)?,
         )?;
         let key = new_key()?;
@@ -117,12 +117,12 @@ impl Authority<'_> {
     }
 
     /// Removes all authorities except the issuing one from `ca.crt`.
-    pub(crate) fn retire(self) -> Result<(), Failure> {
-        private::write(&self.certificate(CA), &self.issuing()?, Readers::All)
+    pub(crate) fn retire_old(self) -> Result<(), Failure> {
+        private::write(&self.certificate(CA), &self.issuer_pem()?, FileMode::All)
     }
 
     /// Returns all trusted certificates in PEM format.
-    pub(crate) fn trusted(self) -> Result<String, Failure> {
+    pub(crate) fn trusted_pem(self) -> Result<String, Failure> {
         let path = self.certificate(CA);
         std::fs::read_to_string(&path).map_err(|error| {
             Failure::Refused(format!(
@@ -132,8 +132,8 @@ impl Authority<'_> {
         })
     }
 
-    fn issuing(self) -> Result<String, Failure> {
-        let all = self.trusted()?;
+    fn issuer_pem(self) -> Result<String, Failure> {
+        let all = self.trusted_pem()?;
         Ok(format!(
             "{}\n",
             all.split_inclusive(PEM_END).next().unwrap_or_default()
@@ -141,8 +141,8 @@ impl Authority<'_> {
     }
 
     fn save(self, name: &str, certificate: &str, key: &KeyPair) -> Result<(), Failure> {
-        private::write(&self.key(name), &key.serialize_pem(), Readers::Owner)?;
-        private::write(&self.certificate(name), certificate, Readers::All)
+        private::write(&self.key(name), &key.serialize_pem(), FileMode::Owner)?;
+        private::write(&self.certificate(name), certificate, FileMode::All)
     }
 }
 
@@ -153,8 +153,8 @@ fn new_key() -> Result<KeyPair, rcgen::Error> {
 }
 
 /// Parses a certificate name.
-pub(crate) fn name(text: &str) -> Result<String, String> {
-    match Policy::is_name(text) && !text.eq_ignore_ascii_case(CA) {
+pub(crate) fn parse_name(text: &str) -> Result<String, String> {
+    match Policy::is_valid_name(text) && !text.eq_ignore_ascii_case(CA) {
         true => Ok(text.to_owned()),
         false => {
             Err("give 1 to 64 letters, digits, spaces and . _ - @, other than `ca`".to_owned())
@@ -163,7 +163,7 @@ pub(crate) fn name(text: &str) -> Result<String, String> {
 }
 
 /// Parses a host name or IP address for a certificate.
-pub(crate) fn host(text: &str) -> Result<String, String> {
+pub(crate) fn parse_host(text: &str) -> Result<String, String> {
     let is_label = |label: &str| {
         !label.is_empty()
             && label
@@ -186,7 +186,11 @@ pub(crate) fn host(text: &str) -> Result<String, String> {
     clippy::disallowed_methods,
     reason = "certificates are dated by the system's clock"
 )]
-fn params(name: &str, hosts: &[String], days: u16) -> Result<CertificateParams, Failure> {
+fn certificate_params(
+    name: &str,
+    hosts: &[String],
+    days: u16,
+) -> Result<CertificateParams, Failure> {
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);

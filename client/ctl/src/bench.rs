@@ -25,13 +25,13 @@ use crate::failure::Failure;
 use crate::global::Global;
 use crate::output;
 use keys::{Distribution, Keys, PREFIX, PREFIX_END, key};
-use load::{Clients, Load, Pace, Values};
-use measure::Measured;
+use load::{Clients, Load, Pacer, Values};
+use measure::Measurements;
 use report::Report;
 use workload::Workload;
 
 /// Number of keys per batch, and of concurrent batches, when the initial keys are written.
-const FILL_KEYS: u64 = 500;
+const FILL_BATCH_KEYS: u64 = 500;
 const FILL_CALLS: usize = 16;
 
 /// Flags of `bench`.
@@ -96,7 +96,7 @@ impl Bench {
             _ = tokio::signal::ctrl_c() => Err(Failure::Refused("interrupted".to_owned())),
         };
         if !self.keep {
-            empty(&clients[0].plain).await?;
+            delete_keys(&clients[0].plain).await?;
             if let Some(transactions) = &clients[0].transactions {
                 transactions.destroy_range(PREFIX, PREFIX_END).await?;
             }
@@ -105,7 +105,7 @@ impl Bench {
         report.passed = self
             .rate
             .filter(|_| self.check)
-            .map(|rate| report.keeps_up(rate.get()));
+            .map(|rate| report.sustains_rate(rate.get()));
         report.print(global.output());
         if report.passed == Some(false) {
             Err(Failure::Quiet)
@@ -124,7 +124,7 @@ impl Bench {
                 Options { deadline },
                 global.credentials.clone(),
             ),
-            transactions: match self.workload.transacts() {
+            transactions: match self.workload.is_transactional() {
                 true => Some(transactions.await?),
                 false => None,
             },
@@ -145,26 +145,26 @@ impl Bench {
             keys: Keys::new(distribution, self.keys.get()),
             values,
             length: self.length.get(),
-            pace: Pace::new(self.rate.map(NonZeroU32::get)),
-            measured: Mutex::default(),
+            pace: Pacer::new(self.rate.map(NonZeroU32::get)),
+            measurements: Mutex::default(),
         });
         let start = Instant::now() + Duration::from_secs(self.warm_up.into());
         let end = start + Duration::from_secs(self.duration.get().into());
         let mut callers = JoinSet::new();
         for caller in 0..self.callers.get() {
             let (load, client) = (Arc::clone(&load), clients[caller % clients.len()].clone());
-            callers.spawn(async move { load.call(&client, caller, end).await });
+            callers.spawn(async move { load.run_caller(&client, caller, end).await });
         }
         sleep_until(start).await;
-        let before = stores::taken(global).await?;
+        let before = stores::sample_usage(global).await?;
         let begun = Instant::now();
-        std::mem::take(&mut *load.measured.lock());
-        let mut measured = watch(&load.measured, end).await;
+        std::mem::take(&mut *load.measurements.lock());
+        let mut measured = report_progress(&load.measurements, end).await;
         let seconds = begun.elapsed().as_secs_f64();
-        let taken = stores::taken(global).await?;
+        let taken = stores::sample_usage(global).await?;
         // Calls that started before the deadline count, even if they finish slightly after it.
         while callers.join_next().await.is_some() {}
-        measured.add(std::mem::take(&mut *load.measured.lock()));
+        measured.add(std::mem::take(&mut *load.measurements.lock()));
         Ok(Report {
             workload: self.workload,
             callers: self.callers.get(),
@@ -173,7 +173,7 @@ impl Bench {
             latencies: measured.latencies(),
             errors: measured.errors(),
             passed: None,
-            stores: stores::since(&before, taken),
+            stores: stores::usage_since(&before, taken),
         })
     }
 
@@ -182,15 +182,15 @@ impl Bench {
         if self.workload.needs_keys() && self.is_filled(client).await? {
             return Ok(());
         }
-        empty(client).await?;
+        delete_keys(client).await?;
         if !self.workload.needs_keys() {
             return Ok(());
         }
-        output::note(&format!("writing {} keys", self.keys));
+        output::print_note(&format!("writing {} keys", self.keys));
         let last = self.keys.get();
-        let batches = (0..last).step_by(FILL_KEYS as usize).map(|first| {
-            let mut random = keys::random(usize::try_from(first).unwrap_or(usize::MAX));
-            let numbers = first..last.min(first + FILL_KEYS);
+        let batches = (0..last).step_by(FILL_BATCH_KEYS as usize).map(|first| {
+            let mut random = keys::seeded_rng(usize::try_from(first).unwrap_or(usize::MAX));
+            let numbers = first..last.min(first + FILL_BATCH_KEYS);
             let pairs = numbers.map(|number| (key(number), values.choose(&mut random)));
             let (client, pairs) = (client.clone(), pairs.collect());
             async move { client.batch_put(pairs).await }
@@ -210,15 +210,15 @@ impl Bench {
 }
 
 /// Deletes all raw keys with the benchmark's prefix.
-async fn empty(client: &RawClient) -> Result<(), Failure> {
+async fn delete_keys(client: &RawClient) -> Result<(), Failure> {
     let (start, end) = (Bytes::from_static(PREFIX), Bytes::from_static(PREFIX_END));
     client.delete_range(start, end).await?;
     Ok(())
 }
 
 /// Prints a progress line every second until `end`, and returns the combined measurements.
-async fn watch(measured: &Mutex<Measured>, end: Instant) -> Measured {
-    let mut all = Measured::default();
+async fn report_progress(measured: &Mutex<Measurements>, end: Instant) -> Measurements {
+    let mut all = Measurements::default();
     let mut seconds = interval(Duration::from_secs(1));
     seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
     seconds.tick().await;
@@ -229,7 +229,7 @@ async fn watch(measured: &Mutex<Measured>, end: Instant) -> Measured {
         }
         let last = std::mem::take(&mut *measured.lock());
         if Instant::now() < end {
-            output::note(&report::progress(&last));
+            output::print_note(&report::progress_line(&last));
         }
         all.add(last);
     }

@@ -19,7 +19,7 @@ pub(crate) use help::hint;
 use crate::bench::Bench;
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::playground::{self, PlaygroundArgs, Report};
+use crate::playground::{self, PlaygroundArgs, ReportFormat};
 use backups::{backup, clone, restore};
 use cluster::{config, log_level, member, operator, recover, region, simulate, store};
 use diagnose::{check, doctor, explain, status, timeline, verify};
@@ -179,8 +179,8 @@ impl Cli {
         match self.command {
             Command::Playground(args) => {
                 let report = match global.wants_json() {
-                    true => Report::Json,
-                    false => Report::Text,
+                    true => ReportFormat::Json,
+                    false => ReportFormat::Text,
                 };
                 playground::run(args, report).await
             }

@@ -26,7 +26,7 @@ impl Failure {
     }
 
     /// Appends a line to the message.
-    pub(crate) fn and(self, sentence: &str) -> Failure {
+    pub(crate) fn with_line(self, sentence: &str) -> Failure {
         match self {
             Failure::Refused(first) => Failure::Refused(format!("{first}\n{sentence}")),
             Failure::Unreachable(first) => Failure::Unreachable(format!("{first}\n{sentence}")),
@@ -35,7 +35,7 @@ impl Failure {
     }
 
     /// Converts the error of a failed call into `Unreachable` or `Refused`.
-    fn of_call(is_unreachable: bool, error: &dyn fmt::Display) -> Failure {
+    fn from_call_error(is_unreachable: bool, error: &dyn fmt::Display) -> Failure {
         match is_unreachable {
             true => Failure::Unreachable(error.to_string()),
             false => Failure::Refused(error.to_string()),
@@ -54,7 +54,7 @@ impl fmt::Display for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
-        Failure::of_call(error.is_unreachable() || error.is_undetermined(), &error)
+        Failure::from_call_error(error.is_unreachable() || error.is_undetermined(), &error)
     }
 }
 
@@ -91,20 +91,20 @@ impl From<CallError> for Failure {
 
 impl From<BatchError> for Failure {
     fn from(error: BatchError) -> Failure {
-        Failure::of_call(error.is_unreachable() || error.is_undetermined(), &error)
+        Failure::from_call_error(error.is_unreachable() || error.is_undetermined(), &error)
     }
 }
 
 impl From<RangeError> for Failure {
     fn from(error: RangeError) -> Failure {
         let call = &error.error;
-        Failure::of_call(call.is_unreachable() || call.is_undetermined(), &error)
+        Failure::from_call_error(call.is_unreachable() || call.is_undetermined(), &error)
     }
 }
 
 impl From<SendError> for Failure {
     fn from(error: SendError) -> Failure {
-        Failure::of_call(!matches!(error, SendError::Refused(_)), &error)
+        Failure::from_call_error(!matches!(error, SendError::Refused(_)), &error)
     }
 }
 
@@ -116,7 +116,7 @@ impl From<TlsError> for Failure {
 
 impl From<tinykv_backup::Error> for Failure {
     fn from(error: tinykv_backup::Error) -> Failure {
-        Failure::of_call(
+        Failure::from_call_error(
             matches!(error, tinykv_backup::Error::Unavailable(_)),
             &error,
         )

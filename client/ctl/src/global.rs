@@ -59,17 +59,17 @@ impl Global {
     /// Prints the outcome of a command as JSON or as a sentence, depending on the output format.
     pub(crate) fn show(&self, outcome: &impl serde::Serialize, sentence: &str) {
         match self.output() {
-            Output::Json => output::json(outcome),
-            Output::Table => output::line(sentence),
+            Output::Json => output::print_json(outcome),
+            Output::Table => output::print_line(sentence),
         }
     }
 
     /// Prints the result of a data command. Uses JSON only on explicit request, because scripts
     /// expect the bare result from a pipe.
-    pub(crate) fn answer(&self, json: &serde_json::Value, text: &str) {
+    pub(crate) fn print_result(&self, json: &serde_json::Value, text: &str) {
         match self.wants_json() {
-            true => output::json(json),
-            false => output::line(text),
+            true => output::print_json(json),
+            false => output::print_line(text),
         }
     }
 
@@ -99,14 +99,14 @@ impl Global {
     }
 
     /// Parses a key argument according to `--format`.
-    pub(crate) fn key(&self, text: &str) -> Result<Bytes, Failure> {
+    pub(crate) fn parse_key(&self, text: &str) -> Result<Bytes, Failure> {
         let key = self.format.parse(text).map_err(Failure::Refused)?;
         Ok(Bytes::from(key))
     }
 
     /// Parses several key arguments, preserving their order.
-    pub(crate) fn keys(&self, texts: &[String]) -> Result<Vec<Bytes>, Failure> {
-        texts.iter().map(|text| self.key(text)).collect()
+    pub(crate) fn parse_keys(&self, texts: &[String]) -> Result<Vec<Bytes>, Failure> {
+        texts.iter().map(|text| self.parse_key(text)).collect()
     }
 }
 

@@ -58,7 +58,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         Err(error) => {
             // `--help` and `--version` exit with 0. A failure to print cannot be reported.
             match command::hint(&error) {
-                Some(hint) => output::note(&hint),
+                Some(hint) => output::print_note(&hint),
                 None => drop(error.print()),
             }
             return ExitCode::from(u8::from(error.use_stderr()));
@@ -75,7 +75,7 @@ fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if !matches!(failure, failure::Failure::Quiet) {
-                output::note(&format!("tinykv-ctl: {failure}"));
+                output::print_note(&format!("tinykv-ctl: {failure}"));
             }
             ExitCode::from(failure.exit_code())
         }

@@ -32,7 +32,7 @@ pub(crate) fn list<T: Serialize>(
     row: impl Fn(&T) -> Vec<String>,
 ) {
     match output {
-        Output::Json => json(&items),
+        Output::Json => print_json(&items),
         Output::Table => {
             let mut table = Table::new();
             table
@@ -42,16 +42,16 @@ pub(crate) fn list<T: Serialize>(
             for item in items {
                 table.add_row(row(item));
             }
-            line(&table.trim_fmt());
+            print_line(&table.trim_fmt());
         }
     }
 }
 
 /// Prints a value as JSON.
-pub(crate) fn json<T: Serialize>(value: &T) {
+pub(crate) fn print_json<T: Serialize>(value: &T) {
     match serde_json::to_string_pretty(value) {
-        Ok(text) => line(&text),
-        Err(error) => line(&format!("{{\"error\": \"{error}\"}}")),
+        Ok(text) => print_line(&text),
+        Err(error) => print_line(&format!("{{\"error\": \"{error}\"}}")),
     }
 }
 
@@ -73,29 +73,29 @@ impl JsonArray {
 
     /// Closes the array.
     pub(crate) fn end(self) {
-        line(if self.has_items { "\n]" } else { "[]" });
+        print_line(if self.has_items { "\n]" } else { "[]" });
     }
 }
 
 /// Writes a line to standard error, ignoring write errors.
-pub(crate) fn note(text: &str) {
+pub(crate) fn print_note(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 
 /// Prints a line, ignoring write errors. For commands that must continue if standard output is
 /// closed.
-pub(crate) fn report(text: &str) {
+pub(crate) fn print_best_effort(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
 /// Prints a line.
-pub(crate) fn line(text: &str) {
-    bytes(text.as_bytes());
+pub(crate) fn print_line(text: &str) {
+    print_bytes(text.as_bytes());
 }
 
 /// Prints bytes and a line feed. Exits the process quietly if the reader has closed the pipe, as
 /// `head` does, and with exit code 1 after any other error.
-pub(crate) fn bytes(bytes: &[u8]) {
+pub(crate) fn print_bytes(bytes: &[u8]) {
     write(bytes);
     write(b"\n");
 }
@@ -105,25 +105,25 @@ fn write(bytes: &[u8]) {
         Ok(()) => {}
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => std::process::exit(0),
         Err(error) => {
-            note(&format!("tinykv-ctl: cannot write the output: {error}"));
+            print_note(&format!("tinykv-ctl: cannot write the output: {error}"));
             std::process::exit(1);
         }
     }
 }
 
 /// Formats a duration with its two largest units, as in "3h 20m".
-pub(crate) fn duration(ms: u64) -> String {
+pub(crate) fn format_duration(ms: u64) -> String {
     let text = humantime::format_duration(std::time::Duration::from_secs(ms / 1000)).to_string();
     text.split(' ').take(2).collect::<Vec<_>>().join(" ")
 }
 
 /// Formats a count with its noun, as in "1 key" or "2 keys".
-pub(crate) fn count(count: u64, noun: &str) -> String {
+pub(crate) fn format_count(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Formats a size in binary units, as in "12.3 MiB".
-pub(crate) fn size(bytes: u64) -> String {
+pub(crate) fn format_size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;
     let mut unit = 0;
@@ -140,14 +140,14 @@ pub(crate) fn size(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::size;
+    use super::format_size;
 
     #[test]
     fn sizes_are_readable() {
-        assert_eq!(size(0), "0 B");
-        assert_eq!(size(1023), "1023 B");
-        assert_eq!(size(1536), "1.5 KiB");
-        assert_eq!(size(96 << 20), "96.0 MiB");
-        assert_eq!(size(u64::MAX), "16777216.0 TiB");
+        assert_eq!(format_size(0), "0 B");
+        assert_eq!(format_size(1023), "1023 B");
+        assert_eq!(format_size(1536), "1.5 KiB");
+        assert_eq!(format_size(96 << 20), "96.0 MiB");
+        assert_eq!(format_size(u64::MAX), "16777216.0 TiB");
     }
 }

@@ -28,17 +28,17 @@ use crate::signals::Signals;
 use crate::status::Overview;
 use certificates::Certificates;
 use directory::Directory;
-use layout::{Planned, Role};
+use layout::{ProcessConfig, Role};
 use process::Process;
 
-pub(crate) use temporary::temporary;
+pub(crate) use temporary::with_temporary_cluster;
 
 /// Polling interval for child processes and for cluster readiness.
-const WATCH_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout for every region to have all its replicas.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of one status request.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Flags of `playground`.
 #[derive(Clone, Debug, clap::Args)]
@@ -65,34 +65,34 @@ pub(crate) struct PlaygroundArgs {
 
 /// The format in which the playground reports its processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Report {
+pub(crate) enum ReportFormat {
     /// Human-readable lines.
     Text,
     /// One JSON object once the cluster is ready. All other output goes to standard error.
     Json,
 }
 
-impl Report {
-    fn tell(self, text: &str) {
+impl ReportFormat {
+    fn print(self, text: &str) {
         match self {
-            Report::Text => output::report(text),
-            Report::Json => output::note(text),
+            ReportFormat::Text => output::print_best_effort(text),
+            ReportFormat::Json => output::print_note(text),
         }
     }
 }
 
 /// The JSON description of a cluster that is ready.
 #[derive(Debug, Serialize)]
-struct Ready<'a> {
-    placements: Vec<Running<'a>>,
-    stores: Vec<Running<'a>>,
+struct ClusterInfo<'a> {
+    placements: Vec<ProcessInfo<'a>>,
+    stores: Vec<ProcessInfo<'a>>,
     /// The directory of the certificates, if TLS is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     certificates: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
-struct Running<'a> {
+struct ProcessInfo<'a> {
     name: &'a str,
     process: u32,
     address: &'a str,
@@ -100,13 +100,13 @@ struct Running<'a> {
     redis: Option<&'a str>,
 }
 
-impl<'a> Ready<'a> {
-    fn new(processes: &'a [Process], certificates: Option<&Certificates>) -> Ready<'a> {
+impl<'a> ClusterInfo<'a> {
+    fn new(processes: &'a [Process], certificates: Option<&Certificates>) -> ClusterInfo<'a> {
         let of_role = |role| {
-            let found = processes.iter().filter(|it| it.planned.role == role);
-            found.map(Running::new).collect()
+            let found = processes.iter().filter(|it| it.config.role == role);
+            found.map(ProcessInfo::new).collect()
         };
-        Ready {
+        ClusterInfo {
             placements: of_role(Role::Placement),
             stores: of_role(Role::Store),
             certificates: certificates.map(|it| it.dir.display().to_string()),
@@ -114,28 +114,28 @@ impl<'a> Ready<'a> {
     }
 }
 
-impl<'a> Running<'a> {
-    fn new(process: &'a Process) -> Running<'a> {
-        Running {
-            name: &process.planned.name,
+impl<'a> ProcessInfo<'a> {
+    fn new(process: &'a Process) -> ProcessInfo<'a> {
+        ProcessInfo {
+            name: &process.config.name,
             process: process.id,
-            address: &process.planned.address,
-            redis: process.planned.resp_address.as_deref(),
+            address: &process.config.address,
+            redis: process.config.resp_address.as_deref(),
         }
     }
 }
 
 /// Runs a cluster until a signal stops it.
-pub(crate) async fn run(args: PlaygroundArgs, report: Report) -> Result<(), Failure> {
+pub(crate) async fn run(args: PlaygroundArgs, report: ReportFormat) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
-    let directory = Directory::of(&args).map_err(Failure::Refused)?;
+    let directory = Directory::from_args(&args).map_err(Failure::Refused)?;
     let mut planned = layout::plan(&args, directory.path()).map_err(Failure::Refused)?;
     check_addresses(&planned).map_err(Failure::Refused)?;
     let certificates = args
         .tls
-        .then(|| Certificates::provide(directory.path(), &mut planned))
+        .then(|| Certificates::issue_for(directory.path(), &mut planned))
         .transpose()?;
-    report.tell(&format!(
+    report.print(&format!(
         "data: {}{}",
         directory.path().display(),
         match directory.is_kept() {
@@ -144,7 +144,7 @@ pub(crate) async fn run(args: PlaygroundArgs, report: Report) -> Result<(), Fail
         }
     ));
     let mut processes = Vec::new();
-    let result = live(
+    let result = supervise(
         report,
         &args,
         &planned,
@@ -160,10 +160,10 @@ pub(crate) async fn run(args: PlaygroundArgs, report: Report) -> Result<(), Fail
     result
 }
 
-async fn live(
-    report: Report,
+async fn supervise(
+    report: ReportFormat,
     args: &PlaygroundArgs,
-    planned: &[Planned],
+    planned: &[ProcessConfig],
     certificates: Option<&Certificates>,
     processes: &mut Vec<Process>,
     signals: &mut Signals,
@@ -177,7 +177,7 @@ async fn live(
             Some(address) => format!(", redis-cli at {address}"),
             None => String::new(),
         };
-        report.tell(&format!(
+        report.print(&format!(
             "{:<12} process {:<8} {}{resp}",
             planned.name, process.id, planned.address
         ));
@@ -191,24 +191,24 @@ async fn live(
     let credentials = certificates
         .map(|it| it.process.clone())
         .unwrap_or_default();
-    let link = Link::new_with(&members, ASK_TIMEOUT, credentials);
+    let link = Link::new_with(&members, STATUS_TIMEOUT, credentials);
     tokio::select! {
         ready = wait_until_ready(&link, usize::from(args.stores)) => ready?,
-        ended = first_end(processes) => return Err(ended),
+        ended = first_exit(processes) => return Err(ended),
         () = signals.next() => return Ok(()),
     }
     match report {
-        Report::Text => {
+        ReportFormat::Text => {
             let banner = banner::banner(planned, processes, args.port_offset, certificates);
-            report.tell(banner.trim_end_matches('\n'));
+            report.print(banner.trim_end_matches('\n'));
         }
-        Report::Json => output::json(&Ready::new(processes, certificates)),
+        ReportFormat::Json => output::print_json(&ClusterInfo::new(processes, certificates)),
     }
-    let mut watch = interval(WATCH_INTERVAL);
+    let mut watch = interval(POLL_INTERVAL);
     watch.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::select! {
-            _ = watch.tick() => report_ends(report, processes),
+            _ = watch.tick() => report_exits(report, processes),
             () = signals.next() => return Ok(()),
         }
         if !processes.iter().any(Process::is_running) {
@@ -219,7 +219,7 @@ async fn live(
 
 /// Checks that all addresses are free before any process starts, so that no partial cluster is left
 /// behind.
-fn check_addresses(planned: &[Planned]) -> Result<(), String> {
+fn check_addresses(planned: &[ProcessConfig]) -> Result<(), String> {
     for planned in planned {
         for address in std::iter::once(&planned.address).chain(&planned.resp_address) {
             TcpListener::bind(address).map_err(|error| {
@@ -235,7 +235,7 @@ fn check_addresses(planned: &[Planned]) -> Result<(), String> {
 
 async fn wait_until_ready(link: &Link, stores: usize) -> Result<(), Failure> {
     let deadline = Instant::now() + READY_TIMEOUT;
-    let mut watch = interval(WATCH_INTERVAL);
+    let mut watch = interval(POLL_INTERVAL);
     let mut last = String::from("no placement member answered");
     loop {
         if timeout_at(deadline, watch.tick()).await.is_err() {
@@ -257,15 +257,15 @@ fn is_ready(overview: &Overview, stores: usize) -> bool {
     overview.stores_up() >= stores && overview.is_healthy()
 }
 
-async fn first_end(processes: &mut [Process]) -> Failure {
-    let mut watch = interval(WATCH_INTERVAL);
+async fn first_exit(processes: &mut [Process]) -> Failure {
+    let mut watch = interval(POLL_INTERVAL);
     loop {
         watch.tick().await;
         for process in processes.iter_mut() {
-            if let Some(status) = process.has_ended() {
+            if let Some(status) = process.poll_exit() {
                 return Failure::Refused(format!(
                     "{} {}; its log ends with:\n{}",
-                    process.planned.name,
+                    process.config.name,
                     process::describe(status),
                     last_lines(process)
                 ));
@@ -274,15 +274,15 @@ async fn first_end(processes: &mut [Process]) -> Failure {
     }
 }
 
-fn report_ends(report: Report, processes: &mut [Process]) {
+fn report_exits(report: ReportFormat, processes: &mut [Process]) {
     for process in processes {
-        if let Some(status) = process.has_ended() {
-            report.tell(&format!(
+        if let Some(status) = process.poll_exit() {
+            report.print(&format!(
                 "{} (process {}) {}; {}",
-                process.planned.name,
+                process.config.name,
                 process.id,
                 process::describe(status),
-                process::what_next(status, &banner::command_line(&process.planned))
+                process::exit_advice(status, &banner::command_line(&process.config))
             ));
         }
     }
@@ -290,20 +290,20 @@ fn report_ends(report: Report, processes: &mut [Process]) {
 
 /// Stops the stores first, while the placement driver is still running, and then the placement
 /// members.
-async fn stop(report: Report, processes: &mut [Process]) {
+async fn stop(report: ReportFormat, processes: &mut [Process]) {
     for role in [Role::Store, Role::Placement] {
         let mut of_role: Vec<_> = processes
             .iter_mut()
-            .filter(|process| process.planned.role == role)
+            .filter(|process| process.config.role == role)
             .collect();
         for process in &of_role {
-            process.ask_to_stop();
+            process.terminate();
         }
         for process in &mut of_role {
-            if !process.stopped().await {
-                report.tell(&format!(
+            if !process.wait_for_exit().await {
+                report.print(&format!(
                     "{} did not stop in time and was killed",
-                    process.planned.name
+                    process.config.name
                 ));
             }
         }
@@ -312,16 +312,16 @@ async fn stop(report: Report, processes: &mut [Process]) {
 
 fn show_logs(processes: &[Process]) {
     for process in processes {
-        output::note(&format!(
+        output::print_note(&format!(
             "--- the log of {} ends with:\n{}",
-            process.planned.name,
+            process.config.name,
             last_lines(process)
         ));
     }
 }
 
 fn last_lines(process: &Process) -> String {
-    let log = std::fs::read_to_string(&process.planned.log).unwrap_or_default();
+    let log = std::fs::read_to_string(&process.config.log).unwrap_or_default();
     let lines: Vec<&str> = log.lines().collect();
     lines[lines.len().saturating_sub(5)..].join("\n")
 }

@@ -12,12 +12,12 @@ use crate::failure::Failure;
 
 /// The read permissions of a file, as a Unix mode.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Readers {
+pub(crate) enum FileMode {
     Owner = 0o600,
     All = 0o644,
 }
 
-pub(crate) fn random<const N: usize>() -> [u8; N] {
+pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     SystemRandom::new()
         .fill(&mut bytes)
@@ -26,7 +26,7 @@ pub(crate) fn random<const N: usize>() -> [u8; N] {
 }
 
 /// Replaces a file atomically and durably. A missing directory is created with owner-only access.
-pub(crate) fn write(path: &Path, text: &str, readers: Readers) -> Result<(), Failure> {
+pub(crate) fn write(path: &Path, text: &str, readers: FileMode) -> Result<(), Failure> {
     let replace = || -> io::Result<()> {
         let path = std::path::absolute(path)?;
         let dir = path.parent().unwrap_or(&path);

@@ -28,16 +28,16 @@ struct Health {
 
 /// Fetches the cluster overview, and corrects it by the answers of the processes themselves.
 pub(crate) async fn overview_with_probes(link: &Link) -> Result<Overview, Failure> {
-    let answer = status::ask(link, false).await?;
-    let all = processes::all(&Overview::of(&answer), link.credentials(), PROBE_TIMEOUT);
+    let answer = status::request_overview(link, false).await?;
+    let all = processes::list_all(&Overview::of(&answer), link.credentials(), PROBE_TIMEOUT);
     let probes = join_all(all.iter().map(|it| probe(&it.channel))).await;
     let stores = all
         .iter()
         .zip(&probes)
         .filter_map(|(it, probe)| Some((it.store?, probe.clone())));
-    let mut overview = Overview::probed(&answer, &stores.collect());
+    let mut overview = Overview::with_probes(&answer, &stores.collect());
     // The members come first.
-    overview.take_probes(probes);
+    overview.apply_probes(probes);
     Ok(overview)
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Process {
 
 /// Returns the placement members, then all stores except tombstones. Each call to them times out
 /// after `timeout`, not counting the time to connect.
-pub(crate) fn all(
+pub(crate) fn list_all(
     overview: &Overview,
     credentials: &Credentials,
     timeout: Duration,
@@ -66,18 +66,21 @@ pub(crate) fn all(
 
 impl Process {
     /// Returns the process's vitals, first setting its log level unless `log_level` is empty.
-    pub(crate) async fn examine(&self, log_level: &str) -> Result<Vitals, Failure> {
+    pub(crate) async fn fetch_vitals(&self, log_level: &str) -> Result<Vitals, Failure> {
         let request = ExamineRequest {
             log_level: log_level.to_owned(),
         };
-        self.answer(
+        self.unpack_response(
             ProcessClient::new(self.channel.clone())
                 .examine(request)
                 .await,
         )
     }
 
-    pub(crate) fn answer<T>(&self, answer: Result<Response<T>, Status>) -> Result<T, Failure> {
+    pub(crate) fn unpack_response<T>(
+        &self,
+        answer: Result<Response<T>, Status>,
+    ) -> Result<T, Failure> {
         answer
             .map(Response::into_inner)
             .map_err(|status| self.failure(&status))

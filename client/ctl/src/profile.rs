@@ -13,9 +13,9 @@ use tinykv_access::Policy;
 use tinykv_client::{Credentials, Tls};
 
 use crate::failure::Failure;
-use crate::private::{self, Readers};
-use crate::status::address_in;
-use crate::text::quote;
+use crate::private::{self, FileMode};
+use crate::status::address_from_url;
+use crate::text::shell_quote;
 
 /// The profile that is used when neither a profile nor addresses are given.
 pub(crate) const DEFAULT: &str = "default";
@@ -75,7 +75,7 @@ impl ProfileArgs {
     /// Returns the applicable profile, overridden by flags and the environment. An explicit
     /// identity replaces the profile's identity entirely.
     pub(crate) fn resolve(&self, placement: &[String]) -> Result<Profile, Failure> {
-        let (name, saved) = self.saved(placement)?.unzip();
+        let (name, saved) = self.saved_profile(placement)?.unzip();
         let saved = saved.unwrap_or_default();
         let secret = |file: &Option<PathBuf>, variable| match file {
             Some(file) => private::read(file).map(|text| Some(private::without_line_end(&text))),
@@ -133,24 +133,25 @@ impl ProfileArgs {
             ("password-file", path(&self.password_file)),
             ("token-file", path(&self.token_file)),
         ];
-        let flag =
-            |(name, value): (&str, Option<String>)| Some(format!(" --{name} {}", quote(&value?)));
+        let flag = |(name, value): (&str, Option<String>)| {
+            Some(format!(" --{name} {}", shell_quote(&value?)))
+        };
         all.into_iter().filter_map(flag).collect()
     }
 
     /// Returns the saved profile that applies, with its name.
-    fn saved(&self, placement: &[String]) -> Result<Option<(String, Profile)>, Failure> {
-        let mut all = Profile::all()?;
+    fn saved_profile(&self, placement: &[String]) -> Result<Option<(String, Profile)>, Failure> {
+        let mut all = Profile::load_all()?;
         if let Some(name) = &self.profile {
             return all
                 .remove_entry(name)
                 .map(Some)
-                .ok_or_else(|| unknown(name));
+                .ok_or_else(|| unknown_profile_error(name));
         }
         let is_given = |member: &String| {
             placement
                 .iter()
-                .any(|it| address_in(it) == address_in(member))
+                .any(|it| address_from_url(it) == address_from_url(member))
         };
         let default = all.remove_entry(DEFAULT);
         Ok(match placement {
@@ -168,12 +169,12 @@ pub(crate) fn has_default() -> bool {
     ["TINYKV_PLACEMENT", "TINYKV_PROFILE"]
         .iter()
         .any(|name| env::var_os(name).is_some())
-        || Profile::all().is_ok_and(|all| all.contains_key(DEFAULT))
+        || Profile::load_all().is_ok_and(|all| all.contains_key(DEFAULT))
 }
 
 impl Profile {
     /// Loads all saved profiles, keyed by name.
-    pub(crate) fn all() -> Result<BTreeMap<String, Profile>, Failure> {
+    pub(crate) fn load_all() -> Result<BTreeMap<String, Profile>, Failure> {
         let entries = directory().ok().and_then(|dir| dir.read_dir().ok());
         let named = entries.into_iter().flatten().flatten().filter_map(|entry| {
             Some((
@@ -198,13 +199,13 @@ impl Profile {
         let path = directory()?.join(format!("{name}.json"));
         let text =
             serde_json::to_string_pretty(self).map_err(|error| refused(&error.to_string()))?;
-        private::write(&path, &text, Readers::Owner).map(|()| path)
+        private::write(&path, &text, FileMode::Owner).map(|()| path)
     }
 
     pub(crate) fn remove(name: &str) -> Result<(), Failure> {
         let path = directory()?.join(format!("{name}.json"));
         std::fs::remove_file(&path).map_err(|error| match error.kind() {
-            std::io::ErrorKind::NotFound => unknown(name),
+            std::io::ErrorKind::NotFound => unknown_profile_error(name),
             _ => refused(&format!("cannot remove {}: {error}", path.display())),
         })
     }
@@ -243,7 +244,7 @@ impl Profile {
 
 /// Parses a profile name.
 pub(crate) fn name(text: &str) -> Result<String, String> {
-    match Policy::is_name(text) {
+    match Policy::is_valid_name(text) {
         true => Ok(text.to_owned()),
         false => Err("give 1 to 64 letters, digits, spaces and . _ - @".to_owned()),
     }
@@ -259,9 +260,9 @@ fn directory() -> Result<PathBuf, Failure> {
         .join("tinykv/profiles"))
 }
 
-fn unknown(name: &str) -> Failure {
+fn unknown_profile_error(name: &str) -> Failure {
     refused(&format!(
-        "there is no profile {name}: `tinykv-ctl profile list` shows those there are"
+        "there is no profile {name}; see `tinykv-ctl profile list`"
     ))
 }
 

@@ -11,32 +11,32 @@ use crate::output;
 
 /// The amount of data transferred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Moved {
+pub(crate) struct TransferStats {
     pub(crate) records: u64,
     /// Total size of the keys and values.
     pub(crate) bytes: u64,
 }
 
-impl Moved {
+impl TransferStats {
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8]) {
         self.records += 1;
         self.bytes += (key.len() + value.len()) as u64;
     }
 
     /// Formats a summary, as in "63436 records, 61.2 MiB in 3.1 s (20463 a second)".
-    pub(crate) fn sentence(&self, took: Duration) -> String {
+    pub(crate) fn summary(&self, took: Duration) -> String {
         let seconds = took.as_secs_f64();
         let rate = (self.records as f64 / seconds.max(0.001)) as u64;
         format!(
             "{}, {} in {seconds:.1} s ({rate} a second)",
-            records(self.records),
-            output::size(self.bytes)
+            format_records(self.records),
+            output::format_size(self.bytes)
         )
     }
 }
 
 /// Formats a record count, as in "1 record" or "2 records".
-pub(crate) fn records(count: u64) -> String {
+pub(crate) fn format_records(count: u64) -> String {
     match count {
         1 => "1 record".to_owned(),
         count => format!("{count} records"),
@@ -51,7 +51,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Progress {
     bar: ProgressBar,
     /// The elapsed time at which the last line was printed.
-    told: Cell<Duration>,
+    last_printed: Cell<Duration>,
 }
 
 impl Progress {
@@ -71,18 +71,18 @@ impl Progress {
         let style = ProgressStyle::with_template(template).expect("the templates are constant");
         Progress {
             bar: bar.with_style(style),
-            told: Cell::new(Duration::ZERO),
+            last_printed: Cell::new(Duration::ZERO),
         }
     }
 
     /// Advances the position by `bytes` and sets the total record count to `records`.
     pub(crate) fn advance(&self, bytes: u64, records: u64) {
         self.bar.inc(bytes);
-        self.bar.set_message(self::records(records));
+        self.bar.set_message(self::format_records(records));
         let elapsed = self.bar.elapsed();
-        if self.bar.is_hidden() && elapsed >= self.told.get() + LINE_INTERVAL {
-            self.told.set(elapsed);
-            output::note(&line(
+        if self.bar.is_hidden() && elapsed >= self.last_printed.get() + LINE_INTERVAL {
+            self.last_printed.set(elapsed);
+            output::print_note(&line(
                 self.bar.position(),
                 self.bar.length(),
                 records,
@@ -109,13 +109,13 @@ impl Progress {
 /// to go".
 fn line(bytes: u64, total: Option<u64>, records: u64, elapsed: Duration) -> String {
     let rate = bytes as f64 / elapsed.as_secs_f64().max(0.001);
-    let records = self::records(records);
-    let told = output::size(bytes);
-    let speed = output::size(rate as u64);
+    let records = self::format_records(records);
+    let told = output::format_size(bytes);
+    let speed = output::format_size(rate as u64);
     match total {
         Some(total) => {
             let left = total.saturating_sub(bytes) as f64 / rate.max(1.0);
-            let total = output::size(total);
+            let total = output::format_size(total);
             format!("{told} of {total}, {records}, {speed} a second, {left:.0} s to go")
         }
         None => format!("{told}, {records}, {speed} a second"),
@@ -149,10 +149,10 @@ mod tests {
 
     #[test]
     fn a_summary_shows_records_size_and_rate() {
-        let mut moved = Moved::default();
+        let mut moved = TransferStats::default();
         moved.add(b"key", b"value");
         assert_eq!(
-            moved.sentence(Duration::from_millis(500)),
+            moved.summary(Duration::from_millis(500)),
             "1 record, 8 B in 0.5 s (2 a second)"
         );
     }

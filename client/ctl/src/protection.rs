@@ -11,10 +11,10 @@ use crate::processes;
 use crate::status::Overview;
 
 /// Timeout for a process's response.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns each process's display name, with its response if it sent one.
-pub(crate) async fn survey(
+pub(crate) async fn query_processes(
     overview: &Overview,
     credentials: &Credentials,
 ) -> Vec<(String, Option<DescribeResponse>)> {
@@ -24,7 +24,7 @@ pub(crate) async fn survey(
         (process.name, answer.ok().map(tonic::Response::into_inner))
     };
     join_all(
-        processes::all(overview, credentials, ANSWER_TIME_MAX)
+        processes::list_all(overview, credentials, RESPONSE_TIMEOUT)
             .into_iter()
             .map(describe),
     )
@@ -34,7 +34,7 @@ pub(crate) async fn survey(
 /// Returns the security warnings of all processes, and those about the caller's own certificates.
 pub(crate) async fn warnings(overview: &Overview, credentials: &Credentials) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (name, answer) in survey(overview, credentials).await {
+    for (name, answer) in query_processes(overview, credentials).await {
         warnings.extend(
             answer
                 .unwrap_or_default()

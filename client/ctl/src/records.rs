@@ -22,13 +22,13 @@ mod formula;
 mod json;
 mod layout;
 mod lines;
-mod moment;
 mod names;
 mod reader;
 mod scalars;
 mod sequence;
 mod table;
 mod tsv;
+mod utc_time;
 mod writer;
 
 use std::fmt;
@@ -41,8 +41,8 @@ pub(crate) use container::{Compression, Encoder};
 pub(crate) use encoding::TextEncoding;
 pub(crate) use escapes::Backslash;
 pub(crate) use json::WrittenRecord;
-pub(crate) use moment::Moment;
-pub(crate) use reader::{Outcome, Patience, Reader};
+pub(crate) use reader::{Lookahead, Outcome, Reader};
+pub(crate) use utc_time::UtcTime;
 pub(crate) use writer::{FileFormat, Writer};
 
 /// The format of the records in a file.
@@ -64,7 +64,7 @@ pub(crate) fn write_line(line: &mut Vec<u8>, key: &[u8], value: &[u8]) {
 
 /// The format options given by the user. Unset options are detected from the file.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Choices {
+pub(crate) struct FormatOptions {
     pub(crate) format: Option<RecordFormat>,
     pub(crate) encoding: Option<TextEncoding>,
     pub(crate) separator: Option<u8>,
@@ -96,7 +96,7 @@ impl Columns {
     }
 
     /// Returns whether the column `name` is explicitly selected for the key or the value.
-    fn takes(&self, name: &str) -> bool {
+    fn selects(&self, name: &str) -> bool {
         self.key.as_deref() == Some(name) || self.values.iter().any(|value| value == name)
     }
 }
@@ -113,7 +113,7 @@ pub(crate) struct Record {
     /// Whether the value is an encoded chunk of a collection.
     pub(crate) is_chunk: bool,
     /// The expiry time, if any.
-    pub(crate) expires_at: Option<Moment>,
+    pub(crate) expires_at: Option<UtcTime>,
     /// Size of the record in the input text, in bytes.
     pub(crate) text_bytes: usize,
 }
@@ -135,7 +135,7 @@ pub(crate) struct Problem {
     pub(crate) column: Option<u64>,
     pub(crate) what: String,
     /// Whether the rest of the file cannot be read.
-    pub(crate) is_last: bool,
+    pub(crate) is_fatal: bool,
 }
 
 impl Problem {
@@ -144,20 +144,20 @@ impl Problem {
             line,
             column,
             what,
-            is_last: false,
+            is_fatal: false,
         }
     }
 
-    fn last(line: u64, what: String) -> Problem {
+    fn fatal(line: u64, what: String) -> Problem {
         Problem {
-            is_last: true,
+            is_fatal: true,
             ..Problem::at(line, None, what)
         }
     }
 
     /// Creates a fatal problem from a read error.
-    fn ended(line: u64, error: &std::io::Error) -> Problem {
-        Problem::last(line, format!("cannot be read: {error}"))
+    fn from_read_error(line: u64, error: &std::io::Error) -> Problem {
+        Problem::fatal(line, format!("cannot be read: {error}"))
     }
 }
 
@@ -173,15 +173,15 @@ impl fmt::Display for Problem {
 
 /// A problem that has no line number yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Wrong {
+struct RecordError {
     column: Option<u64>,
     what: String,
 }
 
-impl Wrong {
+impl RecordError {
     /// Creates a problem in the table column with the 0-based index `at`.
-    fn in_column(at: usize, what: String) -> Wrong {
-        Wrong {
+    fn in_column(at: usize, what: String) -> RecordError {
+        RecordError {
             column: Some(at as u64 + 1),
             what,
         }
@@ -192,23 +192,23 @@ impl Wrong {
     }
 }
 
-impl From<String> for Wrong {
-    fn from(what: String) -> Wrong {
-        Wrong { column: None, what }
+impl From<String> for RecordError {
+    fn from(what: String) -> RecordError {
+        RecordError { column: None, what }
     }
 }
 
 /// A record that is not yet checked against the limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Parts {
+struct UncheckedRecord {
     key: Vec<u8>,
     value: Vec<u8>,
     is_chunk: bool,
-    expires_at: Option<Moment>,
+    expires_at: Option<UtcTime>,
 }
 
 /// Returns the error message for unknown columns or fields.
-fn unknown_names(what: &str, names: &[&str]) -> String {
+fn unknown_names_error(what: &str, names: &[&str]) -> String {
     format!(
         "unknown {what} {}; leave them out with --ignore-fields, or name those that make up the \
          value with --value",

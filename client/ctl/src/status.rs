@@ -194,16 +194,19 @@ impl Operator {
 }
 
 /// Fetches the cluster overview, without the list of regions.
-pub(crate) async fn overview(link: &Link) -> Result<Overview, Failure> {
-    Ok(Overview::of(&ask(link, false).await?))
+pub(crate) async fn fetch_overview(link: &Link) -> Result<Overview, Failure> {
+    Ok(Overview::of(&request_overview(link, false).await?))
 }
 
-/// Like [`overview`], but includes the regions in key order.
+/// Like [`fetch_overview`], but includes the regions in key order.
 pub(crate) async fn overview_with_regions(link: &Link) -> Result<Overview, Failure> {
-    Ok(Overview::of(&ask(link, true).await?))
+    Ok(Overview::of(&request_overview(link, true).await?))
 }
 
-pub(crate) async fn ask(link: &Link, with_regions: bool) -> Result<OverviewResponse, Failure> {
+pub(crate) async fn request_overview(
+    link: &Link,
+    with_regions: bool,
+) -> Result<OverviewResponse, Failure> {
     let request = OverviewRequest {
         with_regions,
         ..OverviewRequest::default()
@@ -213,14 +216,14 @@ pub(crate) async fn ask(link: &Link, with_regions: bool) -> Result<OverviewRespo
 
 impl Overview {
     pub(crate) fn of(answer: &OverviewResponse) -> Overview {
-        Overview::probed(answer, &Probes::new())
+        Overview::with_probes(answer, &Probes::new())
     }
 
-    pub(crate) fn probed(answer: &OverviewResponse, probes: &Probes) -> Overview {
+    pub(crate) fn with_probes(answer: &OverviewResponse, probes: &Probes) -> Overview {
         let settings = answer.settings.unwrap_or_default();
-        let stores: Vec<Store> = answer.stores.iter().map(store).collect();
-        let region_list: Vec<Region> = answer.regions.iter().map(region).collect();
-        let problems = problems::of(answer, probes);
+        let stores: Vec<Store> = answer.stores.iter().map(store_from_proto).collect();
+        let region_list: Vec<Region> = answer.regions.iter().map(region_from_proto).collect();
+        let problems = problems::find_all(answer, probes);
         let network = Network::of(answer);
         Overview {
             healthy: problems.is_empty(),
@@ -243,7 +246,7 @@ impl Overview {
             members: answer
                 .members
                 .iter()
-                .map(|m| member(m, answer.leader_member_id))
+                .map(|m| member_from_proto(m, answer.leader_member_id))
                 .collect(),
             stores,
             regions: answer.regions_total,
@@ -257,7 +260,7 @@ impl Overview {
     }
 
     /// Records each member's probe result, and adds a problem for each member that is not ready.
-    pub(crate) fn take_probes(&mut self, probed: Vec<Probe>) {
+    pub(crate) fn apply_probes(&mut self, probed: Vec<Probe>) {
         for (member, probed) in self.members.iter_mut().zip(probed) {
             member.state = Some(if matches!(probed, Probe::Silent(_)) {
                 "down"
@@ -339,26 +342,26 @@ fn notes(answer: &OverviewResponse) -> Vec<String> {
     notes
 }
 
-fn member(member: &pdpb::Member, leader: u64) -> Member {
+fn member_from_proto(member: &pdpb::Member, leader: u64) -> Member {
     Member {
         id: member.member_id,
         name: member.name.clone(),
         address: member
             .client_urls
             .first()
-            .map_or_else(String::new, |url| address_in(url)),
+            .map_or_else(String::new, |url| address_from_url(url)),
         leader: member.member_id == leader,
         state: None,
     }
 }
 
 /// Extracts the address from a member's URL.
-pub(crate) fn address_in(url: &str) -> String {
+pub(crate) fn address_from_url(url: &str) -> String {
     let address = url.parse::<Address>();
     address.map_or_else(|_| url.to_owned(), |address| address.to_string())
 }
 
-fn store(status: &StoreStatus) -> Store {
+fn store_from_proto(status: &StoreStatus) -> Store {
     let store = status.store.clone().unwrap_or_default();
     Store {
         id: store.id,
@@ -389,7 +392,7 @@ fn store(status: &StoreStatus) -> Store {
     }
 }
 
-fn region(status: &RegionStatus) -> Region {
+fn region_from_proto(status: &RegionStatus) -> Region {
     let region = status.region.clone().unwrap_or_default();
     let epoch = region.region_epoch.unwrap_or_default();
     Region {
@@ -402,8 +405,8 @@ fn region(status: &RegionStatus) -> Region {
             version: epoch.version,
             conf_ver: epoch.conf_ver,
         },
-        leader: status.leader.as_ref().map(peer),
-        peers: region.peers.iter().map(peer).collect(),
+        leader: status.leader.as_ref().map(peer_from_proto),
+        peers: region.peers.iter().map(peer_from_proto).collect(),
         pending_peers: status.pending_peers.iter().map(|peer| peer.id).collect(),
         down_peers: status
             .down_peers
@@ -420,7 +423,7 @@ fn region(status: &RegionStatus) -> Region {
     }
 }
 
-fn peer(peer: &metapb::Peer) -> Peer {
+fn peer_from_proto(peer: &metapb::Peer) -> Peer {
     let role = match metapb::PeerRole::try_from(peer.role) {
         Ok(metapb::PeerRole::Voter) => "voter",
         Ok(metapb::PeerRole::Learner) => "learner",

@@ -72,7 +72,7 @@ pub(crate) fn escaped(bytes: &[u8]) -> String {
 }
 
 /// Truncates a printed key to 40 characters for use in a table column.
-pub(crate) fn shortened(text: &str) -> String {
+pub(crate) fn truncate_key(text: &str) -> String {
     const WIDTH: usize = 40;
     match text.char_indices().nth(WIDTH) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -107,7 +107,7 @@ fn parse_escaped(text: &str) -> Result<Vec<u8>, String> {
 }
 
 /// The list of valid escapes, which follows "unknown escape" in error messages.
-pub(crate) const KNOWN_ESCAPES: &str = "known are \\\\ \\n \\t \\r and \\xNN";
+pub(crate) const KNOWN_ESCAPES: &str = "the valid escapes are \\\\ \\n \\t \\r and \\xNN";
 
 /// A backslash that does not start a valid escape.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,7 +155,7 @@ fn hex_digit(digit: u8) -> Option<u8> {
 }
 
 /// Quotes a word for the shell, if necessary.
-pub(crate) fn quote(word: &str) -> String {
+pub(crate) fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();

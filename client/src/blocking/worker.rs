@@ -25,7 +25,7 @@ impl Worker {
     pub(super) fn start() -> Result<Worker, Error> {
         Worker::try_start().map_err(|error| {
             let cause = format!("the thread for it cannot be started: {error}");
-            Error::before(Reason::PlacementUnreachable { cause })
+            Error::unsent(Reason::PlacementUnreachable { cause })
         })
     }
 

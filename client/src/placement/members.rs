@@ -27,7 +27,7 @@ pub(super) struct Members {
     /// The leader, if known.
     leader: Option<Address>,
     /// The start time of the last refresh of the leader.
-    asked: Duration,
+    refreshed_at: Duration,
     /// The cluster ID; 0 until a member has responded.
     cluster_id: u64,
 }
@@ -51,13 +51,13 @@ impl Members {
             non_members: Vec::new(),
             next: 0,
             leader: None,
-            asked: Duration::ZERO,
+            refreshed_at: Duration::ZERO,
             cluster_id: 0,
         }
     }
 
     /// Returns the given addresses, separated by commas.
-    pub(super) fn given(&self) -> String {
+    pub(super) fn given_addresses(&self) -> String {
         let given = self.addresses.iter().take(self.given);
         let given: Vec<&str> = given.map(Address::as_str).collect();
         given.join(",")
@@ -76,9 +76,9 @@ impl Members {
     /// Returns the cached leader. Once the cache is stale, one caller gets `None` and must query
     /// the members.
     pub(super) fn leader(&mut self, now: Duration) -> Option<Address> {
-        let is_old = now.saturating_sub(self.asked) >= LEADER_AGE_MAX;
+        let is_old = now.saturating_sub(self.refreshed_at) >= LEADER_AGE_MAX;
         if is_old {
-            self.asked = now;
+            self.refreshed_at = now;
         }
         self.leader.clone().filter(|_| !is_old)
     }
@@ -93,22 +93,22 @@ impl Members {
 
     /// Returns an error message if none of the given addresses can belong to a placement member,
     /// which makes retrying useless.
-    pub(super) fn wrong_address(&self) -> Option<String> {
+    pub(super) fn address_error(&self) -> Option<String> {
         let is_non_member = |address| self.non_members.contains(address);
         if self.cluster_id != 0 || !self.addresses.iter().all(is_non_member) {
             return None;
         }
         let refusal = self.refusal.as_ref().map(AddressError::to_string);
-        refusal.or_else(|| self.non_members.first().map(address::not_placement))
+        refusal.or_else(|| self.non_members.first().map(address::not_placement_message))
     }
 
     /// Returns the addresses of all known members.
-    pub(super) fn all(&self) -> impl Iterator<Item = String> {
+    pub(super) fn all_addresses(&self) -> impl Iterator<Item = String> {
         self.addresses.iter().map(Address::to_string)
     }
 
     /// Returns all members in query order. Each call starts with a different member.
-    pub(super) fn in_turn(&mut self) -> Vec<Address> {
+    pub(super) fn in_query_order(&mut self) -> Vec<Address> {
         let mut members = self.addresses.clone();
         let count = members.len();
         if count > 0 {
@@ -135,7 +135,7 @@ impl Members {
     }
 
     /// Updates the member list from a member's response, and returns the leader's address.
-    pub(super) fn learn(
+    pub(super) fn update(
         &mut self,
         member: &Address,
         response: &pdpb::GetMembersResponse,
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn a_member_of_another_cluster_is_rejected() {
         let mut members = Members::new(&["a:1", "a:1", "http://b:2/"]);
-        assert_eq!(members.given(), "a:1,b:2");
+        assert_eq!(members.given_addresses(), "a:1,b:2");
         members.set_cluster_id(7);
         let mut told = pdpb::GetMembersResponse {
             header: Some(pdpb::ResponseHeader {
@@ -208,12 +208,12 @@ mod tests {
             ..pdpb::GetMembersResponse::default()
         };
         let member = address("b:2");
-        let error = members.learn(&member, &told).expect_err("another cluster");
+        let error = members.update(&member, &told).expect_err("another cluster");
         assert!(matches!(error, CallError::OtherCluster { theirs: 8, .. }));
-        assert_eq!(members.in_turn().len(), 2);
+        assert_eq!(members.in_query_order().len(), 2);
         told.header = None;
-        let error = members.learn(&member, &told).expect_err("no leader");
+        let error = members.update(&member, &told).expect_err("no leader");
         assert!(matches!(error, CallError::NoLeader { .. }));
-        assert_eq!(members.in_turn().len(), 3);
+        assert_eq!(members.in_query_order().len(), 3);
     }
 }

@@ -21,7 +21,8 @@ impl Link {
     pub async fn look_up_names(&self) {
         let look_up = |address: String| async move { self.credentials().look_up(&address).await };
         let began = self.clock.now();
-        let members: FuturesUnordered<_> = self.members.lock().all().map(look_up).collect();
+        let members: FuturesUnordered<_> =
+            self.members.lock().all_addresses().map(look_up).collect();
         let is_found = members.any(|it| async move { it.is_ok() }).await;
         if !is_found || self.clock.now() < began + SLOW_LOOKUP {
             return;

@@ -51,7 +51,7 @@ impl RawClient {
             Ok(ms) => self.put_all(pairs, ms.div_ceil(1_000)).await,
             Err(error) => {
                 let keys = pairs.into_iter().map(|(key, _)| key).collect();
-                Err(BatchError::before(keys, error))
+                Err(BatchError::unsent(keys, error))
             }
         }
     }
@@ -70,7 +70,7 @@ impl RawClient {
             Ok((key.clone(), value.clone(), ms))
         };
         let items: Result<Vec<(Bytes, Bytes, u64)>, Error> = values.iter().map(checked).collect();
-        let items = items.map_err(|error| BatchError::before(keys(), error))?;
+        let items = items.map_err(|error| BatchError::unsent(keys(), error))?;
         let request = |items: &[(Bytes, Bytes, u64)]| kvrpcpb::RawBatchPutRequest {
             pairs: items
                 .iter()
@@ -95,7 +95,7 @@ impl RawClient {
         });
         if let Err(error) = checked {
             let keys = pairs.into_iter().map(|(key, _)| key).collect();
-            return Err(BatchError::before(keys, error.into()));
+            return Err(BatchError::unsent(keys, error.into()));
         }
         let request = |pairs: &[(Bytes, Bytes)]| kvrpcpb::RawBatchPutRequest {
             pairs: pairs
@@ -115,7 +115,7 @@ impl RawClient {
     /// Removes keys. Missing keys are ignored.
     pub async fn batch_delete(&self, keys: Vec<Bytes>) -> Result<(), BatchError> {
         if let Err(error) = keys.iter().try_for_each(|key| check_key(key)) {
-            return Err(BatchError::before(keys, error.into()));
+            return Err(BatchError::unsent(keys, error.into()));
         }
         let request = |keys: &[Bytes]| kvrpcpb::RawBatchDeleteRequest {
             keys: keys.to_vec(),
@@ -127,7 +127,7 @@ impl RawClient {
     /// Removes keys and returns how many existed. Duplicates count once.
     pub async fn remove(&self, keys: Vec<Bytes>) -> Result<u64, BatchError> {
         if let Err(error) = keys.iter().try_for_each(|key| check_key(key)) {
-            return Err(BatchError::before(keys, error.into()));
+            return Err(BatchError::unsent(keys, error.into()));
         }
         let request = |keys: &[Bytes]| RawRemoveRequest {
             keys: keys.to_vec(),
@@ -155,7 +155,7 @@ impl RawClient {
             Ok(groups) => groups,
             Err(error) => {
                 let keys = items.iter().map(|item| item.key().clone()).collect();
-                return Err(BatchError::before(keys, error));
+                return Err(BatchError::unsent(keys, error));
             }
         };
         let writes: Vec<_> = groups

@@ -114,10 +114,10 @@ impl RawClient {
 /// Validates a time to live and rounds it up to whole milliseconds.
 pub(super) fn ttl_ms(ttl: Duration) -> Result<u64, Error> {
     if ttl.is_zero() {
-        return Err(Error::bad_request("a time to live is at least 1 ms"));
+        return Err(Error::bad_request("a time to live must be at least 1 ms"));
     }
     match u64::try_from(ttl.as_nanos().div_ceil(1_000_000)) {
         Ok(ms) if ms <= TTL_MS_MAX => Ok(ms),
-        _ => Err(Error::bad_request("a time to live is at most 2^62 ms")),
+        _ => Err(Error::bad_request("a time to live must be at most 2^62 ms")),
     }
 }

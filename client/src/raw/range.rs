@@ -20,7 +20,7 @@ impl RawClient {
         let checked = check_bound(&lower).and_then(|()| check_bound(&upper));
         let mut removal = Removal::new(lower, upper);
         let removed = match checked {
-            Ok(()) => self.finish(&mut removal).await,
+            Ok(()) => self.visit_all(&mut removal).await,
             Err(refused) => Err(refused),
         };
         removed.map_err(|error| RangeError {
@@ -40,7 +40,7 @@ impl RawClient {
         check_bound(&lower)?;
         check_bound(&upper)?;
         let mut count = Count::new(lower, upper);
-        self.finish(&mut count).await?;
+        self.visit_all(&mut count).await?;
         Ok(count.count)
     }
 
@@ -55,7 +55,7 @@ impl RawClient {
         check_bound(&lower)?;
         check_bound(&upper)?;
         let mut sum = Sum::new(lower, upper);
-        self.finish(&mut sum).await?;
+        self.visit_all(&mut sum).await?;
         Ok(sum.sum)
     }
 }

@@ -104,7 +104,7 @@ impl ExpiryScan {
                 continue;
             }
             if ttls_ms.len() != page.len() {
-                return self.ask_each(page).await.map(Some);
+                return self.fetch_expiries(page).await.map(Some);
             }
             let left = |ms: u64| (ms > 0).then(|| Duration::from_millis(ms));
             let record = |(pair, ms): (KvPair, u64)| (pair.key, pair.value, left(ms));
@@ -114,7 +114,7 @@ impl ExpiryScan {
 
     /// Requests each key's expiry separately, as stores of version 0.1 require. Omits keys that
     /// have disappeared in the meantime.
-    async fn ask_each(&self, page: Vec<KvPair>) -> Result<Vec<Expiring>, Error> {
+    async fn fetch_expiries(&self, page: Vec<KvPair>) -> Result<Vec<Expiring>, Error> {
         let asked: Vec<_> = page
             .iter()
             .map(|pair| self.client.expiry(pair.key.clone()))

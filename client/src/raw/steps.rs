@@ -41,7 +41,7 @@ pub struct EncodedSteps {
 
 impl EncodedSteps {
     /// Returns the routing key of a key.
-    fn place(&self, key: &Bytes) -> Bytes {
+    fn routing_key(&self, key: &Bytes) -> Bytes {
         match self.has_keyspaces {
             true => Bytes::from(RoutingKey::of_encoded(key).into_bytes()),
             false => key.clone(),
@@ -133,9 +133,9 @@ impl RawClient {
     /// encoded outcome.
     pub async fn transact(&self, steps: EncodedSteps) -> Result<Bytes, StepsError> {
         let Some(first) = steps.keys.first() else {
-            return Err(Error::bad_request("a transaction names at least one key").into());
+            return Err(Error::bad_request("a transaction must name at least one key").into());
         };
-        let point = Point::At(steps.place(first));
+        let point = Point::At(steps.routing_key(first));
         let deadline = self.deadline();
         let mut is_fresh = false;
         loop {
@@ -143,7 +143,7 @@ impl RawClient {
             let request = |target: &Target| {
                 let bounds = target.route.bounds();
                 let mut keys = steps.keys.iter();
-                match keys.find(|key| !bounds.contains(&steps.place(key))) {
+                match keys.find(|key| !bounds.contains(&steps.routing_key(key))) {
                     None => Ok(RawTransactRequest {
                         command: steps.command.clone(),
                         has_keyspaces: steps.has_keyspaces,
@@ -161,7 +161,7 @@ impl RawClient {
                 None => return Ok(called?.0.outcome),
                 // The cached route may be stale: the regions may have merged.
                 Some((region, _)) if !is_fresh => {
-                    self.driver.forget(region);
+                    self.driver.evict_route(region);
                     is_fresh = true;
                 }
                 Some((_, other)) => return Err(StepsError::Apart([first.clone(), other])),

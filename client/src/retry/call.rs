@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::backoff::{Backoff, Random};
 use super::failure::{Failure, LookupFailure};
-use super::table::{self, Decision, Forget};
+use super::table::{self, Decision, Invalidation};
 use crate::attempts::{AttemptLog, Tried};
 use crate::error::{Doubt, Error, Reason};
 use crate::routing::{Epoch, Peer, PeerId, Point, RegionId, Route, Routes, StoreId};
@@ -92,13 +92,13 @@ pub struct Call {
     /// Whether the call is ready, waiting or failed.
     state: State,
     /// A route that failed. The call queries placement unless the cache has a different one.
-    spent: Option<Stamp>,
+    failed_route: Option<RouteVersion>,
     /// The leader that the last attempt assumed.
-    believed: Option<PeerId>,
+    assumed_leader: Option<PeerId>,
     /// Peers that failed to serve the request. They are skipped while others remain.
-    passed: BTreeMap<PeerId, Passed>,
+    skipped: BTreeMap<PeerId, SkipReason>,
     /// The attempt in flight.
-    sent: Option<Sent>,
+    sent: Option<InFlight>,
     /// The start time of the lookup in progress.
     lookup_began: Duration,
     /// Attempts since the last wait.
@@ -106,9 +106,9 @@ pub struct Call {
     /// Total number of attempts.
     attempts: u32,
     /// Number of attempts that timed out.
-    silences: u32,
+    timeouts: u32,
     /// The reason for the last failure.
-    obstacle: Option<Reason>,
+    last_failure: Option<Reason>,
     /// The attempts so far.
     log: AttemptLog,
 }
@@ -126,7 +126,7 @@ enum State {
 
 /// The fields of a route that show whether its cache entry has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stamp {
+struct RouteVersion {
     region: RegionId,
     epoch: Epoch,
     leader: Option<PeerId>,
@@ -134,7 +134,7 @@ struct Stamp {
 
 /// The reason a peer is skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Passed {
+enum SkipReason {
     /// The peer responded that it is not the leader.
     NotLeader,
     /// The peer did not respond.
@@ -143,7 +143,7 @@ enum Passed {
 
 /// An attempt in flight.
 #[derive(Clone, Debug)]
-struct Sent {
+struct InFlight {
     at: Duration,
     timeout: Duration,
     route: Arc<Route>,
@@ -163,15 +163,15 @@ impl Call {
             limit,
             backoff: Backoff::new(Random::new(seed)),
             state: State::Ready,
-            spent: None,
-            believed: None,
-            passed: BTreeMap::new(),
+            failed_route: None,
+            assumed_leader: None,
+            skipped: BTreeMap::new(),
             sent: None,
             lookup_began: now,
             at_once: 0,
             attempts: 0,
-            silences: 0,
-            obstacle: None,
+            timeouts: 0,
+            last_failure: None,
             log,
         }
     }
@@ -191,7 +191,7 @@ impl Call {
     }
 
     /// Moves the deadline by the time that a request has deliberately waited at a store.
-    pub(crate) fn extend(&mut self, waited: Duration) {
+    pub(crate) fn extend_deadline(&mut self, waited: Duration) {
         self.deadline = self.deadline.saturating_add(waited);
     }
 
@@ -209,7 +209,8 @@ impl Call {
         }
         let lookup_timeout = left.min(LOOKUP_TIMEOUT_MAX);
         let known = routes.find(&self.point);
-        let Some(route) = known.filter(|route| self.spent != Some(Stamp::of(route))) else {
+        let Some(route) = known.filter(|route| self.failed_route != Some(RouteVersion::of(route)))
+        else {
             self.lookup_began = now;
             return Step::Locate {
                 point: self.point.clone(),
@@ -235,7 +236,7 @@ impl Call {
         now: Duration,
     ) {
         // If the lookup fails, the cached route is still the best available.
-        self.spent = None;
+        self.failed_route = None;
         let failure = match located {
             Ok(route) => {
                 if let Some(leader) = route.leader
@@ -244,7 +245,7 @@ impl Call {
                         .is_none_or(|known| known.leader != Some(leader))
                 {
                     // This peer is the new leader, so disregard its earlier failures.
-                    self.passed.remove(&leader);
+                    self.skipped.remove(&leader);
                 }
                 routes.insert(route);
                 if routes.find(&self.point).is_some() {
@@ -272,8 +273,8 @@ impl Call {
                 // Skip this store's peers: another peer's address may be known.
                 if let Some(route) = routes.find(&self.point) {
                     let there = route.peers.iter().filter(|peer| peer.store == store);
-                    self.passed
-                        .extend(there.map(|peer| (peer.id, Passed::Silent)));
+                    self.skipped
+                        .extend(there.map(|peer| (peer.id, SkipReason::Silent)));
                 }
                 self.lookup_failed(Tried::FindStore(store), failure, now);
             }
@@ -282,7 +283,7 @@ impl Call {
 
     /// Handles the success of the attempt in flight, and caches its peer as the region's leader.
     pub fn on_success(&mut self, routes: &mut Routes) {
-        if let Some(Sent { route, peer, .. }) = self.sent.take()
+        if let Some(InFlight { route, peer, .. }) = self.sent.take()
             && route.leader != Some(peer.id)
         {
             routes.set_leader(route.region, Some(peer.id));
@@ -294,7 +295,7 @@ impl Call {
         let Some(sent) = self.sent.take() else {
             return;
         };
-        self.silences += u32::from(matches!(failure, Failure::TimedOut { .. }));
+        self.timeouts += u32::from(matches!(failure, Failure::TimedOut { .. }));
         let asked = Tried::Ask {
             route: sent.route.clone(),
             peer: sent.peer,
@@ -302,22 +303,22 @@ impl Call {
         };
         self.log.add(sent.at, now, asked, failure.to_string());
         self.log.is_conclusive &= failure.proves_not_applied();
-        self.obstacle = Some(reason(failure));
+        self.last_failure = Some(failure_reason(failure));
         match table::decide(failure, self.access) {
             Decision::SwitchLeader(leader) => self.switch_leader(routes, &sent, leader, now),
             Decision::TakeRoutes(current) => {
-                self.take_routes(routes, &sent, current);
-                self.again_at_once(now);
+                self.replace_routes(routes, &sent, current);
+                self.retry_now(now);
             }
             Decision::Refresh { forget } => {
-                self.forget(routes, &sent, forget, failure.is_answer());
-                self.again_after(Duration::ZERO, now);
+                self.invalidate(routes, &sent, forget, failure.is_answer());
+                self.retry_after(Duration::ZERO, now);
             }
-            Decision::RetryHere { wait } => self.again_after(wait, now),
-            Decision::Fail => self.fail(reason(failure)),
+            Decision::RetryHere { wait } => self.retry_after(wait, now),
+            Decision::Fail => self.fail(failure_reason(failure)),
             Decision::GiveUpUndetermined => {
                 let story = Box::new(self.log.clone());
-                let doubt = doubt(failure, sent.timeout);
+                let doubt = undetermined_reason(failure, sent.timeout);
                 self.state = State::Failed(Error::Undetermined { doubt, story });
             }
         }
@@ -334,12 +335,12 @@ impl Call {
     ) -> Step {
         let timeout = match self.access {
             Access::Write => left,
-            Access::Read => left.min(READ_TIMEOUT_FIRST * (1 << self.silences.min(8))),
+            Access::Read => left.min(READ_TIMEOUT_FIRST * (1 << self.timeouts.min(8))),
         };
         let is_retry = self.attempts > 0;
         self.attempts += 1;
         let (route, address) = (route.clone(), address.clone());
-        self.sent = Some(Sent {
+        self.sent = Some(InFlight {
             at: now,
             timeout,
             route: route.clone(),
@@ -359,41 +360,41 @@ impl Call {
     /// over once all have been tried.
     fn choose_peer(&mut self, route: &Route) -> Peer {
         if let Some(leader) = route.leader
-            && self.believed != Some(leader)
-            && self.passed.get(&leader) == Some(&Passed::NotLeader)
+            && self.assumed_leader != Some(leader)
+            && self.skipped.get(&leader) == Some(&SkipReason::NotLeader)
         {
             // Another call has since found that this peer is the leader.
-            self.passed.remove(&leader);
+            self.skipped.remove(&leader);
         }
-        self.believed = route.leader;
+        self.assumed_leader = route.leader;
         let leader = route.leader.and_then(|id| route.peer(id));
         let voters = || route.peers.iter().copied().filter(|peer| peer.votes);
-        let is_fresh = |peer: &Peer| !self.passed.contains_key(&peer.id);
+        let is_fresh = |peer: &Peer| !self.skipped.contains_key(&peer.id);
         if let Some(peer) = leader.filter(is_fresh).or_else(|| voters().find(is_fresh)) {
             return peer;
         }
-        self.passed.clear();
+        self.skipped.clear();
         let peer = leader.or_else(|| voters().next());
         peer.expect("the cache takes no route without voters")
     }
 
     /// Switches to the leader that a peer reported.
-    fn switch_leader(&mut self, routes: &mut Routes, sent: &Sent, leader: Peer, now: Duration) {
-        self.passed.insert(sent.peer.id, Passed::NotLeader);
+    fn switch_leader(&mut self, routes: &mut Routes, sent: &InFlight, leader: Peer, now: Duration) {
+        self.skipped.insert(sent.peer.id, SkipReason::NotLeader);
         routes.set_leader(sent.route.region, Some(leader.id));
-        if self.passed.get(&leader.id) == Some(&Passed::Silent) {
+        if self.skipped.get(&leader.id) == Some(&SkipReason::Silent) {
             // The peer has not noticed yet that its leader is gone.
-            self.spend(routes);
-            self.again_after(Duration::ZERO, now);
+            self.mark_route_failed(routes);
+            self.retry_after(Duration::ZERO, now);
         } else {
-            self.passed.remove(&leader.id);
-            self.again_at_once(now);
+            self.skipped.remove(&leader.id);
+            self.retry_now(now);
         }
     }
 
     /// Replaces the stale route with the regions that a store returned. That store most likely
     /// leads them.
-    fn take_routes(&mut self, routes: &mut Routes, sent: &Sent, current: Vec<Route>) {
+    fn replace_routes(&mut self, routes: &mut Routes, sent: &InFlight, current: Vec<Route>) {
         routes.forget_region(sent.route.region);
         for mut route in current {
             let here = route
@@ -406,58 +407,66 @@ impl Call {
     }
 
     /// Invalidates the routing information that caused a failure.
-    fn forget(&mut self, routes: &mut Routes, sent: &Sent, forget: Forget, answered: bool) {
+    fn invalidate(
+        &mut self,
+        routes: &mut Routes,
+        sent: &InFlight,
+        forget: Invalidation,
+        answered: bool,
+    ) {
         match forget {
-            Forget::Route => routes.forget_region(sent.route.region),
-            Forget::RouteAndAddress => {
+            Invalidation::Route => routes.forget_region(sent.route.region),
+            Invalidation::RouteAndAddress => {
                 routes.forget_region(sent.route.region);
                 routes.forget_address(sent.peer.store);
             }
-            Forget::Peer | Forget::PeerAndAddress => {
+            Invalidation::Peer | Invalidation::PeerAndAddress => {
                 let why = if answered {
-                    Passed::NotLeader
+                    SkipReason::NotLeader
                 } else {
-                    Passed::Silent
+                    SkipReason::Silent
                 };
-                self.passed.insert(sent.peer.id, why);
-                if forget == Forget::PeerAndAddress {
+                self.skipped.insert(sent.peer.id, why);
+                if forget == Invalidation::PeerAndAddress {
                     routes.forget_address(sent.peer.store);
                 }
                 // Skip the lookup if another call has already updated the route.
                 if routes
                     .region(sent.route.region)
-                    .map(|known| Stamp::of(known))
-                    == Some(Stamp::of(&sent.route))
+                    .map(|known| RouteVersion::of(known))
+                    == Some(RouteVersion::of(&sent.route))
                 {
-                    self.spend(routes);
+                    self.mark_route_failed(routes);
                 }
             }
         }
     }
 
     /// Marks the cached route as failed, so that placement is queried before it is used again.
-    fn spend(&mut self, routes: &Routes) {
-        self.spent = routes.find(&self.point).map(|route| Stamp::of(route));
+    fn mark_route_failed(&mut self, routes: &Routes) {
+        self.failed_route = routes
+            .find(&self.point)
+            .map(|route| RouteVersion::of(route));
     }
 
     /// Records a failed lookup and schedules a retry.
     fn lookup_failed(&mut self, tried: Tried, failure: LookupFailure, now: Duration) {
         self.log
             .add(self.lookup_began, now, tried, failure.to_string());
-        self.obstacle = Some(failure.into());
-        self.again_after(Duration::ZERO, now);
+        self.last_failure = Some(failure.into());
+        self.retry_after(Duration::ZERO, now);
     }
 
     /// Retries immediately, or after a wait if there were too many immediate retries.
-    fn again_at_once(&mut self, now: Duration) {
+    fn retry_now(&mut self, now: Duration) {
         self.at_once += 1;
         if self.at_once > AT_ONCE_MAX {
-            self.again_after(Duration::ZERO, now);
+            self.retry_after(Duration::ZERO, now);
         }
     }
 
     /// Schedules a retry after a wait, or fails the call if the wait would reach the deadline.
-    fn again_after(&mut self, at_least: Duration, now: Duration) {
+    fn retry_after(&mut self, at_least: Duration, now: Duration) {
         self.at_once = 0;
         let until = now.saturating_add(self.backoff.next_wait().max(at_least));
         self.state = if until < self.deadline {
@@ -470,7 +479,10 @@ impl Call {
     /// Fails a call that has no time left for another attempt, and returns its error.
     fn give_up(&mut self) -> Error {
         let limit = self.limit;
-        let reason = self.obstacle.clone().unwrap_or(Reason::NoTime { limit });
+        let reason = self
+            .last_failure
+            .clone()
+            .unwrap_or(Reason::NoTime { limit });
         self.fail(reason.clone());
         Error::DefinitelyNot {
             reason,
@@ -485,9 +497,9 @@ impl Call {
     }
 }
 
-impl Stamp {
-    fn of(route: &Route) -> Stamp {
-        Stamp {
+impl RouteVersion {
+    fn of(route: &Route) -> RouteVersion {
+        RouteVersion {
             region: route.region,
             epoch: route.epoch,
             leader: route.leader,
@@ -496,7 +508,7 @@ impl Stamp {
 }
 
 /// Converts an attempt's failure into the reason reported to the caller.
-fn reason(failure: &Failure) -> Reason {
+fn failure_reason(failure: &Failure) -> Reason {
     match failure.clone() {
         Failure::NotLeader { .. } => Reason::NoLeader,
         Failure::EpochNotMatch { .. } | Failure::Misrouted { .. } => Reason::RegionNotFound {
@@ -517,7 +529,7 @@ fn reason(failure: &Failure) -> Reason {
 }
 
 /// Converts an attempt's failure into the reason a write is undetermined.
-fn doubt(failure: &Failure, timeout: Duration) -> Doubt {
+fn undetermined_reason(failure: &Failure, timeout: Duration) -> Doubt {
     match failure.clone() {
         Failure::Lost { cause } => Doubt::ConnectionLost { cause },
         Failure::TimedOut { .. } => Doubt::Deadline { after: timeout },

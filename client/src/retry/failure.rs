@@ -125,7 +125,7 @@ impl fmt::Display for Failure {
             Failure::NotLeader {
                 leader: Some(Peer { id, store, .. }),
             } => {
-                write!(f, "not leader, peer {id} on store {store} is")
+                write!(f, "not leader, the leader is peer {id} on store {store}")
             }
             Failure::EpochNotMatch { current } => {
                 write!(

@@ -32,7 +32,7 @@ pub(super) enum Decision {
     /// Wait, then look up the region at placement.
     Refresh {
         /// The routing information to invalidate first.
-        forget: Forget,
+        forget: Invalidation,
     },
     /// Wait, then retry at the same peer.
     RetryHere {
@@ -47,7 +47,7 @@ pub(super) enum Decision {
 
 /// The routing information to invalidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Forget {
+pub(super) enum Invalidation {
     /// Skip this peer, but keep the route.
     Peer,
     /// Skip this peer, and drop its store's address.
@@ -68,22 +68,22 @@ pub(super) fn decide(failure: &Failure, access: Access) -> Decision {
         Failure::NotLeader {
             leader: Some(leader),
         } => Decision::SwitchLeader(*leader),
-        Failure::NotLeader { leader: None } => refresh(Forget::Peer),
-        Failure::EpochNotMatch { current } if current.is_empty() => refresh(Forget::Route),
+        Failure::NotLeader { leader: None } => refresh(Invalidation::Peer),
+        Failure::EpochNotMatch { current } if current.is_empty() => refresh(Invalidation::Route),
         Failure::EpochNotMatch { current } => Decision::TakeRoutes(current.clone()),
         Failure::Misrouted { how, .. } => refresh(match how {
-            Misrouted::StoreMismatch => Forget::RouteAndAddress,
-            Misrouted::RegionNotInitialized => Forget::Peer,
+            Misrouted::StoreMismatch => Invalidation::RouteAndAddress,
+            Misrouted::RegionNotInitialized => Invalidation::Peer,
             Misrouted::RegionNotFound | Misrouted::KeyNotInRegion | Misrouted::PeerMismatch => {
-                Forget::Route
+                Invalidation::Route
             }
         }),
         Failure::Busy { wait, .. } => Decision::RetryHere { wait: *wait },
         Failure::DiskFull { .. } | Failure::Refused { .. } | Failure::Conflict(_) => Decision::Fail,
-        Failure::NotSent { .. } => refresh(Forget::PeerAndAddress),
+        Failure::NotSent { .. } => refresh(Invalidation::PeerAndAddress),
         Failure::NotNow { .. }
         | Failure::Undetermined { .. }
         | Failure::Lost { .. }
-        | Failure::TimedOut { .. } => refresh(Forget::Peer),
+        | Failure::TimedOut { .. } => refresh(Invalidation::Peer),
     }
 }

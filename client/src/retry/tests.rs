@@ -587,7 +587,7 @@ fn the_attempt_log_lists_each_attempt() {
         "the write may or may not have been applied: the connection was lost (connection reset)\n\
          2 attempts failed, 5000 ms allowed:\n  \
          at 0 ms, for 3 ms: region 1 (epoch 1/1), peer 11 on store 1 at store1:1: \
-         not leader, peer 12 on store 2 is\n  \
+         not leader, the leader is peer 12 on store 2\n  \
          at 3 ms, for 40 ms: region 1 (epoch 1/1), peer 12 on store 2 at store2:1: \
          connection lost: connection reset"
     );

@@ -36,7 +36,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status, Streaming};
 
-use super::connections::{LastReceived, last_cause};
+use super::connections::{LastReceived, root_cause};
 use super::rpc::RESPONSE_BYTES_MAX;
 use crate::retry::Failure;
 
@@ -47,13 +47,13 @@ pub(super) const REQUEST_BYTES_MAX: usize = 64 << 10;
 const QUEUE_CALLS_MAX: usize = 1_024;
 
 /// Maximum number of requests in one message.
-const TOGETHER_MAX: usize = 128;
+const BATCH_REQUESTS_MAX: usize = 128;
 
 /// Timeout for opening the stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Delay before reopening after a failed attempt.
-const OPEN_AGAIN_AFTER: Duration = Duration::from_secs(1);
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
 /// The batch stream of a connection.
 #[derive(Debug, Default)]
@@ -82,8 +82,8 @@ enum State {
 /// An open stream. It ends when this is dropped.
 #[derive(Debug)]
 pub(super) struct OpenStream {
-    queue: mpsc::Sender<Queued>,
-    waiting: Arc<Waiting>,
+    queue: mpsc::Sender<QueuedRequest>,
+    waiting: Arc<PendingReplies>,
     next_id: AtomicU64,
     /// The task that reads responses.
     _reader: JoinSet<()>,
@@ -91,9 +91,9 @@ pub(super) struct OpenStream {
 
 /// A request that was not taken yet.
 #[derive(Debug)]
-struct Queued {
+struct QueuedRequest {
     id: u64,
-    asked: Asked,
+    command: Asked,
     ticket: Arc<Ticket>,
     reply: Reply,
 }
@@ -108,14 +108,14 @@ struct Ticket(AtomicBool);
 
 /// Requests that were taken and await a response.
 #[derive(Debug)]
-struct Waiting {
+struct PendingReplies {
     /// Reply channels by request ID; `None` once the stream has ended.
     replies: Mutex<Option<BTreeMap<u64, Reply>>>,
 }
 
 /// The failure of a request on a stream.
 #[derive(Debug)]
-pub(super) enum Broken {
+pub(super) enum StreamError {
     /// The request was not taken, and never will be.
     NotTaken,
     /// The request was taken, and then the stream ended.
@@ -173,7 +173,7 @@ impl BatchStream {
                     State::Failed { again_at: None }
                 }
                 Ok(Err(_)) | Err(_) => State::Failed {
-                    again_at: Some(Instant::now() + OPEN_AGAIN_AFTER),
+                    again_at: Some(Instant::now() + REOPEN_DELAY),
                 },
             };
             // Replacing the state aborts this task, so this must be its last step.
@@ -194,7 +194,7 @@ impl OpenStream {
         last_received: LastReceived,
     ) -> Result<OpenStream, Status> {
         let (queue, requests) = mpsc::channel(QUEUE_CALLS_MAX);
-        let waiting = Arc::new(Waiting {
+        let waiting = Arc::new(PendingReplies {
             replies: Mutex::new(Some(BTreeMap::new())),
         });
         let mut stream = OpenStream {
@@ -205,11 +205,11 @@ impl OpenStream {
         };
         let mut client = TikvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let opened = async {
-            let answers = client.batch_commands(batches(requests, waiting.clone()));
+            let answers = client.batch_commands(outgoing_batches(requests, waiting.clone()));
             let mut reader = JoinSet::new();
             match answers.await {
                 Ok(answers) => {
-                    reader.spawn(read(
+                    reader.spawn(read_responses(
                         answers.into_inner(),
                         waiting.clone(),
                         owner,
@@ -238,25 +238,25 @@ impl OpenStream {
         &self,
         asked: Asked,
         give_up: impl Future<Output = Failure>,
-    ) -> Result<Answer, Broken> {
+    ) -> Result<Answer, StreamError> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
-        let called = Called {
+        let called = CallGuard {
             id,
             ticket: Arc::default(),
             waiting: &self.waiting,
         };
-        let queued = Queued {
+        let queued = QueuedRequest {
             id,
-            asked,
+            command: asked,
             ticket: called.ticket.clone(),
             reply,
         };
         let mut give_up = pin!(give_up);
         tokio::select! {
             biased;
-            sent = self.queue.send(queued) => sent.map_err(|_| Broken::NotTaken)?,
-            _ = &mut give_up => return Err(Broken::NotTaken),
+            sent = self.queue.send(queued) => sent.map_err(|_| StreamError::NotTaken)?,
+            _ = &mut give_up => return Err(StreamError::NotTaken),
         }
         let answered = tokio::select! {
             biased;
@@ -265,24 +265,24 @@ impl OpenStream {
         };
         match answered {
             Ok(Ok(Ok(answer))) => Ok(answer),
-            Ok(Ok(Err(cause))) => Err(Broken::Lost(cause)),
-            _ if called.ticket.have() => Err(Broken::NotTaken),
-            Ok(Err(_)) => Err(Broken::Lost("the stream ended".into())),
-            Err(failure) => Err(Broken::Silent(failure)),
+            Ok(Ok(Err(cause))) => Err(StreamError::Lost(cause)),
+            _ if called.ticket.claim() => Err(StreamError::NotTaken),
+            Ok(Err(_)) => Err(StreamError::Lost("the stream ended".into())),
+            Err(failure) => Err(StreamError::Silent(failure)),
         }
     }
 }
 
 /// A guard for a call in progress. Dropping it cancels the call.
-struct Called<'a> {
+struct CallGuard<'a> {
     id: u64,
     ticket: Arc<Ticket>,
-    waiting: &'a Waiting,
+    waiting: &'a PendingReplies,
 }
 
-impl Drop for Called<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
-        if !self.ticket.have() {
+        if !self.ticket.claim() {
             self.waiting.forget(self.id);
         }
     }
@@ -290,29 +290,29 @@ impl Drop for Called<'_> {
 
 impl Ticket {
     /// Claims the ticket. Returns false if it was already claimed.
-    fn have(&self) -> bool {
+    fn claim(&self) -> bool {
         !self.0.swap(true, Ordering::AcqRel)
     }
 }
 
-impl Waiting {
+impl PendingReplies {
     fn is_open(&self) -> bool {
         self.replies.lock().is_some()
     }
 
     /// Takes the requests that have not been cancelled. Takes none after the stream has ended.
-    fn take(&self, queued: Vec<Queued>) -> BatchCommandsRequest {
+    fn take(&self, queued: Vec<QueuedRequest>) -> BatchCommandsRequest {
         let mut message = BatchCommandsRequest::default();
         let mut replies = self.replies.lock();
         let Some(replies) = replies.as_mut() else {
             return message;
         };
         for one in queued {
-            if one.ticket.have() {
+            if one.ticket.claim() {
                 replies.insert(one.id, one.reply);
                 message.request_ids.push(one.id);
                 message.requests.push(Request {
-                    cmd: Some(one.asked),
+                    cmd: Some(one.command),
                 });
             }
         }
@@ -320,7 +320,7 @@ impl Waiting {
     }
 
     /// Delivers responses to their callers. Responses without a waiting caller are dropped.
-    fn answer(&self, message: BatchCommandsResponse) {
+    fn deliver(&self, message: BatchCommandsResponse) {
         let mut replies = self.replies.lock();
         let Some(replies) = replies.as_mut() else {
             return;
@@ -351,14 +351,14 @@ impl Waiting {
 }
 
 /// Returns the stream of outgoing messages. Each poll batches the requests queued so far.
-fn batches(
-    requests: mpsc::Receiver<Queued>,
-    waiting: Arc<Waiting>,
+fn outgoing_batches(
+    requests: mpsc::Receiver<QueuedRequest>,
+    waiting: Arc<PendingReplies>,
 ) -> impl Stream<Item = BatchCommandsRequest> + Send + 'static {
     unfold((requests, waiting), |(mut requests, waiting)| async move {
         loop {
             let mut queued = Vec::new();
-            if requests.recv_many(&mut queued, TOGETHER_MAX).await == 0 {
+            if requests.recv_many(&mut queued, BATCH_REQUESTS_MAX).await == 0 {
                 return None;
             }
             let message = waiting.take(queued);
@@ -370,26 +370,26 @@ fn batches(
 }
 
 /// Delivers responses until the stream ends.
-async fn read(
+async fn read_responses(
     mut answers: Streaming<BatchCommandsResponse>,
-    waiting: Arc<Waiting>,
+    waiting: Arc<PendingReplies>,
     owner: Weak<BatchStream>,
     last_received: LastReceived,
 ) {
     let cause = loop {
         match answers.message().await {
             Ok(Some(message)) => {
-                last_received.now();
+                last_received.touch();
                 if message.is_closing
                     && let Some(owner) = owner.upgrade()
                 {
                     owner.close();
                 }
-                waiting.answer(message);
+                waiting.deliver(message);
             }
             Ok(None) => break "the store ended the stream".to_owned(),
             Err(status) => match std::error::Error::source(&status) {
-                Some(source) => break last_cause(source),
+                Some(source) => break root_cause(source),
                 None => break format!("{:?}: {}", status.code(), status.message()),
             },
         }

@@ -39,20 +39,20 @@ pub(crate) struct Connections {
 
 #[derive(Debug, Default)]
 struct Pool {
-    by_address: BTreeMap<Arc<str>, Pooled>,
+    by_address: BTreeMap<Arc<str>, PoolEntry>,
     /// Numbers the connections, so that a late failure of an old connection does not drop its
     /// replacement.
     next_number: u64,
 }
 
 /// The result of an attempt to connect.
-type Connecting = Shared<BoxFuture<'static, Result<Channel, Arc<str>>>>;
+type ConnectFuture = Shared<BoxFuture<'static, Result<Channel, Arc<str>>>>;
 
 /// A connection that is established or being established.
 #[derive(Clone, Debug)]
-struct Pooled {
+struct PoolEntry {
     number: u64,
-    channel: Connecting,
+    channel: ConnectFuture,
     state: Arc<State>,
 }
 
@@ -100,7 +100,7 @@ impl Connections {
         let (address, pooled) = self
             .pool
             .lock()
-            .pooled(address, self.clock, &self.credentials);
+            .entry(address, self.clock, &self.credentials);
         match pooled.channel.clone().await {
             Ok(channel) => Ok(Connection {
                 channel,
@@ -117,7 +117,7 @@ impl Connections {
 
     /// Records a response on a connection.
     pub(crate) fn on_answer(&self, connection: &Connection) {
-        connection.state.last_received.now();
+        connection.state.last_received.touch();
     }
 
     /// Removes a failed connection from the pool.
@@ -133,7 +133,7 @@ impl Connections {
     }
 
     /// Handles a timeout: drops the connection if it has received nothing since `since`.
-    pub(crate) fn on_silence(&self, connection: &Connection, since: Duration) {
+    pub(crate) fn on_timeout(&self, connection: &Connection, since: Duration) {
         if connection.state.last_received.last() < since {
             self.on_failure(connection);
         }
@@ -146,7 +146,7 @@ impl Connection {
     }
 
     /// Returns the channel for requests to a store of `cluster`.
-    pub(super) fn to_store(&self, cluster: u64) -> &Channel {
+    pub(super) fn store_channel(&self, cluster: u64) -> &Channel {
         let recipient = Recipient::Store {
             cluster,
             store: None,
@@ -160,13 +160,13 @@ impl Connection {
     pub(super) fn stream(&self, cluster: u64) -> Option<Arc<OpenStream>> {
         self.state
             .batch_stream
-            .stream(self.to_store(cluster), &self.state.last_received)
+            .stream(self.store_channel(cluster), &self.state.last_received)
     }
 }
 
 impl LastReceived {
     /// Records that data was just received.
-    pub(super) fn now(&self) {
+    pub(super) fn touch(&self) {
         let now = self.clock.now().as_micros() as u64;
         self.at.fetch_max(now, Ordering::Relaxed);
     }
@@ -176,7 +176,7 @@ impl LastReceived {
     }
 }
 
-impl Pooled {
+impl PoolEntry {
     /// Returns whether the connection is open or being opened. A closed channel would reconnect by
     /// itself, but a write that waits for that is not provably unsent.
     fn is_usable(&self) -> bool {
@@ -200,12 +200,12 @@ impl Pooled {
 
 impl Pool {
     /// Returns the pool entry for an address, creating it if necessary.
-    fn pooled(
+    fn entry(
         &mut self,
         address: &str,
         clock: Clock,
         credentials: &Credentials,
-    ) -> (Arc<str>, Pooled) {
+    ) -> (Arc<str>, PoolEntry) {
         if let Some((address, pooled)) = self.by_address.get_key_value(address)
             && pooled.is_usable()
         {
@@ -216,7 +216,7 @@ impl Pool {
         }
         self.next_number += 1;
         let address: Arc<str> = Arc::from(address);
-        let pooled = Pooled {
+        let pooled = PoolEntry {
             number: self.next_number,
             channel: connect(&address, credentials),
             state: Arc::new(State {
@@ -247,7 +247,7 @@ impl Pool {
 }
 
 /// Opens a connection in a task, which continues when its first callers have timed out.
-fn connect(address: &str, credentials: &Credentials) -> Connecting {
+fn connect(address: &str, credentials: &Credentials) -> ConnectFuture {
     let mut task = JoinSet::new();
     task.spawn(credentials.open_channel(address));
     let joined = async move { task.join_next().await.expect("the set has a task")? };
@@ -280,7 +280,7 @@ fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
 }
 
 /// Returns the message of an error's root cause. The outer layers only say "transport error".
-pub(crate) fn last_cause(error: &dyn Error) -> String {
+pub(crate) fn root_cause(error: &dyn Error) -> String {
     let mut cause = error;
     while let Some(deeper) = cause.source() {
         cause = deeper;

@@ -37,7 +37,7 @@ use crate::simulation::Host;
 use crate::wire;
 
 /// Time to wait for placement before using the fallback. Longer than a placement failover.
-const PATIENCE: Duration = Duration::from_secs(2);
+const FALLBACK_DELAY: Duration = Duration::from_secs(2);
 
 /// The wait between the attempts of a request to placement.
 const PLACEMENT_RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -89,7 +89,8 @@ impl Driver {
     ) -> Driver {
         let clock = Clock::new();
         let connections = Arc::new(Connections::new(clock, credentials));
-        let placement = Link::over(clock, connections.clone(), placements, PATIENCE);
+        let placement =
+            Link::with_connections(clock, connections.clone(), placements, FALLBACK_DELAY);
         if let Some(cluster_id) = fallback.as_ref().and_then(|it| it.cluster_id()) {
             placement.set_sender(RequestHeader {
                 cluster_id,
@@ -165,7 +166,7 @@ impl Driver {
     }
 
     /// Makes the call `name` inside its span, and returns the route on which it was served.
-    pub(super) async fn traced(
+    pub(super) async fn call_traced(
         &self,
         name: &'static str,
         access: Access,
@@ -183,7 +184,7 @@ impl Driver {
         );
         let mut last = LastAttempt::default();
         let call = self.new_call(access, point, deadline);
-        let attempts = self.attempt(call, id, messages, &mut last);
+        let attempts = self.run_attempts(call, id, messages, &mut last);
         let called = attempts.instrument(span.clone()).await;
         let outcome = match &called {
             Ok(_) => "ok",
@@ -200,7 +201,7 @@ impl Driver {
     }
 
     /// Makes attempts until one succeeds or the call fails.
-    async fn attempt(
+    async fn run_attempts(
         &self,
         mut call: Call,
         id: u64,
@@ -209,8 +210,8 @@ impl Driver {
     ) -> Result<Arc<Route>, Error> {
         call.set_request_id(id);
         loop {
-            let mut target = self.until_sent(&mut call).await?;
-            let wait = messages.wait(&target);
+            let mut target = self.next_attempt(&mut call).await?;
+            let wait = messages.wait_max(&target);
             let waiting_since = (!wait.is_zero()).then(|| self.now());
             target.timeout += wait;
             let mut context = wire::context(&target, self.placement.cluster_id());
@@ -233,7 +234,7 @@ impl Driver {
                 Err(failure) => {
                     debug!(region = %last.region, store = %last.store, %failure, "an attempt failed");
                     if let Some(since) = waiting_since {
-                        call.extend(wait.min(self.now().saturating_sub(since)));
+                        call.extend_deadline(wait.min(self.now().saturating_sub(since)));
                     }
                     call.on_failure(&mut self.routes.lock(), &failure, self.now());
                 }
@@ -259,7 +260,7 @@ impl Driver {
         deadline: Duration,
     ) -> Result<Arc<Route>, Error> {
         let mut call = self.new_call(Access::Read, point, deadline);
-        Ok(self.until_sent(&mut call).await?.route)
+        Ok(self.next_attempt(&mut call).await?.route)
     }
 
     /// Returns whether the route of a point is cached.
@@ -276,35 +277,36 @@ impl Driver {
     /// Asks placement's members for the current leader's address.
     pub(crate) async fn placement_leader(&self, deadline: Duration) -> Result<Address, Error> {
         let found = self.placement.find_leader(deadline, None).await;
-        found.map_err(|error| Error::before(LookupFailure::from(error).into()))
+        found.map_err(|error| Error::unsent(LookupFailure::from(error).into()))
     }
 
     /// Returns the cluster's ID, and asks placement if it is not known yet.
     pub(crate) async fn cluster_id(&self, deadline: Duration) -> Result<u64, Error> {
         if self.placement.cluster_id() == 0 && self.host.is_none() {
-            self.ask_placement(GetRegionRequest::default(), deadline)
+            self.call_placement(GetRegionRequest::default(), deadline)
                 .await?;
         }
         Ok(self.placement.cluster_id())
     }
 
     /// Sends a request to placement, retrying through elections until the deadline.
-    pub(crate) async fn ask_placement<R: PlacementRequest>(
+    pub(crate) async fn call_placement<R: PlacementRequest>(
         &self,
         request: R,
         deadline: Duration,
     ) -> Result<R::Response, Error> {
         let attempt = || {
-            let attempt_deadline = deadline.min(self.now() + PATIENCE);
-            self.placement.call_by(request.clone(), attempt_deadline)
+            let attempt_deadline = deadline.min(self.now() + FALLBACK_DELAY);
+            self.placement
+                .call_with_deadline(request.clone(), attempt_deadline)
         };
         let answered = placement::repeat(PLACEMENT_RETRY_INTERVAL, attempt, |error| {
             error.is_temporary()
-                && self.lasting_failure().is_none()
+                && self.permanent_failure().is_none()
                 && self.now() + PLACEMENT_RETRY_INTERVAL < deadline
         });
         answered.await.map_err(|error| {
-            Error::before(match error {
+            Error::unsent(match error {
                 CallError::Unauthenticated { message }
                 | CallError::Refused {
                     kind: ErrorType::Unknown | ErrorType::InvalidValue,
@@ -341,8 +343,11 @@ impl Driver {
                     // A local replica learns of an election first, unless it is the one that is cut off.
                     Some(route) if is_elsewhere(&route) => Ok(route),
                     _ => {
-                        self.look_up(&point, PATIENCE.min(deadline.saturating_sub(self.now())))
-                            .await
+                        self.look_up(
+                            &point,
+                            FALLBACK_DELAY.min(deadline.saturating_sub(self.now())),
+                        )
+                        .await
                     }
                 };
                 if let Some(route) = found.ok().filter(is_elsewhere) {
@@ -361,7 +366,7 @@ impl Driver {
     }
 
     /// Evicts a region's route, so that the next call looks it up.
-    pub(crate) fn forget(&self, region: RegionId) {
+    pub(crate) fn evict_route(&self, region: RegionId) {
         self.routes.lock().forget_region(region);
     }
 
@@ -377,7 +382,7 @@ impl Driver {
     }
 
     /// Executes the steps of a call up to its next attempt.
-    async fn until_sent(&self, call: &mut Call) -> Result<Target, Error> {
+    async fn next_attempt(&self, call: &mut Call) -> Result<Target, Error> {
         loop {
             let step = call.next(&self.routes.lock(), self.now());
             match step {
@@ -387,18 +392,18 @@ impl Driver {
                 Step::Locate { point, timeout } => {
                     let located = self.look_up(&point, timeout).await;
                     if located.is_err()
-                        && let Some(reason) = self.lasting_failure()
+                        && let Some(reason) = self.permanent_failure()
                     {
-                        return Err(Error::before(reason));
+                        return Err(Error::unsent(reason));
                     }
                     call.on_located(&mut self.routes.lock(), located, self.now());
                 }
                 Step::FindStore { store, timeout } => {
                     let found = self.find_store(store, timeout).await;
                     if found.is_err()
-                        && let Some(reason) = self.lasting_failure()
+                        && let Some(reason) = self.permanent_failure()
                     {
-                        return Err(Error::before(reason));
+                        return Err(Error::unsent(reason));
                     }
                     call.on_store(&mut self.routes.lock(), store, found, self.now());
                 }
@@ -407,10 +412,10 @@ impl Driver {
     }
 
     /// Returns the reason if retrying at placement cannot succeed.
-    fn lasting_failure(&self) -> Option<Reason> {
+    fn permanent_failure(&self) -> Option<Reason> {
         let wrong = self
             .placement
-            .wrong_address()
+            .address_error()
             .map(|cause| Reason::PlacementUnreachable { cause });
         wrong.or_else(|| {
             self.placement
@@ -459,7 +464,7 @@ impl Driver {
 
     fn lookup_deadline(&self, timeout: Duration) -> Duration {
         let timeout = match self.fallback {
-            Some(_) => timeout.min(PATIENCE),
+            Some(_) => timeout.min(FALLBACK_DELAY),
             None => timeout,
         };
         self.now() + timeout

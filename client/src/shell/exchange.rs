@@ -11,9 +11,9 @@ use tokio::time::timeout_at;
 use tonic::{Code, Status};
 
 use super::Driver;
-use super::batch_stream::Broken;
-use super::connections::{Connection, Connections, has_cause, is_unsent, last_cause};
-use super::messages::{Messages, Via};
+use super::batch_stream::StreamError;
+use super::connections::{Connection, Connections, has_cause, is_unsent, root_cause};
+use super::messages::{Messages, Transport};
 use crate::retry::{Access, Call, Failure, Target};
 
 /// Sends the prepared request to its target. The request includes the deadline (K5).
@@ -27,7 +27,7 @@ pub(super) async fn exchange(
     let began = clock.now();
     let deadline = began + target.timeout;
     if let Some(own) = own.filter(|own| own.id() == target.peer.store) {
-        let sent = messages.send(Via::InProcess(own), target.timeout);
+        let sent = messages.send(Transport::InProcess(own), target.timeout);
         return match timeout_at(clock.instant(deadline), sent).await {
             Ok(Ok(verdict)) => verdict,
             Ok(Err(status)) => Err(classify(&status, target.timeout)),
@@ -61,10 +61,10 @@ pub(super) async fn exchange(
         && let Some(asked) = messages.take_command()
     {
         let called = stream.call(asked, give_up).await;
-        let answer = on_stream(connections, &connection, called, began)?;
+        let answer = on_stream_result(connections, &connection, called, began)?;
         return messages.on_command_answered(answer);
     }
-    let via = Via::Channel(connection.to_store(cluster).clone());
+    let via = Transport::Channel(connection.store_channel(cluster).clone());
     let sent = messages.send(via, deadline.saturating_sub(clock.now()));
     let outcome = tokio::select! {
         biased;
@@ -76,7 +76,7 @@ pub(super) async fn exchange(
             connections.on_answer(&connection);
             verdict
         }
-        Ok(Err(status)) => Err(failed(
+        Ok(Err(status)) => Err(on_unary_failure(
             connections,
             &connection,
             &status,
@@ -84,41 +84,41 @@ pub(super) async fn exchange(
             target.timeout,
         )),
         Err(failure) => {
-            connections.on_silence(&connection, began);
+            connections.on_timeout(&connection, began);
             Err(failure)
         }
     }
 }
 
 /// Converts the result of a request on a batch stream, and updates the connection's health.
-fn on_stream(
+fn on_stream_result(
     connections: &Connections,
     connection: &Connection,
-    called: Result<Answer, Broken>,
+    called: Result<Answer, StreamError>,
     began: Duration,
 ) -> Result<Answer, Failure> {
     match called {
         Ok(answer) => Ok(answer),
         // The request was not sent, so it may be retried at the same store.
-        Err(Broken::NotTaken) => Err(Failure::Busy {
+        Err(StreamError::NotTaken) => Err(Failure::Busy {
             reason: "the stream took no more requests".to_owned(),
             wait: Duration::ZERO,
         }),
-        Err(Broken::Lost(cause)) => {
+        Err(StreamError::Lost(cause)) => {
             connections.on_failure(connection);
             Err(Failure::Lost {
                 cause: cause.to_string(),
             })
         }
-        Err(Broken::Silent(failure)) => {
-            connections.on_silence(connection, began);
+        Err(StreamError::Silent(failure)) => {
+            connections.on_timeout(connection, began);
             Err(failure)
         }
     }
 }
 
 /// Classifies a failed unary call, and updates the connection's health.
-fn failed(
+fn on_unary_failure(
     connections: &Connections,
     connection: &Connection,
     status: &Status,
@@ -129,7 +129,7 @@ fn failed(
         // The status came from the server, so the connection works.
         connections.on_answer(connection);
     } else if status.code() == Code::DeadlineExceeded {
-        connections.on_silence(connection, began);
+        connections.on_timeout(connection, began);
     } else {
         connections.on_failure(connection);
     }
@@ -145,7 +145,7 @@ fn classify(status: &Status, timeout: Duration) -> Failure {
     }
     if is_unsent(status) {
         return Failure::NotSent {
-            cause: last_cause(status),
+            cause: root_cause(status),
         };
     }
     if has_cause::<tonic::TimeoutExpired>(status) {
@@ -171,7 +171,7 @@ fn classify(status: &Status, timeout: Duration) -> Failure {
         },
         _ => {
             let cause = match status.source() {
-                Some(source) => last_cause(source),
+                Some(source) => root_cause(source),
                 None => format!("{:?}: {}", status.code(), status.message()),
             };
             Failure::Lost { cause }

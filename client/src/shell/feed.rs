@@ -15,7 +15,7 @@ use tinykv_proto::tikvpb::batch_commands_request::request::Cmd as Asked;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tonic::{Code, Status};
 
-use super::messages::{Messages, Via, send_unary};
+use super::messages::{Messages, Transport, send_unary};
 use super::{Connections, Driver};
 use crate::error::{Error, Reason};
 use crate::retry::{Access, Failure, Target};
@@ -64,7 +64,7 @@ impl Driver {
                 request,
                 response: None,
             };
-            self.traced("read_feed", Access::Read, point, deadline, &mut messages)
+            self.call_traced("read_feed", Access::Read, point, deadline, &mut messages)
                 .await?;
             Ok(messages.response.expect("the call has succeeded"))
         })
@@ -80,7 +80,7 @@ impl Driver {
         if pools.len() == POOLS_MAX {
             let reads = POOLS_MAX * READS_PER_POOL;
             let reason = format!("this client has reached its limit of {reads} reads of feeds");
-            return Err(Error::before(Reason::Busy { reason }));
+            return Err(Error::unsent(Reason::Busy { reason }));
         }
         let credentials = self.connections.credentials.clone();
         let connections = Arc::new(Connections::new(self.clock, credentials));
@@ -91,7 +91,7 @@ impl Driver {
 }
 
 impl FeedMessages {
-    fn keep(&mut self, mut response: ReadFeedResponse) -> Result<(), Failure> {
+    fn store_response(&mut self, mut response: ReadFeedResponse) -> Result<(), Failure> {
         if self.request.family() == Family::Transactional {
             response.region_error = response.region_error.map(wire::decode_error);
         }
@@ -105,7 +105,7 @@ impl Messages for FeedMessages {
         Some(Arc::clone(&self.pool.0))
     }
 
-    fn wait(&self, target: &Target) -> Duration {
+    fn wait_max(&self, target: &Target) -> Duration {
         match &self.request.read {
             Some(Read::Follow(follow)) if follow.wait_ms > 0 && !target.is_retry => {
                 Duration::from_millis(follow.wait_ms) + WAIT_MARGIN
@@ -137,13 +137,13 @@ impl Messages for FeedMessages {
 
     fn send<'a>(
         &'a mut self,
-        via: Via<'a>,
+        via: Transport<'a>,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Result<(), Failure>, Status>> {
         let sent = send_unary(self.request.clone(), via, timeout);
         Box::pin(async move {
             let response = sent.await.map(tonic::Response::into_inner);
-            Ok(self.keep(response.or_else(ending_of)?))
+            Ok(self.store_response(response.or_else(terminal_response)?))
         })
     }
 
@@ -153,12 +153,12 @@ impl Messages for FeedMessages {
         target: &'a Target,
     ) -> BoxFuture<'a, Result<(), Failure>> {
         let sent = host.read_feed(target, self.request.clone());
-        Box::pin(async move { self.keep(sent.await?) })
+        Box::pin(async move { self.store_response(sent.await?) })
     }
 }
 
 /// Converts a status that ends a watch into the equivalent response.
-fn ending_of(status: Status) -> Result<ReadFeedResponse, Status> {
+fn terminal_response(status: Status) -> Result<ReadFeedResponse, Status> {
     let (reason, message) = match status.code() {
         Code::Unimplemented => (ending::Reason::NotUpgraded, "a store runs an older release"),
         Code::PermissionDenied | Code::Unauthenticated => {

@@ -23,20 +23,25 @@ pub(super) async fn locate(
     deadline: Duration,
 ) -> Result<Route, LookupFailure> {
     let key = match point {
-        Point::At(key) => bound(key_view, key),
+        Point::At(key) => encode_key(key_view, key),
         Point::Below(limit) if limit.is_empty() => Bytes::from(vec![0xFF; BEYOND_ALL_KEYS]),
-        Point::Below(limit) => bound(key_view, limit),
+        Point::Below(limit) => encode_key(key_view, limit),
     };
     let request = pdpb::GetRegionRequest {
         region_key: key,
         ..pdpb::GetRegionRequest::default()
     };
-    let found = placement.call_by(request.clone(), deadline).await?;
+    let found = placement
+        .call_with_deadline(request.clone(), deadline)
+        .await?;
     let found = to_route(key_view, found)?;
     match point {
         Point::Below(limit) if !limit.is_empty() && found.start >= limit => {
             let request = GetPrevRegionRequest(request);
-            to_route(key_view, placement.call_by(request, deadline).await?)
+            to_route(
+                key_view,
+                placement.call_with_deadline(request, deadline).await?,
+            )
         }
         _ => Ok(found),
     }
@@ -52,7 +57,7 @@ pub(super) async fn store_address(
         store_id: store.0,
         ..pdpb::GetStoreRequest::default()
     };
-    let answer = placement.call_by(request, deadline).await?;
+    let answer = placement.call_with_deadline(request, deadline).await?;
     let address = answer.store.map(|store| store.address).unwrap_or_default();
     match address.is_empty() {
         true => Err(LookupFailure::Unknown {
@@ -63,7 +68,7 @@ pub(super) async fn store_address(
 }
 
 /// Converts a key into the form that placement expects.
-fn bound(key_view: KeyView, key: &Bytes) -> Bytes {
+fn encode_key(key_view: KeyView, key: &Bytes) -> Bytes {
     match key_view {
         KeyView::Encoded => Bytes::from(memcomparable::encode(key)),
         KeyView::Raw | KeyView::Stored => key.clone(),

@@ -24,7 +24,7 @@ use crate::simulation::Host;
 use crate::wire::verdict;
 
 /// The transport of a unary call.
-pub(super) enum Via<'a> {
+pub(super) enum Transport<'a> {
     /// A connection to a store.
     Channel(Channel),
     /// The store of this process.
@@ -39,7 +39,7 @@ pub(super) trait Messages: Send {
     }
 
     /// Returns how long the store may deliberately hold an attempt. It extends the time limits.
-    fn wait(&self, _target: &Target) -> Duration {
+    fn wait_max(&self, _target: &Target) -> Duration {
         Duration::ZERO
     }
 
@@ -56,7 +56,7 @@ pub(super) trait Messages: Send {
     /// failure that the response reports.
     fn send<'a>(
         &'a mut self,
-        via: Via<'a>,
+        via: Transport<'a>,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Result<(), Failure>, Status>>;
 
@@ -91,7 +91,7 @@ impl<'a, R: Rpc> MessagesOf<'a, R> {
         self.response.expect("a successful attempt has a response")
     }
 
-    fn keep(&mut self, response: R::Response) -> Result<(), Failure> {
+    fn store_response(&mut self, response: R::Response) -> Result<(), Failure> {
         self.response = Some(verdict::<R>(response)?);
         Ok(())
     }
@@ -117,7 +117,7 @@ impl<R: Rpc> Messages for MessagesOf<'_, R> {
 
     fn on_command_answered(&mut self, answer: Answer) -> Result<(), Failure> {
         match R::from_command(answer) {
-            Some(response) => self.keep(response),
+            Some(response) => self.store_response(response),
             None => Err(Failure::Lost {
                 cause: "the answer is to another kind of request".to_owned(),
             }),
@@ -126,12 +126,12 @@ impl<R: Rpc> Messages for MessagesOf<'_, R> {
 
     fn send<'a>(
         &'a mut self,
-        via: Via<'a>,
+        via: Transport<'a>,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Result<(), Failure>, Status>> {
         let request = self.request.take().expect("it is prepared first");
         let sent = send_unary(request, via, timeout);
-        Box::pin(async move { Ok(self.keep(sent.await?.into_inner())) })
+        Box::pin(async move { Ok(self.store_response(sent.await?.into_inner())) })
     }
 
     fn simulate<'a>(
@@ -146,18 +146,20 @@ impl<R: Rpc> Messages for MessagesOf<'_, R> {
 /// Sends a request as a unary call.
 pub(super) fn send_unary<R: Rpc>(
     request: R,
-    via: Via<'_>,
+    via: Transport<'_>,
     timeout: Duration,
 ) -> BoxFuture<'_, Result<Response<R::Response>, Status>> {
     let mut request = Request::new(request);
     // A direct call needs no header, because its context has the timeout. There, 0 ms means none.
-    if !matches!(via, Via::InProcess(InProcess::Direct(_))) || timeout.as_millis() == 0 {
+    if !matches!(via, Transport::InProcess(InProcess::Direct(_))) || timeout.as_millis() == 0 {
         request.set_timeout(timeout);
     }
     match via {
-        Via::Channel(channel) => R::unary(channel, request).boxed(),
-        Via::InProcess(InProcess::Service(store)) => R::within(store.clone(), request).boxed(),
-        Via::InProcess(InProcess::Direct(store)) => R::direct(store, request),
+        Transport::Channel(channel) => R::unary(channel, request).boxed(),
+        Transport::InProcess(InProcess::Service(store)) => {
+            R::within(store.clone(), request).boxed()
+        }
+        Transport::InProcess(InProcess::Direct(store)) => R::direct(store, request),
     }
 }
 

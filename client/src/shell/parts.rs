@@ -15,7 +15,7 @@ use crate::routing::Point;
 pub(crate) const PARTS_AT_ONCE: usize = 8;
 
 /// Number of keys that one round of look-ups samples from each run of keys without a route.
-const SAMPLES: usize = 8;
+const SAMPLE_KEYS: usize = 8;
 
 /// Maximum number of a batch's look-ups in flight.
 const LOOKUPS_AT_ONCE: usize = 64;
@@ -64,7 +64,7 @@ impl Driver {
         while !runs.is_empty() {
             let lookups: Vec<_> = runs
                 .iter()
-                .flat_map(|run| run.chunks(run.len().div_ceil(SAMPLES)))
+                .flat_map(|run| run.chunks(run.len().div_ceil(SAMPLE_KEYS)))
                 .map(|run| self.skip_first_region(run, deadline))
                 .collect();
             runs = stream::iter(lookups)

@@ -27,7 +27,7 @@ pub(super) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 pub(crate) type MakeRequest<'a, R> = &'a mut (dyn FnMut(&Target) -> Result<R, Error> + Send);
 
 /// A call in progress. It resolves to the response and the route on which it was served.
-pub(crate) type Pending<'a, T> = BoxFuture<'a, Result<(T, Arc<Route>), Error>>;
+pub(crate) type CallFuture<'a, T> = BoxFuture<'a, Result<(T, Arc<Route>), Error>>;
 
 /// A request that can be sent.
 pub(crate) trait Rpc: Ask {
@@ -42,7 +42,7 @@ pub(crate) trait Rpc: Ask {
         point: Point,
         deadline: Duration,
         request: MakeRequest<'a, Self>,
-    ) -> Pending<'a, Self::Response>
+    ) -> CallFuture<'a, Self::Response>
     where
         Self: Sized;
 
@@ -96,11 +96,11 @@ macro_rules! rpc {
                 point: Point,
                 deadline: Duration,
                 request: MakeRequest<'a, Self>,
-            ) -> Pending<'a, Self::Response> {
+            ) -> CallFuture<'a, Self::Response> {
                 Box::pin(async move {
                     let mut messages = MessagesOf::new(request);
                     let name = stringify!($method);
-                    let route = driver.traced(name, access, point, deadline, &mut messages).await?;
+                    let route = driver.call_traced(name, access, point, deadline, &mut messages).await?;
                     Ok((messages.into_response(), route))
                 })
             }

@@ -27,12 +27,12 @@ pub(crate) struct Cluster {
     keyspace: Keyspace,
     /// The time limit of a call.
     limit: Duration,
-    background: Background,
+    background: Spawner,
 }
 
 /// Runs the tasks that continue after a call has returned.
 #[derive(Debug)]
-enum Background {
+enum Spawner {
     Tokio(Handle, Mutex<JoinSet<()>>),
     Simulated(Arc<dyn Host>),
 }
@@ -62,7 +62,7 @@ impl Cluster {
             timestamps: Timestamps::default(),
             keyspace,
             limit: options.deadline,
-            background: Background::Tokio(Handle::current(), Mutex::default()),
+            background: Spawner::Tokio(Handle::current(), Mutex::default()),
         }))
     }
 
@@ -73,7 +73,7 @@ impl Cluster {
             timestamps: Timestamps::default(),
             keyspace: Keyspace::default(),
             limit,
-            background: Background::Simulated(host),
+            background: Spawner::Simulated(host),
         })
     }
 
@@ -85,16 +85,20 @@ impl Cluster {
     /// Returns a timestamp later than all those allocated before this call.
     pub(crate) async fn now(&self, deadline: Duration) -> Result<Timestamp, Error> {
         let Some(host) = &self.driver.host else {
-            return self.timestamps.draw(&self.driver, deadline).await;
+            return self.timestamps.allocate(&self.driver, deadline).await;
         };
         host.timestamp(deadline).await.ok_or_else(|| {
             let cause = "no timestamp in time".to_owned();
-            Error::before(Reason::PlacementUnreachable { cause })
+            Error::unsent(Reason::PlacementUnreachable { cause })
         })
     }
 
     /// Ensures that all future commits have timestamps later than `at`.
-    pub(crate) async fn pass(&self, at: Timestamp, deadline: Duration) -> Result<(), Error> {
+    pub(crate) async fn advance_past(
+        &self,
+        at: Timestamp,
+        deadline: Duration,
+    ) -> Result<(), Error> {
         if self.timestamps.latest() < at {
             self.now(deadline).await?;
         }
@@ -114,18 +118,18 @@ impl Cluster {
     /// latest.
     pub(crate) fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         match &self.background {
-            Background::Tokio(runtime, tasks) => {
+            Spawner::Tokio(runtime, tasks) => {
                 let mut tasks = tasks.lock();
                 while tasks.try_join_next().is_some() {}
                 tasks.spawn_on(work, runtime);
             }
-            Background::Simulated(host) => host.spawn(Box::pin(work)),
+            Spawner::Simulated(host) => host.spawn(Box::pin(work)),
         }
     }
 
     /// Waits for all background tasks.
-    pub(crate) async fn settle(&self) {
-        if let Background::Tokio(_, tasks) = &self.background {
+    pub(crate) async fn wait_for_background(&self) {
+        if let Spawner::Tokio(_, tasks) = &self.background {
             let mut tasks = std::mem::take(&mut *tasks.lock());
             while tasks.join_next().await.is_some() {}
         }
@@ -142,7 +146,7 @@ impl Keyspace {
             name: name.clone(),
             ..LoadKeyspaceRequest::default()
         };
-        let id = match driver.ask_placement(request, deadline).await {
+        let id = match driver.call_placement(request, deadline).await {
             Ok(answer) => answer.keyspace.map(|keyspace| keyspace.id),
             Err(Error::DefinitelyNot {
                 reason: Reason::Unknown { .. },
@@ -158,7 +162,7 @@ impl Keyspace {
     }
 
     /// Adds the keyspace prefix to a key.
-    pub(crate) fn stored(&self, key: &Bytes) -> Bytes {
+    pub(crate) fn add_prefix(&self, key: &Bytes) -> Bytes {
         match self.prefix.is_empty() {
             true => key.clone(),
             false => Bytes::from([&self.prefix[..], key].concat()),
@@ -166,15 +170,15 @@ impl Keyspace {
     }
 
     /// Adds the keyspace prefix to a range's end. An empty end becomes the end of the keyspace.
-    pub(crate) fn stored_end(&self, end: &Bytes) -> Bytes {
+    pub(crate) fn add_prefix_to_end(&self, end: &Bytes) -> Bytes {
         match end.is_empty() {
             true => crate::range::prefix_end(&self.prefix),
-            false => self.stored(end),
+            false => self.add_prefix(end),
         }
     }
 
     /// Strips the keyspace prefix from a stored key.
-    pub(crate) fn own(&self, key: &Bytes) -> Bytes {
+    pub(crate) fn strip_prefix(&self, key: &Bytes) -> Bytes {
         match key.starts_with(&self.prefix) {
             true => key.slice(self.prefix.len()..),
             false => key.clone(),
@@ -182,7 +186,7 @@ impl Keyspace {
     }
 
     /// Strips the prefix from a bound within the keyspace. The keyspace's end becomes empty.
-    pub(crate) fn own_bound(&self, mut bound: Bytes) -> Bytes {
+    pub(crate) fn strip_bound_prefix(&self, mut bound: Bytes) -> Bytes {
         if !bound.starts_with(&self.prefix) {
             return Bytes::new();
         }
@@ -191,13 +195,13 @@ impl Keyspace {
     }
 
     /// Strips the keyspace prefix from the key in an error.
-    pub(crate) fn own_error(&self, mut error: TransactionError) -> TransactionError {
+    pub(crate) fn strip_error_prefix(&self, mut error: TransactionError) -> TransactionError {
         if let TransactionError::WriteConflict { key }
         | TransactionError::Locked { key, .. }
         | TransactionError::Deadlock { key }
         | TransactionError::AlreadyExists { key } = &mut error
         {
-            *key = self.own(key);
+            *key = self.strip_prefix(key);
         }
         error
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_mutants::{Mutant, planted};
 
-use super::fate::{Fate, Lock};
+use super::lock_status::{Fate, Lock};
 use super::{Timestamp, TransactionError};
 use crate::attempts::AttemptLog;
 use crate::error::{Doubt, Error, Reason};
@@ -25,13 +25,13 @@ use crate::error::{Doubt, Error, Reason};
 const KEYS_AT_ONCE_MAX: usize = 1_024;
 
 /// Returns whether a request with `keys` of a transaction's `all` keys can commit it in one phase.
-pub(crate) fn is_whole(keys: usize, all: usize) -> bool {
+pub(crate) fn fits_one_phase(keys: usize, all: usize) -> bool {
     keys == all && keys <= KEYS_AT_ONCE_MAX
 }
 
 /// Returns whether a transaction with these keys uses async commit. Its primary lock must list them
 /// all.
-pub(crate) fn is_small(keys: &[Bytes]) -> bool {
+pub(crate) fn fits_async_commit(keys: &[Bytes]) -> bool {
     keys.len() <= 256 && keys.iter().map(Bytes::len).sum::<usize>() <= 4 << 10
 }
 
@@ -225,7 +225,7 @@ impl From<Refusal> for TransactionError {
 }
 
 fn refused(message: String) -> TransactionError {
-    Error::before(Reason::Refused { message }).into()
+    Error::unsent(Reason::Refused { message }).into()
 }
 
 #[cfg(test)]

@@ -6,21 +6,21 @@ use bytes::Bytes;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::kvrpcpb::{self, prewrite_request::PessimisticAction};
 
-use super::commit::{Commit, Refusal, Step, is_small, is_whole};
-use super::fate::Requester;
-use super::held::Held;
+use super::commit::{Commit, Refusal, Step, fits_async_commit, fits_one_phase};
+use super::held::LockSet;
 use super::lock_resolver::LockResolver;
+use super::lock_status::Requester;
 use super::writes::Mutation;
 use super::{Timestamp, TransactionError, convert};
 use crate::routing::Point;
 
-/// The last `1 / SHARE_FOR_QUESTION` of a commit's time is reserved for the status check.
-const SHARE_FOR_QUESTION: u32 = 5;
+/// The last `1 / STATUS_CHECK_DIVISOR` of a commit's time is reserved for the status check.
+const STATUS_CHECK_DIVISOR: u32 = 5;
 
 /// A transaction that is being committed.
 #[derive(Debug)]
 pub(crate) struct Committer {
-    held: Held,
+    held: LockSet,
     /// The deadline of all steps except the status check.
     deadline: Duration,
     /// All keys of the transaction.
@@ -29,13 +29,13 @@ pub(crate) struct Committer {
     unlocked: Vec<Mutation>,
     /// The latest commit timestamp that a leader has chosen; `None` if the commit is not
     /// asynchronous.
-    chosen: Option<Timestamp>,
+    leader_commit_ts: Option<Timestamp>,
 }
 
 impl Committer {
     /// Commits the mutations, which must be sorted by key and include the primary key.
     pub(crate) async fn run(
-        held: Held,
+        held: LockSet,
         mutations: Vec<Mutation>,
     ) -> Result<Timestamp, TransactionError> {
         let holder = held.holder.clone();
@@ -44,19 +44,19 @@ impl Committer {
         let keys: Vec<Bytes> = mutations.iter().map(|it| it.key.clone()).collect();
         let mut committer = Committer {
             held,
-            deadline: end - left / SHARE_FOR_QUESTION,
-            chosen: is_small(&keys).then_some(Timestamp::ZERO),
+            deadline: end - left / STATUS_CHECK_DIVISOR,
+            leader_commit_ts: fits_async_commit(&keys).then_some(Timestamp::ZERO),
             keys,
             unlocked: mutations,
         };
         tokio::select! {
             biased;
-            ended = committer.take_steps(end) => ended,
-            () = holder.heartbeats() => unreachable!("they go on"),
+            ended = committer.run_steps(end) => ended,
+            () = holder.send_heartbeats() => unreachable!("they go on"),
         }
     }
 
-    async fn take_steps(&mut self, end: Duration) -> Result<Timestamp, TransactionError> {
+    async fn run_steps(&mut self, end: Duration) -> Result<Timestamp, TransactionError> {
         let holder = self.held.holder.clone();
         let cluster = &holder.cluster;
         let mut resolver =
@@ -66,7 +66,7 @@ impl Committer {
             // Boxed steps: a one-phase commit does not carry and copy their state.
             let taken = match commit.step() {
                 Step::Lock => self.lock(&mut commit).await,
-                Step::Settle(locks) => Box::pin(resolver.settle(cluster, locks))
+                Step::Settle(locks) => Box::pin(resolver.resolve(cluster, locks))
                     .await
                     .map(|()| commit.on_settled()),
                 Step::Draw => {
@@ -76,7 +76,7 @@ impl Committer {
                 Step::Commit(at) => Box::pin(self.commit_primary(at))
                     .await
                     .map(|it| commit.on_answer(it)),
-                Step::Ask => Box::pin(holder.ask(end))
+                Step::Ask => Box::pin(holder.check_status(end))
                     .await
                     .map(|fate| commit.on_fate(fate)),
                 Step::Committed(at) => {
@@ -92,7 +92,8 @@ impl Committer {
     /// Prewrites the unlocked keys, and keeps the rejected ones for a retry.
     async fn lock(&mut self, commit: &mut Commit) -> Result<(), TransactionError> {
         let unlocked = std::mem::take(&mut self.unlocked);
-        let may_commit = self.chosen.is_some() || is_whole(unlocked.len(), self.keys.len());
+        let may_commit =
+            self.leader_commit_ts.is_some() || fits_one_phase(unlocked.len(), self.keys.len());
         if may_commit && !planted(Mutant::LostPrewriteCalledRolledBack) {
             commit.on_tried_at_once();
         }
@@ -117,18 +118,18 @@ impl Committer {
                 self.held
                     .keys
                     .extend(mutations.iter().map(|it| it.key.clone()));
-                let chosen = self.chosen.filter(|_| answer.min_commit_ts != 0);
+                let chosen = self.leader_commit_ts.filter(|_| answer.min_commit_ts != 0);
                 let latest = |at: Timestamp| match planted(Mutant::AsyncCommitTooEarly) {
                     false => at.max(Timestamp(answer.min_commit_ts)),
                     true => Timestamp(answer.min_commit_ts),
                 };
-                self.chosen = chosen.map(latest);
+                self.leader_commit_ts = chosen.map(latest);
             } else {
-                refusals.extend(answer.errors.into_iter().map(convert::refusal));
+                refusals.extend(answer.errors.into_iter().map(convert::refusal_from_proto));
                 self.unlocked.extend_from_slice(mutations);
             }
         }
-        match self.chosen.filter(|_| refusals.is_empty()) {
+        match self.leader_commit_ts.filter(|_| refusals.is_empty()) {
             Some(at) => commit.on_committed(at),
             None => commit.on_locked(refusals),
         }
@@ -136,7 +137,7 @@ impl Committer {
     }
 
     fn prewrite(&self, mutations: &[Mutation]) -> kvrpcpb::PrewriteRequest {
-        let Held {
+        let LockSet {
             holder,
             reserved,
             for_update,
@@ -146,15 +147,15 @@ impl Committer {
             true => PessimisticAction::DoPessimisticCheck as i32,
             false => PessimisticAction::DoConstraintCheck as i32,
         };
-        let is_async = self.chosen.is_some();
+        let is_async = self.leader_commit_ts.is_some();
         let lists = is_async && mutations.iter().any(|it| it.key == holder.primary);
         let listed = self.keys.iter().take_while(|_| lists);
         kvrpcpb::PrewriteRequest {
             context: holder.context(),
-            mutations: mutations.iter().map(convert::mutation).collect(),
+            mutations: mutations.iter().map(convert::mutation_to_proto).collect(),
             primary_lock: holder.primary.clone(),
             start_version: holder.start.0,
-            lock_ttl: holder.life_ms(),
+            lock_ttl: holder.ttl_ms(),
             txn_size: self.keys.len() as u64,
             for_update_ts: for_update.0,
             pessimistic_actions: match reserved.is_empty() {
@@ -163,7 +164,7 @@ impl Committer {
             },
             // Lets readers push the commit past their read timestamp instead of waiting.
             min_commit_ts: holder.start.max(*for_update).next().0,
-            try_one_pc: is_whole(mutations.len(), self.keys.len()),
+            try_one_pc: fits_one_phase(mutations.len(), self.keys.len()),
             use_async_commit: is_async,
             secondaries: listed
                 .filter(|key| **key != holder.primary)
@@ -186,7 +187,7 @@ impl Committer {
             .call(point, self.deadline, request)
             .await?;
         if let Some(error) = answer.error {
-            return Ok(Err(convert::refusal(error)));
+            return Ok(Err(convert::refusal_from_proto(error)));
         }
         self.held.keys.retain(|key| *key != holder.primary);
         Ok(Ok(Timestamp(answer.commit_version)))

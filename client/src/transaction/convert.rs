@@ -4,11 +4,11 @@ use tinykv_proto::kvrpcpb::{self, write_conflict};
 
 use super::Timestamp;
 use super::commit::Refusal;
-use super::fate::{Fate, Lock};
+use super::lock_status::{Fate, Lock};
 use super::writes::{Mutation, Write};
 use crate::wire::{LOCK_LOST, TOO_OLD};
 
-pub(crate) fn lock(info: kvrpcpb::LockInfo) -> Lock {
+pub(crate) fn lock_from_proto(info: kvrpcpb::LockInfo) -> Lock {
     Lock {
         key: info.key,
         primary: info.primary_lock,
@@ -17,10 +17,10 @@ pub(crate) fn lock(info: kvrpcpb::LockInfo) -> Lock {
     }
 }
 
-pub(crate) fn refusal(error: kvrpcpb::KeyError) -> Refusal {
+pub(crate) fn refusal_from_proto(error: kvrpcpb::KeyError) -> Refusal {
     const ROLLED_BACK: i32 = write_conflict::Reason::SelfRolledBack as i32;
     if let Some(info) = error.locked {
-        return Refusal::Locked(lock(*info));
+        return Refusal::Locked(lock_from_proto(*info));
     }
     if let Some(conflict) = error.conflict {
         return match conflict.reason {
@@ -46,15 +46,15 @@ pub(crate) fn refusal(error: kvrpcpb::KeyError) -> Refusal {
     Refusal::Other(match (error.abort, error.retryable) {
         (abort, _) if !abort.is_empty() => abort,
         (_, retryable) if !retryable.is_empty() => retryable,
-        _ => "it does not say why".to_owned(),
+        _ => "no reason was given".to_owned(),
     })
 }
 
 /// Converts the response to a status check into the transaction's status or an error.
-pub(crate) fn fate(status: kvrpcpb::CheckTxnStatusResponse) -> Result<Fate, Refusal> {
+pub(crate) fn transaction_status(status: kvrpcpb::CheckTxnStatusResponse) -> Result<Fate, Refusal> {
     match status.error {
         Some(error) if error.txn_not_found.is_some() => return Ok(Fate::Missing),
-        Some(error) => return Err(refusal(error)),
+        Some(error) => return Err(refusal_from_proto(error)),
         None => {}
     }
     Ok(if status.commit_version != 0 {
@@ -69,7 +69,7 @@ pub(crate) fn fate(status: kvrpcpb::CheckTxnStatusResponse) -> Result<Fate, Refu
     })
 }
 
-pub(crate) fn mutation(mutation: &Mutation) -> kvrpcpb::Mutation {
+pub(crate) fn mutation_to_proto(mutation: &Mutation) -> kvrpcpb::Mutation {
     let (op, value) = match &mutation.write {
         Write::Put(value) => (kvrpcpb::Op::Put, Some(value)),
         Write::Insert(value) => (kvrpcpb::Op::Insert, Some(value)),

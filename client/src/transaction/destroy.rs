@@ -25,10 +25,10 @@ impl TransactionClient {
         let cluster = &*self.cluster;
         let keyspace = cluster.keyspace();
         let (lower, upper) = (
-            keyspace.stored(&start.into()),
-            keyspace.stored_end(&end.into()),
+            keyspace.add_prefix(&start.into()),
+            keyspace.add_prefix_to_end(&end.into()),
         );
-        let mut destruction = Destruction {
+        let mut destruction = RangeRemoval {
             walk: Walk::new(Direction::Forward, lower, upper),
             context: keyspace.context(),
             error: String::new(),
@@ -36,13 +36,13 @@ impl TransactionClient {
         while destruction.point().is_some() {
             let deadline = cluster.deadline();
             let removed = cluster.driver.visit_next(&mut destruction, deadline).await;
-            removed.map_err(admit_doubt)?;
+            removed.map_err(maybe_undetermined)?;
             if !destruction.error.is_empty() {
                 let error = kvrpcpb::KeyError {
                     abort: destruction.error,
                     ..kvrpcpb::KeyError::default()
                 };
-                return Err(convert::refusal(error).into());
+                return Err(convert::refusal_from_proto(error).into());
             }
         }
         Ok(())
@@ -50,7 +50,7 @@ impl TransactionClient {
 }
 
 /// Makes the error of a call undetermined if one of its attempts may have taken effect.
-fn admit_doubt(error: Error) -> Error {
+fn maybe_undetermined(error: Error) -> Error {
     match error {
         Error::DefinitelyNot { reason, story }
             if !story.is_conclusive && !story.attempts().is_empty() =>
@@ -65,14 +65,14 @@ fn admit_doubt(error: Error) -> Error {
 
 /// The progress of a range removal.
 #[derive(Debug)]
-struct Destruction {
+struct RangeRemoval {
     walk: Walk,
     context: kvrpcpb::Context,
     /// A store's error message; empty if there is none.
     error: String,
 }
 
-impl Visit for Destruction {
+impl Visit for RangeRemoval {
     type Request = kvrpcpb::DeleteRangeRequest;
 
     fn point(&self) -> Option<Point> {

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use tinykv_proto::kvrpcpb;
 
 use super::cluster::Cluster;
-use super::fate::{Fate, Lock};
+use super::lock_status::{Fate, Lock};
 use super::{Timestamp, TransactionError};
 use crate::routing::Point;
 
 /// Time for which locks stay valid after the client's last heartbeat.
-const LOCK_LIFE: Duration = Duration::from_secs(5);
+const LOCK_TTL: Duration = Duration::from_secs(5);
 
 /// Interval between the heartbeats of a transaction that holds locks.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ pub(crate) struct Holder {
 /// A transaction's locks. Dropping this resolves them in the background to match the primary key,
 /// and rolls back an open transaction.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct LockSet {
     pub(crate) holder: Holder,
     /// The keys that are, or may be, locked.
     pub(crate) keys: Vec<Bytes>,
@@ -43,9 +43,9 @@ pub(crate) struct Held {
     pub(crate) committed: Option<Timestamp>,
 }
 
-impl Held {
-    pub(crate) fn new(holder: Holder) -> Held {
-        Held {
+impl LockSet {
+    pub(crate) fn new(holder: Holder) -> LockSet {
+        LockSet {
             holder,
             keys: Vec::new(),
             reserved: BTreeSet::new(),
@@ -55,11 +55,11 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for LockSet {
     fn drop(&mut self) {
         if !self.keys.is_empty() {
             let keys = std::mem::take(&mut self.keys);
-            let end = self.holder.clone().end(self.committed, keys);
+            let end = self.holder.clone().resolve_locks(self.committed, keys);
             self.holder.cluster.spawn(end);
         }
     }
@@ -67,9 +67,9 @@ impl Drop for Held {
 
 impl Holder {
     /// Returns the TTL for a lock taken now, in milliseconds from the transaction's start.
-    pub(crate) fn life_ms(&self) -> u64 {
+    pub(crate) fn ttl_ms(&self) -> u64 {
         let age = self.cluster.driver.now().saturating_sub(self.began);
-        u64::try_from((age + LOCK_LIFE).as_millis()).unwrap_or(u64::MAX)
+        u64::try_from((age + LOCK_TTL).as_millis()).unwrap_or(u64::MAX)
     }
 
     pub(crate) fn context(&self) -> Option<kvrpcpb::Context> {
@@ -86,7 +86,7 @@ impl Holder {
     }
 
     /// Sends heartbeats to keep the locks alive. Never returns.
-    pub(crate) async fn heartbeats(self) {
+    pub(crate) async fn send_heartbeats(self) {
         let driver = &self.cluster.driver;
         loop {
             driver.sleep_until(driver.now() + HEARTBEAT_INTERVAL).await;
@@ -94,16 +94,16 @@ impl Holder {
                 context: self.context(),
                 primary_lock: self.primary.clone(),
                 start_version: self.start.0,
-                advise_lock_ttl: self.life_ms(),
+                advise_lock_ttl: self.ttl_ms(),
             };
-            let (point, deadline) = (Point::At(self.primary.clone()), driver.now() + LOCK_LIFE);
+            let (point, deadline) = (Point::At(self.primary.clone()), driver.now() + LOCK_TTL);
             // The commit detects a lost lock.
             let _ = Box::pin(driver.call(point, deadline, request)).await;
         }
     }
 
     /// Checks the transaction's status at its primary key, and rolls it back if it is open.
-    pub(crate) async fn ask(&self, deadline: Duration) -> Result<Fate, TransactionError> {
+    pub(crate) async fn check_status(&self, deadline: Duration) -> Result<Fate, TransactionError> {
         let own = Lock {
             key: self.primary.clone(),
             primary: self.primary.clone(),
@@ -112,13 +112,13 @@ impl Holder {
         };
         let (no_reader, always) = (Timestamp::ZERO, Timestamp::MAX);
         self.cluster
-            .fate(&own, no_reader, always, true, deadline)
+            .check_status(&own, no_reader, always, true, deadline)
             .await
     }
 
     /// Commits or rolls back the locks. If this fails, clients that encounter the locks resolve
     /// them.
-    async fn end(self, committed: Option<Timestamp>, mut keys: Vec<Bytes>) {
+    async fn resolve_locks(self, committed: Option<Timestamp>, mut keys: Vec<Bytes>) {
         let (driver, deadline) = (&self.cluster.driver, self.cluster.deadline());
         keys.sort();
         keys.dedup();
@@ -126,7 +126,7 @@ impl Holder {
             Some(at) => Ok(Fate::Committed(at)),
             None => {
                 keys.retain(|key| *key != self.primary);
-                self.ask(deadline).await
+                self.check_status(deadline).await
             }
         };
         match fate {

@@ -61,7 +61,7 @@ impl TransactionClient {
         let (cluster, request) = (&self.cluster, pdpb::GetGcSafePointRequest::default());
         let answer = cluster
             .driver
-            .ask_placement(request, cluster.deadline())
+            .call_placement(request, cluster.deadline())
             .await?;
         let hold = |hold: pdpb::HistoryHold| Hold {
             name: hold.name,
@@ -79,7 +79,7 @@ impl TransactionClient {
     async fn update_hold(&self, name: &str, at: Timestamp, ttl: i64) -> Result<Timestamp, Error> {
         if name == "gc_worker" || !(1..=256).contains(&name.len()) {
             return Err(Error::bad_request(
-                "the name of a hold has 1 to 256 bytes and is not `gc_worker`",
+                "the name of a hold must have 1 to 256 bytes and must not be `gc_worker`",
             ));
         }
         let request = pdpb::UpdateServiceGcSafePointRequest {
@@ -91,7 +91,7 @@ impl TransactionClient {
         let answer = self
             .cluster
             .driver
-            .ask_placement(request, self.cluster.deadline());
+            .call_placement(request, self.cluster.deadline());
         Ok(Timestamp(answer.await?.min_safe_point))
     }
 }

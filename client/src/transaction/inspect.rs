@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tinykv_proto::kvrpcpb;
 
 use super::cluster::Cluster;
-use super::fate::{Decision, Fate, Lock, Requester};
+use super::lock_status::{Decision, Fate, Lock, Requester};
 use super::{Timestamp, TransactionClient, TransactionError, convert};
 use crate::range::Visit;
 use crate::routing::{Point, Route};
@@ -68,7 +68,8 @@ impl TransactionClient {
                     None => {
                         // No TTL has expired at timestamp zero, so the check rolls nothing back.
                         let (nobody, never) = (Timestamp::ZERO, Timestamp::ZERO);
-                        let fate = cluster.fate(&lock, nobody, never, false, cluster.deadline());
+                        let fate =
+                            cluster.check_status(&lock, nobody, never, false, cluster.deadline());
                         let state = TransactionState::from(fate.await?);
                         states.insert(lock.start, state);
                         state
@@ -77,8 +78,8 @@ impl TransactionClient {
                 held.push(HeldLock {
                     age: lock.age(now),
                     life: Duration::from_millis(lock.ttl_ms),
-                    key: cluster.keyspace().own(&lock.key),
-                    primary: cluster.keyspace().own(&lock.primary),
+                    key: cluster.keyspace().strip_prefix(&lock.key),
+                    primary: cluster.keyspace().strip_prefix(&lock.primary),
                     start: lock.start,
                     state,
                 });
@@ -104,13 +105,13 @@ impl TransactionClient {
             for (start, locks) in by_transaction {
                 let (lock, deadline) = (&locks[0], cluster.deadline());
                 let ends_missing = lock.is_expired(now);
-                let fate = cluster.fate(lock, Timestamp::ZERO, now, ends_missing, deadline);
+                let fate = cluster.check_status(lock, Timestamp::ZERO, now, ends_missing, deadline);
                 let decision =
                     Requester::Writer(now).decide(lock, fate.await?, now, Duration::ZERO);
-                if let Decision::Finish(commit) = decision {
+                if let Decision::Resolve(commit) = decision {
                     resolved += locks.len() as u64;
                     let keys = locks.into_iter().map(|lock| lock.key).collect();
-                    cluster.finish(start, commit, keys, deadline).await?;
+                    cluster.resolve_keys(start, commit, keys, deadline).await?;
                 }
             }
         }
@@ -121,7 +122,7 @@ impl TransactionClient {
     /// program may exit without calling this; other clients then resolve the locks when they
     /// encounter them.
     pub async fn settle(&self) {
-        self.cluster.settle().await;
+        self.cluster.wait_for_background().await;
     }
 }
 
@@ -150,8 +151,8 @@ impl Pages {
     fn new(cluster: &Cluster, version: Timestamp) -> Pages {
         let keyspace = cluster.keyspace();
         let (lower, upper) = (
-            keyspace.stored(&Bytes::new()),
-            keyspace.stored_end(&Bytes::new()),
+            keyspace.add_prefix(&Bytes::new()),
+            keyspace.add_prefix_to_end(&Bytes::new()),
         );
         Pages {
             walk: Walk::new(Direction::Forward, lower, upper),
@@ -165,8 +166,12 @@ impl Pages {
         cluster.driver.visit_next(self, cluster.deadline()).await?;
         let answer = std::mem::take(&mut self.answer);
         match answer.error {
-            Some(error) => Err(convert::refusal(error).into()),
-            None => Ok(answer.locks.into_iter().map(convert::lock).collect()),
+            Some(error) => Err(convert::refusal_from_proto(error).into()),
+            None => Ok(answer
+                .locks
+                .into_iter()
+                .map(convert::lock_from_proto)
+                .collect()),
         }
     }
 }

@@ -10,7 +10,7 @@ use tinykv_proto::kvrpcpb;
 use super::cluster::Cluster;
 use super::commit::Refusal;
 use super::convert;
-use super::fate::{Decision, Fate, Lock, Requester};
+use super::lock_status::{Decision, Fate, Lock, Requester};
 use super::{Timestamp, TransactionError};
 use crate::retry::Backoff;
 use crate::routing::Point;
@@ -22,7 +22,7 @@ pub(crate) struct LockResolver {
     /// The call's deadline.
     pub(crate) deadline: Duration,
     /// Transactions whose locks can be ignored.
-    passed: Vec<u64>,
+    ignored: Vec<u64>,
     /// Transactions whose locked values are read as committed.
     committed: Vec<u64>,
     backoff: Backoff,
@@ -35,7 +35,7 @@ impl LockResolver {
         LockResolver {
             requester,
             deadline,
-            passed: Vec::new(),
+            ignored: Vec::new(),
             committed: Vec::new(),
             backoff: cluster.driver.backoff(),
             since: None,
@@ -45,7 +45,7 @@ impl LockResolver {
     /// Returns a read request's context, including the known outcomes of encountered locks.
     pub(crate) fn context(&self, cluster: &Cluster) -> kvrpcpb::Context {
         kvrpcpb::Context {
-            resolved_locks: self.passed.clone(),
+            resolved_locks: self.ignored.clone(),
             committed_locks: self.committed.clone(),
             ..cluster.keyspace().context()
         }
@@ -56,7 +56,7 @@ impl LockResolver {
     /// # Errors
     /// Returns [`TransactionError::Locked`] if a lock still blocks the request when waiting must
     /// end, or the error of a failed call.
-    pub(crate) async fn settle(
+    pub(crate) async fn resolve(
         &mut self,
         cluster: &Cluster,
         locks: Vec<Lock>,
@@ -70,9 +70,9 @@ impl LockResolver {
         }
         for (start, locks) in by_transaction {
             let lock = &locks[0];
-            let pushes_beyond = self.requester.pushes_beyond();
+            let pushes_beyond = self.requester.push_timestamp();
             let fate = cluster
-                .fate(
+                .check_status(
                     lock,
                     pushes_beyond,
                     now,
@@ -82,15 +82,17 @@ impl LockResolver {
                 .await?;
             let waited = cluster.driver.now().saturating_sub(since);
             match self.requester.decide(lock, fate, now, waited) {
-                Decision::PassOver => self.passed.push(start.0),
+                Decision::Ignore => self.ignored.push(start.0),
                 Decision::ReadThrough => self.committed.push(start.0),
-                Decision::Finish(commit) => {
+                Decision::Resolve(commit) => {
                     let keys = locks.into_iter().map(|lock| lock.key).collect();
                     let commit = commit.filter(|_| !planted(Mutant::CommittedLockRolledBack));
-                    cluster.finish(start, commit, keys, self.deadline).await?;
+                    cluster
+                        .resolve_keys(start, commit, keys, self.deadline)
+                        .await?;
                 }
                 Decision::Wait => in_the_way = Some(lock.clone()),
-                Decision::GiveUp => return Err(locked(lock, now)),
+                Decision::GiveUp => return Err(locked_error(lock, now)),
             }
         }
         let Some(lock) = in_the_way else {
@@ -98,14 +100,14 @@ impl LockResolver {
         };
         let until = cluster.driver.now() + self.backoff.next_wait();
         if until >= self.deadline {
-            return Err(locked(&lock, now));
+            return Err(locked_error(&lock, now));
         }
         cluster.driver.sleep_until(until).await;
         Ok(())
     }
 }
 
-fn locked(lock: &Lock, now: Timestamp) -> TransactionError {
+fn locked_error(lock: &Lock, now: Timestamp) -> TransactionError {
     TransactionError::Locked {
         key: lock.key.clone(),
         age: lock.age(now),
@@ -115,7 +117,7 @@ fn locked(lock: &Lock, now: Timestamp) -> TransactionError {
 impl Cluster {
     /// Checks a transaction's status at its primary key. Rolls it back if its TTL has expired by
     /// `now`.
-    pub(crate) async fn fate(
+    pub(crate) async fn check_status(
         &self,
         lock: &Lock,
         pushes_beyond: Timestamp,
@@ -134,11 +136,11 @@ impl Cluster {
         };
         let primary = Point::At(lock.primary.clone());
         let (status, _) = self.driver.call(primary, deadline, request).await?;
-        Ok(convert::fate(status)?)
+        Ok(convert::transaction_status(status)?)
     }
 
     /// Commits or rolls back some keys of a transaction, as its primary key has decided.
-    pub(crate) async fn finish(
+    pub(crate) async fn resolve_keys(
         &self,
         start: Timestamp,
         commit: Option<Timestamp>,
@@ -155,7 +157,7 @@ impl Cluster {
         };
         let answers = self.driver.call_all(&keys, deadline, request).await?;
         let refused = answers.into_iter().find_map(|(_, answer)| answer.error);
-        match refused.map(convert::refusal) {
+        match refused.map(convert::refusal_from_proto) {
             Some(refusal) => Err(refusal.into()),
             None => Ok(()),
         }
@@ -166,10 +168,10 @@ impl Cluster {
 ///
 /// # Errors
 /// Returns the first key error that is not a lock.
-pub(crate) fn only_locks(
+pub(crate) fn extract_locks(
     errors: impl IntoIterator<Item = kvrpcpb::KeyError>,
 ) -> Result<Vec<Lock>, TransactionError> {
-    let lock = |error| match convert::refusal(error) {
+    let lock = |error| match convert::refusal_from_proto(error) {
         Refusal::Locked(lock) => Ok(lock),
         refusal => Err(refusal.into()),
     };

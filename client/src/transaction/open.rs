@@ -7,11 +7,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::committer::Committer;
-use super::held::{Held, Holder};
-use super::pessimistic::Reservations;
+use super::held::{Holder, LockSet};
+use super::pessimistic::PessimisticLocks;
 use super::scan::TransactionScan;
 use super::snapshot::Snapshot;
-use super::writes::{Mutation, Writes, primary};
+use super::writes::{Mutation, Writes, choose_primary};
 use super::{Timestamp, TransactionError};
 use crate::error::Error;
 use crate::range::Scan;
@@ -24,11 +24,11 @@ use crate::range::Scan;
 /// rolled back unless it was already decided.
 #[derive(Debug)]
 pub struct Transaction {
-    open: Arc<Open>,
+    open: Arc<Inner>,
 }
 
 #[derive(Debug)]
-struct Open {
+struct Inner {
     snapshot: Snapshot,
     /// The start time, on the driver's clock.
     began: Duration,
@@ -36,7 +36,7 @@ struct Open {
     writes: Mutex<Option<Writes>>,
     mode: Mode,
     /// `None` before the first pessimistic lock. The mutex is held while a lock is being requested.
-    reservations: tokio::sync::Mutex<Option<Box<Reservations>>>,
+    reservations: tokio::sync::Mutex<Option<Box<PessimisticLocks>>>,
 }
 
 /// The point at which a key that is read for update is locked.
@@ -51,7 +51,7 @@ pub(crate) enum Mode {
 impl Transaction {
     pub(crate) fn new(snapshot: Snapshot, began: Duration, mode: Mode) -> Transaction {
         Transaction {
-            open: Arc::new(Open {
+            open: Arc::new(Inner {
                 snapshot,
                 began,
                 writes: Mutex::new(Some(Writes::default())),
@@ -75,7 +75,7 @@ impl Transaction {
     /// Returns the value of a key, or `None` if the key does not exist.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, TransactionError> {
         let key = key.into();
-        match self.written(&key) {
+        match self.buffered_value(&key) {
             Some(own) => Ok(own),
             None => self.open.snapshot.get(key).await,
         }
@@ -93,19 +93,19 @@ impl Transaction {
     ) -> Result<Option<Bytes>, TransactionError> {
         let key = key.into();
         tinykv_keys::check_key(&key).map_err(Error::from)?;
-        if let Some(own) = self.written(&key) {
+        if let Some(own) = self.buffered_value(&key) {
             return Ok(own);
         }
         let value = match self.open.mode {
             Mode::Optimistic => self.open.snapshot.get(key.clone()).await?,
             Mode::Pessimistic => {
                 let keyspace = self.open.snapshot.cluster().keyspace();
-                let stored = keyspace.stored(&key);
+                let stored = keyspace.add_prefix(&key);
                 let mut locks = self.open.reservations.lock().await;
-                let locks =
-                    locks.get_or_insert_with(|| Box::new(Reservations::new(self.holder(&stored))));
-                let reserved = Box::pin(locks.reserve(stored)).await;
-                reserved.map_err(|error| keyspace.own_error(error))?
+                let locks = locks
+                    .get_or_insert_with(|| Box::new(PessimisticLocks::new(self.holder(&stored))));
+                let reserved = Box::pin(locks.acquire(stored)).await;
+                reserved.map_err(|error| keyspace.strip_error_prefix(error))?
             }
         };
         self.write(|writes| writes.lock(key, value.clone()));
@@ -129,7 +129,7 @@ impl Transaction {
     ) -> Result<Vec<(Bytes, Bytes)>, TransactionError> {
         let (mut own, mut others) = (Vec::new(), Vec::new());
         for key in keys {
-            match self.written(&key) {
+            match self.buffered_value(&key) {
                 Some(value) => own.extend(value.map(|value| (key, value))),
                 None => others.push(key),
             }
@@ -188,16 +188,16 @@ impl Transaction {
         };
         let reservations = self.open.reservations.lock().await.take();
         let keyspace = self.open.snapshot.cluster().keyspace();
-        let own = |error| keyspace.own_error(error);
+        let own = |error| keyspace.strip_error_prefix(error);
         let stored = |mutation: Mutation| Mutation {
-            key: keyspace.stored(&mutation.key),
+            key: keyspace.add_prefix(&mutation.key),
             ..mutation
         };
         let mutations: Vec<Mutation> = writes.finish()?.into_iter().map(stored).collect();
-        let held = match (reservations, primary(&mutations)) {
+        let held = match (reservations, choose_primary(&mutations)) {
             (_, None) => return Ok(Some(self.timestamp())),
             (Some(reservations), _) => reservations.finish().map_err(own)?,
-            (None, Some(primary)) => Held::new(self.holder(primary)),
+            (None, Some(primary)) => LockSet::new(self.holder(primary)),
         };
         // Boxed, so that the callers' futures do not each copy its state.
         Box::pin(Committer::run(held, mutations))
@@ -216,7 +216,7 @@ impl Transaction {
     }
 
     /// Returns the transaction's buffered value for a key, or `None` if it has not written the key.
-    fn written(&self, key: &[u8]) -> Option<Option<Bytes>> {
+    fn buffered_value(&self, key: &[u8]) -> Option<Option<Bytes>> {
         self.open.writes.lock().as_ref()?.get(key)
     }
 

@@ -5,23 +5,23 @@ use tinykv_proto::kvrpcpb;
 use tokio::sync::oneshot;
 
 use super::commit::Refusal;
-use super::fate::Requester;
-use super::held::{Held, Holder};
+use super::held::{Holder, LockSet};
 use super::lock_resolver::LockResolver;
+use super::lock_status::Requester;
 use super::{Timestamp, TransactionError, convert};
 use crate::routing::Point;
 
 /// The locks that a transaction has taken before its commit.
 #[derive(Debug)]
-pub(crate) struct Reservations {
-    held: Held,
+pub(crate) struct PessimisticLocks {
+    held: LockSet,
     /// Heartbeats stop at the client's deadline, so that a transaction that never ends loses its
     /// locks.
     _heartbeats: oneshot::Sender<()>,
 }
 
-impl Reservations {
-    pub(crate) fn new(holder: Holder) -> Reservations {
+impl PessimisticLocks {
+    pub(crate) fn new(holder: Holder) -> PessimisticLocks {
         let ((heartbeats, dropped), beating) = (oneshot::channel(), holder.clone());
         let until = holder.cluster.deadline();
         holder.cluster.spawn(async move {
@@ -29,18 +29,18 @@ impl Reservations {
                 biased;
                 _ = dropped => {}
                 () = beating.cluster.driver.sleep_until(until) => {}
-                () = beating.clone().heartbeats() => {}
+                () = beating.clone().send_heartbeats() => {}
             }
         });
-        Reservations {
-            held: Held::new(holder),
+        PessimisticLocks {
+            held: LockSet::new(holder),
             _heartbeats: heartbeats,
         }
     }
 
     /// Locks a key, and returns its newest value.
-    pub(crate) async fn reserve(&mut self, key: Bytes) -> Result<Option<Bytes>, TransactionError> {
-        let Held {
+    pub(crate) async fn acquire(&mut self, key: Bytes) -> Result<Option<Bytes>, TransactionError> {
+        let LockSet {
             holder,
             keys,
             reserved,
@@ -65,7 +65,7 @@ impl Reservations {
                 }],
                 primary_lock: holder.primary.clone(),
                 start_version: holder.start.0,
-                lock_ttl: holder.life_ms(),
+                lock_ttl: holder.ttl_ms(),
                 for_update_ts: as_of.0,
                 return_values: true,
                 ..kvrpcpb::PessimisticLockRequest::default()
@@ -74,14 +74,14 @@ impl Reservations {
                 .driver
                 .call(Point::At(key.clone()), deadline, request)
                 .await?;
-            match answer.errors.pop().map(convert::refusal) {
+            match answer.errors.pop().map(convert::refusal_from_proto) {
                 None => {
                     *for_update = as_of;
                     reserved.insert(key);
                     return Ok(answer.values.pop().filter(|_| answer.not_founds != [true]));
                 }
                 Some(Refusal::Conflict(_)) => as_of = cluster.now(deadline).await?,
-                Some(Refusal::Locked(lock)) => resolver.settle(cluster, vec![lock]).await?,
+                Some(Refusal::Locked(lock)) => resolver.resolve(cluster, vec![lock]).await?,
                 Some(refusal) => return Err(refusal.into()),
             }
         }
@@ -91,7 +91,7 @@ impl Reservations {
     ///
     /// # Errors
     /// Fails if a requested lock was not granted. The other locks are then released.
-    pub(crate) fn finish(self) -> Result<Held, TransactionError> {
+    pub(crate) fn finish(self) -> Result<LockSet, TransactionError> {
         match self
             .held
             .keys

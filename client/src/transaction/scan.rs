@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tinykv_proto::kvrpcpb;
 
 use super::snapshot::Snapshot;
-use super::writes::{Merged, Next, Writes};
+use super::writes::{MergedScan, Next, Writes};
 use super::{Timestamp, TransactionError};
 use crate::range::{PAGE_BYTES, PAGE_PAIRS, Scan, Visit, check_bound};
 use crate::routing::{Point, Route};
@@ -18,7 +18,7 @@ const FIRST_PAGE_PAIRS: u32 = 128;
 #[derive(Debug)]
 pub struct TransactionScan {
     snapshot: Snapshot,
-    merged: Merged,
+    merged: MergedScan,
     pages: Pages,
     /// The error for an invalid bound, returned by the first `next`.
     refused: Option<TransactionError>,
@@ -29,11 +29,11 @@ impl TransactionScan {
         let checked = check_bound(&scan.lower).and_then(|()| check_bound(&scan.upper));
         let keyspace = snapshot.cluster().keyspace();
         let (lower, upper) = (
-            keyspace.stored(&scan.lower),
-            keyspace.stored_end(&scan.upper),
+            keyspace.add_prefix(&scan.lower),
+            keyspace.add_prefix_to_end(&scan.upper),
         );
         TransactionScan {
-            merged: Merged::new(writes, &scan),
+            merged: MergedScan::new(writes, &scan),
             pages: Pages {
                 walk: Walk::new(scan.direction, lower, upper),
                 direction: scan.direction,
@@ -77,7 +77,7 @@ impl TransactionScan {
     async fn read(&mut self) -> Result<(), TransactionError> {
         let cluster = self.snapshot.cluster().clone();
         let mut resolver = self.snapshot.resolver();
-        self.pages.wanted = u32::try_from(self.merged.wanted()).unwrap_or(u32::MAX);
+        self.pages.wanted = u32::try_from(self.merged.pairs_needed()).unwrap_or(u32::MAX);
         loop {
             self.pages.context = resolver.context(&cluster);
             let deadline = resolver.deadline;
@@ -86,7 +86,7 @@ impl TransactionScan {
             if let Some(error) = answer.error {
                 // Most likely the page was too long.
                 if self.pages.pairs_max == 1 {
-                    self.snapshot.settle(&mut resolver, [error]).await?;
+                    self.snapshot.resolve_locks(&mut resolver, [error]).await?;
                 }
                 self.pages.pairs_max = (self.pages.pairs_max / 8).max(1);
                 continue;
@@ -94,12 +94,12 @@ impl TransactionScan {
             let mut errors = answer.pairs.iter().filter_map(|pair| pair.error.clone());
             if let Some(first) = errors.next() {
                 let errors = std::iter::once(first).chain(errors);
-                self.snapshot.settle(&mut resolver, errors).await?;
+                self.snapshot.resolve_locks(&mut resolver, errors).await?;
                 continue;
             }
             let keyspace = cluster.keyspace();
             let pairs = answer.pairs.into_iter();
-            let pairs = pairs.map(|pair| (keyspace.own(&pair.key), pair.value));
+            let pairs = pairs.map(|pair| (keyspace.strip_prefix(&pair.key), pair.value));
             self.merged.on_read(pairs, self.pages.point().is_none());
             return Ok(());
         }

@@ -7,8 +7,8 @@ use tinykv_keys::check_key;
 use tinykv_proto::kvrpcpb;
 
 use super::cluster::Cluster;
-use super::fate::Requester;
-use super::lock_resolver::{LockResolver, only_locks};
+use super::lock_resolver::{LockResolver, extract_locks};
+use super::lock_status::Requester;
 use super::scan::TransactionScan;
 use super::{Timestamp, TransactionError};
 use crate::batch::sort_and_deduplicate;
@@ -43,7 +43,7 @@ impl Snapshot {
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, TransactionError> {
         let key = key.into();
         check_key(&key).map_err(crate::Error::from)?;
-        let key = self.cluster.keyspace().stored(&key);
+        let key = self.cluster.keyspace().add_prefix(&key);
         let mut resolver = self.resolver();
         loop {
             let context = resolver.context(&self.cluster);
@@ -58,7 +58,7 @@ impl Snapshot {
             let Some(error) = answer.error else {
                 return Ok((!answer.not_found).then_some(answer.value));
             };
-            Box::pin(self.settle(&mut resolver, [error])).await?;
+            Box::pin(self.resolve_locks(&mut resolver, [error])).await?;
         }
     }
 
@@ -71,7 +71,7 @@ impl Snapshot {
             .try_for_each(|key| check_key(key))
             .map_err(crate::Error::from)?;
         let keyspace = self.cluster.keyspace();
-        let keys = keys.iter().map(|key| keyspace.stored(key)).collect();
+        let keys = keys.iter().map(|key| keyspace.add_prefix(key)).collect();
         let mut left = sort_and_deduplicate(keys);
         let mut found = Vec::new();
         let mut resolver = self.resolver();
@@ -99,14 +99,14 @@ impl Snapshot {
                 }
             }
             if !errors.is_empty() {
-                self.settle(&mut resolver, errors).await?;
+                self.resolve_locks(&mut resolver, errors).await?;
             }
             left = locked;
         }
         found.sort();
         Ok(found
             .into_iter()
-            .map(|(key, value)| (keyspace.own(&key), value))
+            .map(|(key, value)| (keyspace.strip_prefix(&key), value))
             .collect())
     }
 
@@ -122,15 +122,15 @@ impl Snapshot {
     }
 
     /// Resolves or waits for the locks that a read encountered.
-    pub(crate) async fn settle(
+    pub(crate) async fn resolve_locks(
         &self,
         resolver: &mut LockResolver,
         errors: impl IntoIterator<Item = kvrpcpb::KeyError>,
     ) -> Result<(), TransactionError> {
-        let settled = match only_locks(errors) {
-            Ok(locks) => resolver.settle(&self.cluster, locks).await,
+        let settled = match extract_locks(errors) {
+            Ok(locks) => resolver.resolve(&self.cluster, locks).await,
             Err(error) => Err(error),
         };
-        settled.map_err(|error| self.cluster.keyspace().own_error(error))
+        settled.map_err(|error| self.cluster.keyspace().strip_error_prefix(error))
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct TimestampStream {
 impl TimestampStream {
     /// Makes one attempt, on the kept stream or on a new one. The stream is returned only together
     /// with its response, so a request can never receive the response to an earlier one.
-    pub(super) async fn ask(
+    pub(super) async fn request(
         kept: Option<TimestampStream>,
         link: &Link,
         mut request: TsoRequest,

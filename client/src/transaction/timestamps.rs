@@ -17,27 +17,27 @@ use crate::error::{Error, Reason};
 use crate::shell::Driver;
 
 /// Maximum number of callers served by one request.
-const TOGETHER_MAX: usize = 4_096;
+const BATCH_CALLERS_MAX: usize = 4_096;
 
 /// Maximum number of times a request yields while more callers keep arriving.
 const YIELDS_MAX: usize = 4;
 /// Time to wait for a response on the open stream before searching for the leader, in
 /// addition to two round trips.
-const SILENCE: Duration = Duration::from_millis(200);
+const STREAM_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The timestamps that the tasks of a client wait for.
 #[derive(Debug, Default)]
 pub(crate) struct Timestamps {
     waiting: Mutex<Vec<oneshot::Sender<Result<Timestamp, Error>>>>,
     /// Held while a request is in flight.
-    turn: Turn<Option<TimestampStream>>,
+    request_lock: Turn<Option<TimestampStream>>,
     /// The latest timestamp that this client has received.
     latest: Mutex<Timestamp>,
 }
 
 impl Timestamps {
     /// Returns a timestamp later than all those allocated before this call.
-    pub(crate) async fn draw(
+    pub(crate) async fn allocate(
         &self,
         driver: &Driver,
         deadline: Duration,
@@ -51,7 +51,7 @@ impl Timestamps {
                 answer = &mut told => if let Ok(Ok(timestamp)) = answer {
                     return Ok(timestamp);
                 },
-                mut stream = self.turn.lock() => {
+                mut stream = self.request_lock.lock() => {
                     match told.try_recv() {
                         Ok(Ok(timestamp)) => return Ok(timestamp),
                         Ok(Err(_)) | Err(TryRecvError::Closed) => continue,
@@ -83,24 +83,24 @@ impl Timestamps {
         }
         let served: Vec<_> = {
             let mut waiting = self.waiting.lock();
-            let count = waiting.len().min(TOGETHER_MAX);
+            let count = waiting.len().min(BATCH_CALLERS_MAX);
             waiting.drain(..count).collect()
         };
         let request = pdpb::TsoRequest {
             count: u32::try_from(served.len()).expect("it is bounded"),
             ..pdpb::TsoRequest::default()
         };
-        let silence = SILENCE + 2 * driver.placement.round_trip();
+        let silence = STREAM_TIMEOUT + 2 * driver.placement.round_trip();
         let patience = driver.clock.instant(deadline.min(driver.now() + silence));
-        let streamed = TimestampStream::ask(kept.take(), &driver.placement, request.clone());
+        let streamed = TimestampStream::request(kept.take(), &driver.placement, request.clone());
         let drawn = match timeout_at(patience, streamed).await {
             Ok(Some((stream, answer))) => {
                 *kept = Some(stream);
                 Ok(answer)
             }
-            _ => Box::pin(driver.ask_placement(request, deadline)).await,
+            _ => Box::pin(driver.call_placement(request, deadline)).await,
         };
-        let last = drawn.and_then(|answer| last(answer.timestamp));
+        let last = drawn.and_then(|answer| last_timestamp(answer.timestamp));
         if let Ok(last) = last {
             let mut latest = self.latest.lock();
             *latest = last.max(*latest);
@@ -116,14 +116,14 @@ impl Timestamps {
 }
 
 /// Converts the last timestamp of a response.
-fn last(timestamp: Option<pdpb::Timestamp>) -> Result<Timestamp, Error> {
+fn last_timestamp(timestamp: Option<pdpb::Timestamp>) -> Result<Timestamp, Error> {
     let parts = timestamp.and_then(|drawn| {
         let unix_ms = u64::try_from(drawn.physical).ok()?;
         Some((unix_ms, u64::try_from(drawn.logical).ok()?))
     });
     let (unix_ms, counter) = parts.ok_or_else(|| {
         let message = "its answer has no timestamp".to_owned();
-        Error::before(Reason::Unknown { message })
+        Error::unsent(Reason::Unknown { message })
     })?;
     Ok(Timestamp::from_parts(unix_ms, counter))
 }

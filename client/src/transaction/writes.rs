@@ -151,7 +151,7 @@ impl Writes {
 
 /// Chooses the primary key: the first key that the transaction changes. A key that is only checked
 /// is chosen if there is no other.
-pub(crate) fn primary(mutations: &[Mutation]) -> Option<&Bytes> {
+pub(crate) fn choose_primary(mutations: &[Mutation]) -> Option<&Bytes> {
     let changes = |it: &&Mutation| it.write != Write::CheckMissing;
     let first = mutations.iter().find(changes).or(mutations.first());
     first.map(|mutation| &mutation.key)
@@ -159,7 +159,7 @@ pub(crate) fn primary(mutations: &[Mutation]) -> Option<&Bytes> {
 
 /// A scan that merges the stored pairs with the transaction's own writes.
 #[derive(Clone, Debug)]
-pub(crate) struct Merged {
+pub(crate) struct MergedScan {
     direction: Direction,
     /// Number of pairs still to return.
     left: u64,
@@ -182,9 +182,9 @@ pub(crate) enum Next {
     End,
 }
 
-impl Merged {
-    pub(crate) fn new(writes: Option<&Writes>, scan: &Scan) -> Merged {
-        Merged {
+impl MergedScan {
+    pub(crate) fn new(writes: Option<&Writes>, scan: &Scan) -> MergedScan {
+        MergedScan {
             direction: scan.direction,
             left: scan.limit.unwrap_or(u64::MAX),
             own: writes.map_or_else(VecDeque::new, |writes| writes.scan(scan)),
@@ -201,7 +201,7 @@ impl Merged {
 
     /// Returns the number of stored pairs still needed, with an allowance for those that the
     /// transaction has deleted.
-    pub(crate) fn wanted(&self) -> u64 {
+    pub(crate) fn pairs_needed(&self) -> u64 {
         self.left.saturating_add(self.own.len() as u64)
     }
 

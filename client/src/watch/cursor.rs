@@ -22,7 +22,7 @@ pub(super) struct Cursor {
 
 /// Collects the cursors of a new watch, region by region in key order.
 #[derive(Debug)]
-pub(super) struct Opening {
+pub(super) struct CursorCollector {
     start: Bytes,
     end: Bytes,
     /// Adjacent cursors from `start` on.
@@ -40,7 +40,7 @@ impl Cursor {
     }
 
     /// Returns whether both cursors are at the same record.
-    pub(super) fn is_level_with(&self, other: &Cursor) -> bool {
+    pub(super) fn is_at_same_record(&self, other: &Cursor) -> bool {
         self.anchor == other.anchor && self.mark == other.mark
     }
 
@@ -51,15 +51,15 @@ impl Cursor {
 
 /// Returns the range that the cursors cover, if all are valid and each starts where the previous one
 /// ends.
-pub(super) fn tiled_range(cursors: &[Cursor]) -> Option<Bounds<'_>> {
+pub(super) fn covered_range(cursors: &[Cursor]) -> Option<Bounds<'_>> {
     let are_adjacent = |pair: &[Cursor]| !pair[0].end.is_empty() && pair[0].end == pair[1].start;
     let range = Bounds::new(&cursors.first()?.start, &cursors.last()?.end);
     (cursors.iter().all(Cursor::is_valid) && cursors.windows(2).all(are_adjacent)).then_some(range)
 }
 
-impl Opening {
-    pub(super) fn new(start: Bytes, end: Bytes) -> Opening {
-        Opening {
+impl CursorCollector {
+    pub(super) fn new(start: Bytes, end: Bytes) -> CursorCollector {
+        CursorCollector {
             start,
             end,
             cursors: Vec::new(),
@@ -67,18 +67,20 @@ impl Opening {
     }
 
     /// Returns the first key without a cursor, or `None` once the range is covered.
-    pub(super) fn key(&self) -> Option<Bytes> {
+    pub(super) fn next_key(&self) -> Option<Bytes> {
         match self.cursors.last() {
             None => Some(self.start.clone()),
             Some(last) => (last.end != self.end).then(|| last.end.clone()),
         }
     }
 
-    /// Adds the cursor of the region that contains [`Opening::key`]. After a merge, it starts before
+    /// Adds the cursor of the region that contains [`CursorCollector::next_key`]. After a merge, it starts before
     /// that key and takes those keys from the earlier cursors.
     pub(super) fn on_cursor(&mut self, cursor: Cursor) -> Result<(), WatchError> {
         let fits = cursor.is_valid()
-            && self.key().is_some_and(|key| cursor.bounds().contains(&key))
+            && self
+                .next_key()
+                .is_some_and(|key| cursor.bounds().contains(&key))
             && Bounds::new(&self.start, &self.end).encloses(&cursor.bounds());
         ensure(fits, "a new cursor does not match the requested keys")?;
         let kept = self.cursors.partition_point(|it| it.start < cursor.start);

@@ -18,14 +18,14 @@ use bytes::Bytes;
 use tinykv_keys::Bounds;
 use tinykv_mutants::{Mutant, planted};
 
-use super::cursor::{Cursor, tiled_range};
+use super::cursor::{Cursor, covered_range};
 use super::read::{Advance, Listing, Read};
 
 /// The longest time that a read waits for a change.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The size that the pages of all cursors share, in bytes.
-const PAGES_BYTES: usize = 16 << 20;
+const PAGE_BUDGET_BYTES: usize = 16 << 20;
 
 /// The limits of one cursor's share, in bytes.
 const PAGE_BYTES_MIN: usize = 1 << 10;
@@ -75,7 +75,7 @@ pub(super) struct Freshness {
 
 /// The conditions for a cursor's next confirmation. Either is sufficient.
 #[derive(Clone, Copy, Debug, Default)]
-struct Due {
+struct NextConfirmation {
     /// The time of the next periodic confirmation.
     at: Duration,
     /// The last explicit request for one of the cursor's keys.
@@ -91,14 +91,14 @@ struct Slot {
     is_confirming: bool,
     /// The best confirmation that holds for all of the cursor's keys.
     freshness: Freshness,
-    due: Due,
+    due: NextConfirmation,
     /// The cursors that wait at a merge for this one.
     waiters: BTreeSet<Bytes>,
 }
 
 impl Cursors {
     pub(super) fn new(progress: Progress, interval: Option<Duration>) -> Cursors {
-        assert!(tiled_range(&progress.cursors).is_some(), "{progress:?}");
+        assert!(covered_range(&progress.cursors).is_some(), "{progress:?}");
         let mut cursors = Cursors {
             slots: BTreeMap::new(),
             ready: BTreeSet::new(),
@@ -110,7 +110,7 @@ impl Cursors {
             by_sent_at: BTreeSet::new(),
         };
         for cursor in progress.cursors {
-            cursors.insert(cursor, Freshness::default(), Due::default());
+            cursors.insert(cursor, Freshness::default(), NextConfirmation::default());
         }
         cursors
     }
@@ -134,11 +134,11 @@ impl Cursors {
             let Some(slot) = self.slots.get(&start).filter(|slot| !slot.is_reading) else {
                 continue;
             };
-            if let Some(awaited) = self.awaited_by(&slot.cursor) {
+            if let Some(awaited) = self.merge_blocker(&slot.cursor) {
                 self.slot(&awaited).waiters.insert(start);
                 continue;
             }
-            let read = self.read_of(slot, now);
+            let read = self.build_read(slot, now);
             let slot = self.slot(&start);
             (slot.is_reading, slot.is_confirming) = (true, read.confirm);
             return Some(read);
@@ -159,7 +159,7 @@ impl Cursors {
                 };
             }
             // A cursor that is catching up asks again with its next read.
-            if advance.resolved.is_some() || !advance.moves(&read.cursor) {
+            if advance.resolved.is_some() || !advance.changes_position(&read.cursor) {
                 slot.due.at = read.sent_at + self.interval.unwrap_or_default();
             }
         }
@@ -179,10 +179,10 @@ impl Cursors {
 
     /// Requests a confirmation for the cursor of a key. Returns the request's number and, like
     /// [`Cursors::on_page`], the obsolete reads.
-    pub(super) fn confirm(&mut self, key: &[u8]) -> (u64, Vec<Bytes>) {
+    pub(super) fn request_confirmation(&mut self, key: &[u8]) -> (u64, Vec<Bytes>) {
         self.requests += 1;
         let mut obsolete = Vec::new();
-        if let Some(start) = self.covering(key).cloned() {
+        if let Some(start) = self.covering_start(key).cloned() {
             self.slot(&start).due.request = self.requests;
             if !self.slot(&start).is_confirming {
                 self.restart(&start, &mut obsolete);
@@ -193,7 +193,7 @@ impl Cursors {
 
     /// Returns whether a key is listed, and was confirmed by a read issued after a request.
     pub(super) fn is_confirmed(&self, key: &[u8], request: u64) -> bool {
-        self.covering(key).is_none_or(|start| {
+        self.covering_start(key).is_none_or(|start| {
             self.slots[start].freshness.request >= request
                 && self.unlisted.as_deref().is_none_or(|first| key < first)
         })
@@ -214,11 +214,11 @@ impl Cursors {
         Some(resolved)
     }
 
-    fn read_of(&self, slot: &Slot, now: Duration) -> Read {
+    fn build_read(&self, slot: &Slot, now: Duration) -> Read {
         let confirms = self.interval.is_some() && !self.is_listing();
         let confirm = confirms && slot.due.at <= now || slot.due.request > slot.freshness.request;
         let bounds = slot.cursor.bounds();
-        let share = (PAGES_BYTES / self.slots.len()).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX);
+        let share = (PAGE_BUDGET_BYTES / self.slots.len()).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX);
         let (wait, bytes_max) = match &self.unlisted {
             Some(key) if bounds.contains(key) => (Duration::ZERO, PAGE_BYTES_MAX),
             _ if confirm => (Duration::ZERO, share),
@@ -237,12 +237,14 @@ impl Cursors {
     }
 
     /// Returns a cursor that has yet to reach the merge at the mark of `cursor`.
-    fn awaited_by(&self, cursor: &Cursor) -> Option<Bytes> {
+    fn merge_blocker(&self, cursor: &Cursor) -> Option<Bytes> {
         let region = Bounds::new(&cursor.anchor, cursor.region_end.as_ref()?);
         if planted(Mutant::MergeNotAwaited) {
             return None;
         }
-        let first = self.covering(&cursor.anchor).unwrap_or(&cursor.anchor);
+        let first = self
+            .covering_start(&cursor.anchor)
+            .unwrap_or(&cursor.anchor);
         self.slots
             .range::<Bytes, _>(first..)
             .map(|(_, slot)| &slot.cursor)
@@ -255,7 +257,7 @@ impl Cursors {
     fn maybe_join(&mut self, boundary: &Bytes, obsolete: &mut Vec<Bytes>) {
         let left = self.slots.range::<Bytes, _>(..boundary).next_back();
         let start = match (left, self.slots.get(boundary)) {
-            (Some((start, left)), Some(right)) if left.cursor.is_level_with(&right.cursor) => {
+            (Some((start, left)), Some(right)) if left.cursor.is_at_same_record(&right.cursor) => {
                 start.clone()
             }
             _ => return,
@@ -268,7 +270,7 @@ impl Cursors {
             sent_at: left.freshness.sent_at.min(right.freshness.sent_at),
             request: left.freshness.request.min(right.freshness.request),
         };
-        let due = Due {
+        let due = NextConfirmation {
             at: left.due.at.min(right.due.at),
             request: left.due.request.max(right.due.request),
         };
@@ -285,7 +287,7 @@ impl Cursors {
         let (_, last) = self.slots.last_key_value().expect("a cursor exists");
         self.unlisted = (listing.end != last.cursor.end).then_some(listing.end);
         let affected: Vec<Bytes> = match &self.unlisted {
-            Some(key) => self.covering(key).into_iter().cloned().collect(),
+            Some(key) => self.covering_start(key).into_iter().cloned().collect(),
             // The first confirmations are due, and waiting reads would delay them.
             None if self.interval.is_some() => self.slots.keys().cloned().collect(),
             None => Vec::new(),
@@ -304,7 +306,7 @@ impl Cursors {
     }
 
     /// Returns the cursor that covers a key.
-    fn covering(&self, key: &[u8]) -> Option<&Bytes> {
+    fn covering_start(&self, key: &[u8]) -> Option<&Bytes> {
         let up_to_key = (Bound::Unbounded, Bound::Included(key));
         let (start, slot) = self.slots.range::<[u8], _>(up_to_key).next_back()?;
         slot.cursor.bounds().contains(key).then_some(start)
@@ -314,7 +316,7 @@ impl Cursors {
         self.slots.get_mut(start).expect("the cursor exists")
     }
 
-    fn insert(&mut self, cursor: Cursor, freshness: Freshness, due: Due) {
+    fn insert(&mut self, cursor: Cursor, freshness: Freshness, due: NextConfirmation) {
         let start = cursor.start.clone();
         let (resolved, sent_at) = (freshness.resolved, freshness.sent_at);
         self.by_resolved.insert((resolved, start.clone()));

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tinykv_keys::Bounds;
 use tinykv_proto::feed::{self, Family, ending};
 
-use super::cursor::{Cursor, tiled_range};
+use super::cursor::{Cursor, covered_range};
 use super::error::{WatchError, ensure};
 use super::position::Keys;
 use super::read::{Advance, Listing, Read};
@@ -47,7 +47,7 @@ impl Page {
     ) -> Result<Page, WatchError> {
         let bounds = read.cursor.bounds();
         let cursors: Vec<Cursor> = response.cursors.iter().map(Cursor::from).collect();
-        let is_tiled = tiled_range(&cursors) == Some(bounds);
+        let is_tiled = covered_range(&cursors) == Some(bounds);
         ensure(is_tiled, "the cursors do not cover the requested keys")?;
         let are_requested = response.changes.iter().all(|it| is_requested(read, it));
         ensure(are_requested, "a change is outside the requested keys")?;
@@ -63,7 +63,7 @@ impl Page {
                 let (key, start_ts) = (change.key.clone(), change.long_value_of);
                 long_values.push((changes.len(), feed::LongValue { key, start_ts }));
             }
-            changes.push(convert(keys, change));
+            changes.push(change_from_proto(keys, change));
         }
         let resolved = match keys.family {
             Family::Transactional => nonzero(response.resolved),
@@ -125,14 +125,14 @@ impl From<&Cursor> for feed::Cursor {
 }
 
 /// Returns the error for a store's reason to end a watch.
-pub(super) fn error_of(ending: feed::Ending) -> WatchError {
+pub(super) fn to_watch_error(ending: feed::Ending) -> WatchError {
     let message = ending.message;
     match ending::Reason::try_from(ending.reason) {
         Ok(ending::Reason::HistoryGone) => WatchError::HistoryGone { message },
         Ok(ending::Reason::Denied) => WatchError::Denied { message },
         Ok(ending::Reason::NotUpgraded) => WatchError::NotUpgraded { message },
         Ok(ending::Reason::Disabled) => WatchError::Disabled { message },
-        Err(_) => crate::Error::before(crate::Reason::Refused { message }).into(),
+        Err(_) => crate::Error::unsent(crate::Reason::Refused { message }).into(),
     }
 }
 
@@ -172,11 +172,11 @@ fn check_listing(read: &Read, listing: &feed::Listing) -> Result<Listing, WatchE
     })
 }
 
-fn convert(keys: &Keys, change: feed::Change) -> Change {
+fn change_from_proto(keys: &Keys, change: feed::Change) -> Change {
     let expires_at = nonzero(change.expires_at_ms).map(system_time);
     let kind = match (change.end_key, change.value) {
         (Some(end), _) => ChangeKind::DeleteRange {
-            end: keys.keyspace.own_bound(end),
+            end: keys.keyspace.strip_bound_prefix(end),
         },
         (None, None) => ChangeKind::Delete,
         (None, Some(value)) if change.collection.is_empty() => {
@@ -188,7 +188,7 @@ fn convert(keys: &Keys, change: feed::Change) -> Change {
         },
     };
     Change {
-        key: keys.keyspace.own_bound(change.key),
+        key: keys.keyspace.strip_bound_prefix(change.key),
         kind,
         commit: nonzero(change.commit_ts).map(Timestamp),
         applied_at: nonzero(change.region_time_ms).map(system_time),

@@ -15,7 +15,7 @@ use tinykv_proto::feed::{self, Family};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::WatchError;
-use super::cursor::{Cursor, tiled_range};
+use super::cursor::{Cursor, covered_range};
 use super::cursors::Progress;
 use crate::range::prefix_end;
 use crate::transaction::Keyspace;
@@ -56,7 +56,7 @@ pub(super) struct Keys {
 
 /// The fields of [`Header`] and [`Progress`] as they are stored.
 #[derive(Message)]
-struct Stored {
+struct StoredPosition {
     #[prost(uint64, tag = "1")]
     cluster_id: u64,
     #[prost(int32, tag = "2")]
@@ -78,9 +78,9 @@ struct Stored {
 impl Position {
     /// Returns the first watched key and the exclusive end. An empty end means unbounded.
     pub fn range(&self) -> (Bytes, Bytes) {
-        let range = tiled_range(&self.progress.cursors).expect("a position is valid");
+        let range = covered_range(&self.progress.cursors).expect("a position is valid");
         let keyspace = &self.header.keys.keyspace;
-        let own = |bound| keyspace.own_bound(Bytes::copy_from_slice(bound));
+        let own = |bound| keyspace.strip_bound_prefix(Bytes::copy_from_slice(bound));
         (own(range.start), own(range.end))
     }
 
@@ -98,7 +98,7 @@ impl Position {
     /// Encodes the position, with a checksum.
     pub fn to_bytes(&self) -> Vec<u8> {
         let Position { header, progress } = self;
-        let stored = Stored {
+        let stored = StoredPosition {
             cluster_id: header.cluster_id,
             family: header.keys.family.into(),
             keyspace_prefix: header.keys.keyspace.prefix.clone(),
@@ -128,7 +128,7 @@ impl Position {
         if xxh3_64(content) != u64::from_be_bytes(*checksum) {
             return None;
         }
-        let stored = Stored::decode(content.strip_prefix(&[FORMAT])?).ok()?;
+        let stored = StoredPosition::decode(content.strip_prefix(&[FORMAT])?).ok()?;
         let prefix = stored.keyspace_prefix;
         Some(Position {
             header: Header {
@@ -151,7 +151,7 @@ impl Position {
     fn is_valid(&self) -> bool {
         let prefix = &self.header.keys.keyspace.prefix;
         let unlisted = self.progress.unlisted.as_ref();
-        tiled_range(&self.progress.cursors).is_some_and(|range| {
+        covered_range(&self.progress.cursors).is_some_and(|range| {
             Bounds::new(prefix, &prefix_end(prefix)).encloses(&range)
                 && unlisted.is_none_or(|key| range.contains(key))
         })

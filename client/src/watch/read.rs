@@ -42,7 +42,7 @@ pub(super) struct Listing {
 
 impl Advance {
     /// Returns whether the page changes the position of a watch that read from `cursor`.
-    pub(super) fn moves(&self, cursor: &Cursor) -> bool {
+    pub(super) fn changes_position(&self, cursor: &Cursor) -> bool {
         self.listing.is_some() || self.cursors != std::slice::from_ref(cursor)
     }
 }

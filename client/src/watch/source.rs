@@ -9,11 +9,11 @@ use tinykv_keys::Bounds;
 use tinykv_proto::feed::read_feed_request::Read as Request;
 use tinykv_proto::feed::{self, Family};
 
-use super::cursor::{Cursor, Opening};
+use super::cursor::{Cursor, CursorCollector};
 use super::cursors::Progress;
 use super::error::{WatchError, ensure};
 use super::options::Start;
-use super::page::{Page, ceil_ms, error_of};
+use super::page::{Page, ceil_ms, to_watch_error};
 use super::position::{Header, Keys};
 use super::read::Read;
 use super::{ChangeKind, Position, Watch};
@@ -80,7 +80,7 @@ impl Source {
     }
 
     /// Reads a page, including its long values.
-    pub(super) async fn follow(&self, header: &Header, read: &Read) -> Result<Page, WatchError> {
+    pub(super) async fn read_page(&self, header: &Header, read: &Read) -> Result<Page, WatchError> {
         let request = Request::Follow(feed::Follow {
             cursor: Some((&read.cursor).into()),
             wait_ms: ceil_ms(read.wait),
@@ -131,9 +131,9 @@ impl Source {
         check_bound(start)?;
         check_bound(end.strip_suffix(&[0]).unwrap_or(end))?;
         let keyspace = &self.keys.keyspace;
-        let (start, end) = (keyspace.stored(start), keyspace.stored_end(end));
-        let mut opening = Opening::new(start.clone(), end.clone());
-        while let Some(key) = opening.key() {
+        let (start, end) = (keyspace.add_prefix(start), keyspace.add_prefix_to_end(end));
+        let mut opening = CursorCollector::new(start.clone(), end.clone());
+        while let Some(key) = opening.next_key() {
             let request = Request::Open(feed::Open {
                 start_key: start.clone(),
                 end_key: end.clone(),
@@ -173,7 +173,7 @@ impl Source {
         let (point, deadline) = (Point::At(key), self.deadline());
         let mut response = self.driver.read_feed(point, deadline, request).await?;
         match response.ending.take() {
-            Some(ending) => Err(error_of(ending)),
+            Some(ending) => Err(to_watch_error(ending)),
             None => Ok(response),
         }
     }

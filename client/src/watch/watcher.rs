@@ -124,7 +124,7 @@ impl Watcher {
     /// a batch, which may be empty, when the proof arrives. Public only for the Redis server.
     #[doc(hidden)]
     pub fn confirm(&mut self, key: &[u8]) -> Confirmation {
-        let (request, obsolete) = self.cursors.confirm(key);
+        let (request, obsolete) = self.cursors.request_confirmation(key);
         self.cancel(&obsolete);
         Confirmation(request)
     }
@@ -197,7 +197,7 @@ impl Watcher {
             if is_repeated {
                 shared.source.pause().await;
             }
-            let page = shared.source.follow(&shared.header, &read).await;
+            let page = shared.source.read_page(&shared.header, &read).await;
             (read, page)
         }));
         let (result, abort) = abortable(task);
@@ -216,7 +216,7 @@ impl Watcher {
     fn on_page(&mut self, read: &Read, page: Page) -> Option<Batch> {
         self.reads.remove(&read.cursor.start);
         self.clock = page.clock;
-        let has_moved = page.advance.moves(&read.cursor);
+        let has_moved = page.advance.changes_position(&read.cursor);
         let may_answer_request = read.confirm && read.request > 0;
         let obsolete = self.cursors.on_page(read, page.advance);
         self.cancel(&obsolete);

@@ -32,7 +32,7 @@ pub trait Ask: Message + 'static {
 }
 
 /// Returns a response's error string unless it is empty.
-pub(super) fn told(error: &str) -> Option<String> {
+pub(super) fn error_text(error: &str) -> Option<String> {
     (!error.is_empty()).then(|| error.to_owned())
 }
 
@@ -48,7 +48,7 @@ fn conflict(told: store::Conflict) -> Option<Conflict> {
 }
 
 /// Returns the error of a response that reports it in one of its pairs.
-fn told_in_pairs(pairs: &[KvPair]) -> Option<String> {
+fn error_in_pairs(pairs: &[KvPair]) -> Option<String> {
     let error = pairs.iter().find_map(|pair| pair.error.as_ref())?;
     Some(if error.abort.is_empty() {
         error.retryable.clone()
@@ -90,119 +90,119 @@ ask!(
     kvrpcpb::RawGetRequest,
     kvrpcpb::RawGetResponse,
     Read,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     kvrpcpb::RawBatchGetRequest,
     kvrpcpb::RawBatchGetResponse,
     Read,
-    |it| told_in_pairs(&it.pairs)
+    |it| error_in_pairs(&it.pairs)
 );
 ask!(
     kvrpcpb::RawScanRequest,
     kvrpcpb::RawScanResponse,
     Read,
-    |it| told_in_pairs(&it.kvs)
+    |it| error_in_pairs(&it.kvs)
 );
 ask!(
     store::RawCountRequest,
     store::RawCountResponse,
     Read,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     kvrpcpb::RawPutRequest,
     kvrpcpb::RawPutResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     kvrpcpb::RawBatchPutRequest,
     kvrpcpb::RawBatchPutResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     kvrpcpb::RawDeleteRequest,
     kvrpcpb::RawDeleteResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     kvrpcpb::RawBatchDeleteRequest,
     kvrpcpb::RawBatchDeleteResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     kvrpcpb::RawDeleteRangeRequest,
     kvrpcpb::RawDeleteRangeResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     kvrpcpb::RawCasRequest,
     kvrpcpb::RawCasResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     kvrpcpb::RawChecksumRequest,
     kvrpcpb::RawChecksumResponse,
     Read,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     store::RawGetExpiryRequest,
     store::RawGetExpiryResponse,
     Read,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
-ask!(store::RawIncrementRequest, store::RawIncrementResponse, Write, |it| told(&it.error), conflict: conflict);
-ask!(store::RawAppendRequest, store::RawAppendResponse, Write, |it| told(&it.error), conflict: conflict);
+ask!(store::RawIncrementRequest, store::RawIncrementResponse, Write, |it| error_text(&it.error), conflict: conflict);
+ask!(store::RawAppendRequest, store::RawAppendResponse, Write, |it| error_text(&it.error), conflict: conflict);
 ask!(
     store::RawPutIfRequest,
     store::RawPutIfResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     store::RawRemoveRequest,
     store::RawRemoveResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     store::RawTransactRequest,
     store::RawTransactResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     store::RawExpireRequest,
     store::RawExpireResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     store::RawWriteRequest,
     store::RawWriteResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 // This request is idempotent, so it is retried like a read.
 ask!(
     store::RawLockingRequest,
     store::RawLockingResponse,
     Read,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(
     store::RawUnitsRequest,
     store::RawUnitsResponse,
     Write,
-    |it| told(&it.error)
+    |it| error_text(&it.error)
 );
 ask!(feed::ReadFeedRequest, feed::ReadFeedResponse, Read, |it| {
-    told(&it.error)
+    error_text(&it.error)
 });

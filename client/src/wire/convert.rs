@@ -31,7 +31,7 @@ pub fn context(target: &Target, cluster_id: u64) -> kvrpcpb::Context {
 /// `None` if the message lacks a field that a route needs.
 pub fn route(region: metapb::Region, leader: Option<&metapb::Peer>) -> Option<Route> {
     let epoch = region.region_epoch?;
-    let peers: Vec<Peer> = region.peers.iter().map(peer).collect();
+    let peers: Vec<Peer> = region.peers.iter().map(peer_from_proto).collect();
     let leader = leader.map(|leader| PeerId(leader.id));
     let route = Route {
         region: RegionId(region.id),
@@ -47,7 +47,7 @@ pub fn route(region: metapb::Region, leader: Option<&metapb::Peer>) -> Option<Ro
     (region.id != 0 && !route.bounds().is_empty()).then_some(route)
 }
 
-fn peer(peer: &metapb::Peer) -> Peer {
+fn peer_from_proto(peer: &metapb::Peer) -> Peer {
     Peer {
         id: PeerId(peer.id),
         store: StoreId(peer.store_id),
@@ -70,7 +70,7 @@ pub fn failure(error: errorpb::Error) -> Failure {
     if let Some(not_leader) = error.not_leader {
         let leader = not_leader.leader.filter(|leader| leader.id != 0);
         return Failure::NotLeader {
-            leader: leader.as_ref().map(peer),
+            leader: leader.as_ref().map(peer_from_proto),
         };
     }
     if let Some((_, misrouted)) = named.iter().find(|(is_set, _)| *is_set) {

@@ -26,7 +26,8 @@ pub(crate) const TOO_OLD: &str = "safe point";
 /// instead of counting as a response.
 fn refusal_of_call(errors: &[kvrpcpb::KeyError]) -> Option<String> {
     let text = &errors.first()?.abort;
-    super::ask::told(text).filter(|text| !text.starts_with(LOCK_LOST) && !text.contains(TOO_OLD))
+    super::ask::error_text(text)
+        .filter(|text| !text.starts_with(LOCK_LOST) && !text.contains(TOO_OLD))
 }
 
 macro_rules! ask {
@@ -90,7 +91,7 @@ macro_rules! ask_for_backup {
             }
 
             fn refusal(response: &Self::Response) -> Option<String> {
-                super::ask::told(&response.error)
+                super::ask::error_text(&response.error)
             }
         }
     )*};

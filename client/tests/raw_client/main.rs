@@ -1,7 +1,7 @@
 //! Tests the client against a fake cluster over real sockets: its normal behaviour and its errors.
 
+mod cancellation;
 mod fake;
-mod given_up;
 mod in_process;
 mod members;
 mod page;
@@ -215,7 +215,7 @@ async fn a_timed_out_batch_reports_its_unsent_keys() {
 }
 
 #[tokio::test]
-async fn forward_and_reverse_scans_cross_pages_and_regions() {
+async fn scans_go_both_ways_over_pages_and_regions() {
     let fake = four_regions().await;
     let client = fake.client(LONG);
     let all = pairs(0, 3_000);
@@ -236,7 +236,7 @@ async fn forward_and_reverse_scans_cross_pages_and_regions() {
 }
 
 #[tokio::test]
-async fn scans_respect_bounds_limit_and_keys_only() {
+async fn scans_keep_to_bounds_and_limit_and_leave_out_values() {
     let fake = four_regions().await;
     let client = fake.client(LONG);
     fake.world().data = pairs(0, 100).into_iter().collect();

@@ -144,7 +144,7 @@ async fn invalid_ttls_are_refused_before_sending() {
         other => panic!("a bad request was expected: {other}"),
     };
     let zero = Duration::ZERO;
-    let at_least = "a time to live is at least 1 ms";
+    let at_least = "a time to live must be at least 1 ms";
     let error = client.put_with_ttl("k", "1", zero).await;
     assert_eq!(refused(error.expect_err("zero")), at_least);
     let error = client.expire("k", Some(zero)).await;
@@ -152,7 +152,7 @@ async fn invalid_ttls_are_refused_before_sending() {
     let error = client.expire("k", Some(Duration::MAX)).await;
     assert_eq!(
         refused(error.expect_err("for ever is None")),
-        "a time to live is at most 2^62 ms"
+        "a time to live must be at most 2^62 ms"
     );
     let both = PutOptions {
         ttl: Some(LONG),

@@ -14,8 +14,8 @@ fn parse(own: &str, address: &str, entries: &[&str]) -> Result<InitialCluster, S
 fn a_member_alone_founds_a_group_of_one() {
     let cluster = parse("a", "127.0.0.1:5", &[]).expect("the default");
     assert_eq!(cluster.members().len(), 1);
-    assert_eq!(cluster.own().id, PeerId(1));
-    assert_eq!(cluster.own().url(), "http://127.0.0.1:5");
+    assert_eq!(cluster.own_member().id, PeerId(1));
+    assert_eq!(cluster.own_member().url(), "http://127.0.0.1:5");
 }
 
 #[test]
@@ -29,7 +29,10 @@ fn member_ids_do_not_depend_on_the_list_order() {
     .expect("good");
     assert_eq!(one.members(), two.members());
     assert_eq!(one.fingerprint(), two.fingerprint());
-    assert_eq!((one.own().id, two.own().id), (PeerId(2), PeerId(3)));
+    assert_eq!(
+        (one.own_member().id, two.own_member().id),
+        (PeerId(2), PeerId(3))
+    );
     let other = parse("a", "h:1", &["a=http://h:1"]).expect("good");
     assert_ne!(one.fingerprint(), other.fingerprint());
 }
@@ -43,16 +46,16 @@ fn an_invalid_initial_cluster_is_refused_with_the_reason() {
         (&["a=http://h"], "invalid address `h` in --initial-cluster"),
         (
             &["a=http://h:1", "a=http://h:2"],
-            "the name a is there twice",
+            "the name a is listed twice",
         ),
         (
             &["a=http://h:1", "b=http://h:1"],
-            "the address h:1 is there twice",
+            "the address h:1 is listed twice",
         ),
-        (&["b=http://h:1"], "this member, a, is not among them"),
+        (&["b=http://h:1"], "this member, a, is not listed"),
         (
             &["a=http://h:2"],
-            "a is there with the address h:2, but it is reached at h:1",
+            "a is listed with the address h:2, but it is reached at h:1",
         ),
     ];
     for (entries, expected) in cases {
@@ -94,7 +97,7 @@ fn the_advertised_address_is_never_a_wildcard() {
     let args = Args::parse_from(["p", "--data-dir", "d", "--addr", "0.0.0.0:5"]);
     let cluster = args.initial_cluster(args.addr).expect("it founds one");
     let before = InitialCluster::parse(&args.name, "0.0.0.0:5", &[]).expect("one member");
-    assert_eq!(cluster.own().address, chosen.to_string());
+    assert_eq!(cluster.own_member().address, chosen.to_string());
     assert_eq!(
         cluster.fingerprint(),
         before.fingerprint(),

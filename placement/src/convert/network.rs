@@ -3,7 +3,7 @@
 use tinykv_proto::pdpb;
 use tinykv_replica::StoreId;
 
-use super::{TEXT_MAX, UNREACHED_MAX};
+use super::{TEXT_MAX, UNREACHABLE_MAX};
 use crate::view::NetworkStats;
 
 /// Maximum number of links accepted from one heartbeat.
@@ -19,7 +19,7 @@ pub(super) fn network_from_proto(stats: &pdpb::NetworkStats) -> NetworkStats {
         relayed: stats
             .relayed
             .iter()
-            .take(UNREACHED_MAX)
+            .take(UNREACHABLE_MAX)
             .map(short)
             .collect(),
         elections: stats.elections,

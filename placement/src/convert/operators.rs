@@ -4,12 +4,12 @@ use tinykv_proto::placement::add_operator_request as wished;
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
-use crate::schedule::Manual;
+use crate::schedule::ManualRequest;
 
 /// Parses a request for a manual operator.
-pub fn manual_from_proto(action: wished::Action) -> Manual {
+pub fn manual_from_proto(action: wished::Action) -> ManualRequest {
     match action {
-        wished::Action::Split(split) => Manual::Split {
+        wished::Action::Split(split) => ManualRequest::Split {
             // Copied, so that the stored keys do not pin the buffer of the whole request.
             keys: split
                 .keys
@@ -17,20 +17,20 @@ pub fn manual_from_proto(action: wished::Action) -> Manual {
                 .map(|key| bytes::Bytes::copy_from_slice(key))
                 .collect(),
         },
-        wished::Action::TransferLeader(transfer) => Manual::TransferLeader {
+        wished::Action::TransferLeader(transfer) => ManualRequest::TransferLeader {
             to: StoreId(transfer.store_id),
         },
-        wished::Action::AddPeer(add) => Manual::AddPeer {
+        wished::Action::AddPeer(add) => ManualRequest::AddPeer {
             to: StoreId(add.store_id),
         },
-        wished::Action::RemovePeer(remove) => Manual::RemovePeer {
+        wished::Action::RemovePeer(remove) => ManualRequest::RemovePeer {
             from: StoreId(remove.store_id),
         },
-        wished::Action::MovePeer(moved) => Manual::MovePeer {
+        wished::Action::MovePeer(moved) => ManualRequest::MovePeer {
             from: StoreId(moved.from_store_id),
             to: StoreId(moved.to_store_id),
         },
-        wished::Action::Merge(merge) => Manual::Merge {
+        wished::Action::Merge(merge) => ManualRequest::Merge {
             target: GroupId(merge.target_region_id),
         },
     }

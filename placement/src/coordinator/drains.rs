@@ -2,7 +2,7 @@
 //!
 //! The placement leader measures from the time it first sees a store draining, and estimates the
 //! remaining time from the pace since then. A drain is complete once the store has been empty for
-//! [`EMPTY_FOR`]. The delay exists because a removed peer may still be needed until the remaining
+//! [`EMPTY_TIME_MIN`]. The delay exists because a removed peer may still be needed until the remaining
 //! peers learn that its removal is committed.
 
 use std::collections::BTreeMap;
@@ -12,10 +12,10 @@ use tinykv_replica::StoreId;
 
 use crate::schedule::ClusterModel;
 use crate::schedule::Step;
-use crate::state::{State, StoreLife};
+use crate::state::{State, StoreLifecycle};
 
 /// Time for which a store must be empty before its drain is complete.
-const EMPTY_FOR: Duration = Duration::from_secs(10);
+const EMPTY_TIME_MIN: Duration = Duration::from_secs(10);
 
 /// The stores that are being drained.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +36,7 @@ struct Drain {
 
 /// The pace of a store's drain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Pace {
+pub struct DrainProgress {
     /// Number of peers moved off the store since this leader started measuring.
     pub moved: u32,
     /// Estimated time to completion at that pace.
@@ -45,20 +45,20 @@ pub struct Pace {
 
 impl Drains {
     /// Updates all drains and returns the stores whose drain is complete.
-    pub(super) fn look(
+    pub(super) fn check(
         &mut self,
         state: &State,
         view: &ClusterModel,
         now: Duration,
     ) -> Vec<StoreId> {
         let leaving = state.stores().values();
-        let leaving = leaving.filter(|store| store.life == StoreLife::Leaving);
+        let leaving = leaving.filter(|store| store.life == StoreLifecycle::Leaving);
         let leaving: Vec<StoreId> = leaving.map(|store| store.id).collect();
         self.stores.retain(|store, _| leaving.contains(store));
         if leaving.is_empty() {
             return Vec::new();
         }
-        let counts = view.counts();
+        let counts = view.store_counts();
         let mut gone = Vec::new();
         for store in leaving {
             let regions = counts.get(&store).map_or(0, |counts| counts.regions);
@@ -69,7 +69,7 @@ impl Drains {
             });
             if state.region_on(store).is_some() || is_target(view, store) {
                 drain.empty_since = None;
-            } else if now.saturating_sub(*drain.empty_since.get_or_insert(now)) >= EMPTY_FOR {
+            } else if now.saturating_sub(*drain.empty_since.get_or_insert(now)) >= EMPTY_TIME_MIN {
                 gone.push(store);
             }
         }
@@ -77,13 +77,13 @@ impl Drains {
     }
 
     /// Returns the pace of the drain of a store that currently has `regions` peers.
-    pub(super) fn pace(&self, store: StoreId, regions: u32, now: Duration) -> Pace {
+    pub(super) fn progress(&self, store: StoreId, regions: u32, now: Duration) -> DrainProgress {
         let Some(drain) = self.stores.get(&store) else {
-            return Pace::default();
+            return DrainProgress::default();
         };
         let moved = drain.regions.saturating_sub(regions);
         let spent = now.saturating_sub(drain.began_at);
-        Pace {
+        DrainProgress {
             moved,
             remaining: (moved > 0).then(|| spent * regions / moved),
         }
@@ -95,6 +95,6 @@ fn is_target(view: &ClusterModel, store: StoreId) -> bool {
     let mut steps = view
         .operators
         .values()
-        .flat_map(|operator| operator.remaining());
+        .flat_map(|operator| operator.remaining_steps());
     steps.any(|step| matches!(step, Step::AddLearner { store: to, .. } if *to == store))
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use thiserror::Error;
 use tinykv_raft::GroupId;
 
-use crate::schedule::{Ended, Operator, Rule};
+use crate::schedule::{EndedOperator, Operator, Rule};
 
 /// Maximum number of ended operators in the history. At the limit the oldest automatic operator is
 /// evicted, or the oldest manual one if all are manual.
@@ -13,7 +13,7 @@ pub(super) const ENDED_MAX: usize = 1_000;
 
 /// Selects an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Which {
+pub enum OperatorSelector {
     /// The operator with this id.
     Operator(u64),
     /// The operator running on this region.
@@ -24,7 +24,7 @@ pub enum Which {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum CancelRefusal {
     /// The operator has already ended.
-    #[error("operator {id} has ended already: list the operators to see how")]
+    #[error("operator {id} has already ended; see `operator list --ended`")]
     Ended {
         /// The operator's id.
         id: u64,
@@ -39,7 +39,7 @@ pub enum CancelRefusal {
         id: u64,
     },
     /// No operator is running on the region.
-    #[error("no operator is at work on region {region}")]
+    #[error("no operator is running on region {region}")]
     Idle {
         /// The requested region.
         region: GroupId,
@@ -48,43 +48,45 @@ pub enum CancelRefusal {
 
 /// The result of an operator lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found<'a> {
+pub enum OperatorRef<'a> {
     /// The operator is running.
     Running(&'a Operator),
     /// The operator has ended.
-    Ended(&'a Ended),
+    Ended(&'a EndedOperator),
 }
 
 /// A bounded queue of the most recently ended operators, newest at the back.
 #[derive(Clone, Debug, Default)]
 pub(super) struct History {
-    ended: VecDeque<Ended>,
+    ended: VecDeque<EndedOperator>,
 }
 
 impl History {
-    pub(super) fn push(&mut self, ended: Ended) {
+    pub(super) fn push(&mut self, ended: EndedOperator) {
         if self.ended.len() == ENDED_MAX {
-            let by_rule = |ended: &Ended| ended.operator.reason.rule != Rule::Manual;
+            let by_rule = |ended: &EndedOperator| ended.operator.reason.rule != Rule::Manual;
             let oldest = self.ended.iter().position(by_rule).unwrap_or(0);
             self.ended.remove(oldest);
         }
         self.ended.push_back(ended);
     }
 
-    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &Ended> {
+    pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &EndedOperator> {
         self.ended.iter()
     }
 
-    pub(super) fn find(&self, id: u64) -> Option<&Ended> {
+    pub(super) fn find(&self, id: u64) -> Option<&EndedOperator> {
         self.ended.iter().find(|ended| ended.operator.id == id)
     }
 
     /// Returns the error for a request to cancel an operator that is not running.
-    pub(super) fn refuse(&self, which: Which) -> CancelRefusal {
+    pub(super) fn cancel_refusal(&self, which: OperatorSelector) -> CancelRefusal {
         match which {
-            Which::Region(region) => CancelRefusal::Idle { region },
-            Which::Operator(id) if self.find(id).is_some() => CancelRefusal::Ended { id },
-            Which::Operator(id) => CancelRefusal::UnknownOperator { id },
+            OperatorSelector::Region(region) => CancelRefusal::Idle { region },
+            OperatorSelector::Operator(id) if self.find(id).is_some() => {
+                CancelRefusal::Ended { id }
+            }
+            OperatorSelector::Operator(id) => CancelRefusal::UnknownOperator { id },
         }
     }
 }

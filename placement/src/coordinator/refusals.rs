@@ -7,7 +7,7 @@ use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
 use super::Coordinator;
-use crate::schedule::{Cluster, Reason, Rule, Scores, blocked};
+use crate::schedule::{Cluster, Reason, Rule, Scores, blocked_repairs};
 use crate::state::Settings;
 
 /// Maximum number of refusals kept. The oldest is evicted at the limit.
@@ -18,7 +18,7 @@ const REFUSALS_MAX: usize = 256;
 const BLOCKED_MAX: usize = 32;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Refused {
+pub(crate) struct RefusalRecord {
     pub(crate) at: Duration,
     pub(crate) region: Option<GroupId>,
     pub(crate) stores: Vec<StoreId>,
@@ -30,12 +30,12 @@ pub(crate) struct Refused {
 
 impl Coordinator {
     /// Returns the recorded refusals, oldest first.
-    pub(crate) fn refusals(&self) -> impl Iterator<Item = &Refused> {
+    pub(crate) fn refusals(&self) -> impl Iterator<Item = &RefusalRecord> {
         self.refusals.iter()
     }
 
     /// Records that an administrator's command for a region or for stores was rejected.
-    pub(crate) fn refuse(
+    pub(crate) fn record_refusal(
         &mut self,
         kind: &'static str,
         (region, stores): (Option<GroupId>, Vec<StoreId>),
@@ -46,7 +46,7 @@ impl Coordinator {
             Reason::new(Rule::Manual, Vec::new()),
             Scores::new(&self.view, GroupId(0), &[]),
         );
-        self.remember(Refused {
+        self.push_refusal(RefusalRecord {
             at,
             region,
             stores,
@@ -58,8 +58,8 @@ impl Coordinator {
     }
 
     /// Records the blocked repairs. A repair is recorded again only when its reasons change.
-    pub(crate) fn note_blocked(&mut self, settings: &Settings, at: Duration) {
-        let found: Vec<_> = blocked(
+    pub(crate) fn record_blocked_repairs(&mut self, settings: &Settings, at: Duration) {
+        let found: Vec<_> = blocked_repairs(
             Cluster::new(&self.view, settings, at),
             self.view.regions.values(),
         )
@@ -72,10 +72,10 @@ impl Coordinator {
                 .rfind(|it| it.region == Some(id))
                 .is_none_or(|last| last.reason != reason)
             {
-                self.remember(Refused {
+                self.push_refusal(RefusalRecord {
                     at,
                     region: Some(id),
-                    stores: reason.losers.iter().map(|it| it.store).collect(),
+                    stores: reason.rejected.iter().map(|it| it.store).collect(),
                     kind: "add-replica",
                     sentence: "no store can take the peer".to_owned(),
                     reason,
@@ -85,7 +85,7 @@ impl Coordinator {
         }
     }
 
-    fn remember(&mut self, refused: Refused) {
+    fn push_refusal(&mut self, refused: RefusalRecord) {
         if self.refusals.len() == REFUSALS_MAX {
             self.refusals.pop_front();
         }

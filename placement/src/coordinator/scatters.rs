@@ -13,7 +13,7 @@ const BLOCKED_MAX: usize = 5;
 
 /// The progress of a scatter request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Scattering {
+pub struct ScatterProgress {
     /// Number of regions that may still be moved.
     pub left: u32,
     /// Number of those regions that have a scatter operator running.
@@ -30,8 +30,8 @@ impl Coordinator {
         if let Some(region) = ids.and_then(|ids| ids.iter().find(unknown)) {
             return Err(ManualRefusal::UnknownRegion { region: *region });
         }
-        for id in self.meant(ids) {
-            self.view.left_alone.remove(&id);
+        for id in self.selected_regions(ids) {
+            self.view.cooldowns.remove(&id);
             self.view.scattering.insert(id, SCATTERS_MAX);
         }
         self.replan = true;
@@ -39,15 +39,15 @@ impl Coordinator {
     }
 
     /// Returns the scatter progress of these regions, or of all regions.
-    pub fn scattering(
+    pub fn scatter_progress(
         &self,
         ids: Option<&[GroupId]>,
         settings: &Settings,
         now: Duration,
-    ) -> Scattering {
+    ) -> ScatterProgress {
         let cluster = Cluster::new(&self.view, settings, now);
-        let mut found = Scattering::default();
-        for id in self.meant(ids) {
+        let mut found = ScatterProgress::default();
+        for id in self.selected_regions(ids) {
             if !self.view.scattering.contains_key(&id) {
                 continue;
             }
@@ -64,7 +64,7 @@ impl Coordinator {
         found
     }
 
-    fn meant(&self, ids: Option<&[GroupId]>) -> Vec<GroupId> {
+    fn selected_regions(&self, ids: Option<&[GroupId]>) -> Vec<GroupId> {
         match ids {
             Some(ids) => ids.to_vec(),
             None => self.view.regions.keys().copied().collect(),
@@ -72,7 +72,7 @@ impl Coordinator {
     }
 
     /// Counts an ended scatter operator against its region's budget.
-    pub(super) fn note_scattered(&mut self, operator: &Operator) {
+    pub(super) fn charge_scatter_budget(&mut self, operator: &Operator) {
         if is_scatter(operator)
             && let Some(left) = self.view.scattering.get_mut(&operator.region)
         {

@@ -14,8 +14,8 @@ mod scattering;
 use super::history::ENDED_MAX;
 use super::*;
 use crate::schedule::Change;
-use crate::state::{Command, Reply, StoreLife, StoreRecord};
-use crate::view::HANDS_OFF;
+use crate::state::{Command, Reply, StoreLifecycle, StoreRecord};
+use crate::view::MANUAL_COOLDOWN;
 use crate::view::RegionStats;
 
 const STORES: [u64; 3] = [1_000, 1_001, 1_002];
@@ -33,7 +33,7 @@ impl World {
     fn new() -> World {
         let mut state = State::default();
         let mut world = |command| state.apply(command, &mut Vec::new());
-        world(Command::Found {
+        world(Command::InitCluster {
             cluster_id: 7,
             version: 1,
         });
@@ -94,7 +94,7 @@ impl World {
     }
 
     /// Handles a heartbeat the way the coordinator's owner does.
-    fn hear(&mut self, region: &Region, store: u64, term: u64) -> Result<Heard, String> {
+    fn hear(&mut self, region: &Region, store: u64, term: u64) -> Result<ReportOutcome, String> {
         let leader = region.peer_on(StoreId(store)).expect("a peer leads");
         let update = self.state.route_update(std::slice::from_ref(region));
         let mut removed = Vec::new();
@@ -117,7 +117,11 @@ impl World {
             .map_err(|stale| stale.to_string())
     }
 
-    fn request(&mut self, id: u64, request: &Manual) -> Result<Option<Order>, ManualRefusal> {
+    fn request(
+        &mut self,
+        id: u64,
+        request: &ManualRequest,
+    ) -> Result<Option<Order>, ManualRefusal> {
         let ids = OperatorIds {
             operator: id,
             peer: PeerId(id + 1),
@@ -131,8 +135,10 @@ impl World {
     fn outcome(&self, id: u64) -> String {
         match self.coordinator.find(id) {
             None => "unknown".into(),
-            Some(Found::Running(_)) => "running".into(),
-            Some(Found::Ended(ended)) => format!("{}: {}", ended.ending, ended.outcome()),
+            Some(OperatorRef::Running(_)) => "running".into(),
+            Some(OperatorRef::Ended(ended)) => {
+                format!("{}: {}", ended.ending, ended.failure_message())
+            }
         }
     }
 
@@ -151,8 +157,8 @@ impl World {
     }
 }
 
-fn at(keys: &[&'static [u8]]) -> Manual {
-    Manual::Split {
+fn at(keys: &[&'static [u8]]) -> ManualRequest {
+    ManualRequest::Split {
         keys: keys.iter().map(|key| Bytes::from_static(key)).collect(),
     }
 }
@@ -194,7 +200,7 @@ fn a_split_succeeds_once_all_parts_are_reported_in_any_order() {
     assert!(heard.changed);
     assert_eq!(world.outcome(1_200), "success: ", "anywhere in the middle");
     assert_eq!(world.coordinator.view().regions.len(), 2);
-    let left_alone = &world.coordinator.view().left_alone;
+    let left_alone = &world.coordinator.view().cooldowns;
     assert!(
         left_alone.is_empty(),
         "no rule could undo it: {left_alone:?}"
@@ -253,7 +259,7 @@ fn a_late_heartbeat_does_not_restore_a_replaced_region() {
     let heard = world
         .coordinator
         .on_region_heartbeat(report, &[], &world.state, world.now);
-    assert_eq!(heard, Ok(Heard::default()));
+    assert_eq!(heard, Ok(ReportOutcome::default()));
     assert_eq!(world.coordinator.view().regions.len(), 1, "no ghost");
 }
 
@@ -263,7 +269,7 @@ fn the_scheduler_skips_a_region_right_after_a_manual_transfer() {
     world.pass(Duration::from_secs(5));
     let region = world.region();
     world.hear(&region, STORES[0], 5).expect("heard");
-    let to = Manual::TransferLeader {
+    let to = ManualRequest::TransferLeader {
         to: StoreId(STORES[1]),
     };
     let ordered = world
@@ -277,14 +283,14 @@ fn the_scheduler_skips_a_region_right_after_a_manual_transfer() {
     assert!(busy.expect_err("busy").contains("operator 1200"));
     world.hear(&region, STORES[1], 6).expect("heard");
     assert_eq!(world.outcome(1_200), "success: ");
-    let until = world.now + HANDS_OFF;
+    let until = world.now + MANUAL_COOLDOWN;
     let known = &world.coordinator.view().regions[&GroupId(1_003)];
     let settings = *world.state.settings();
     let alone = |now| {
         world
             .coordinator
             .view()
-            .is_left_alone(known, &settings, now)
+            .is_in_cooldown(known, &settings, now)
     };
     assert!(alone(world.now), "right after it");
     assert!(!alone(until), "not for ever");
@@ -296,19 +302,22 @@ fn a_cancelled_operator_sends_no_more_orders() {
     let region = world.region();
     world.hear(&region, STORES[0], 5).expect("heard");
     world.request(1_200, &at(&[])).expect("it fits");
-    let idle = Which::Region(GroupId(9));
+    let idle = OperatorSelector::Region(GroupId(9));
     let refused = world.coordinator.cancel(idle, world.now);
     assert_eq!(refused, Err(CancelRefusal::Idle { region: GroupId(9) }));
-    let which = Which::Region(GroupId(1_003));
+    let which = OperatorSelector::Region(GroupId(1_003));
     let ended = world.coordinator.cancel(which, world.now).expect("at work");
-    assert_eq!(ended.ending, Ending::Cancelled(Cause::ByHand));
+    assert_eq!(
+        ended.ending,
+        OperatorOutcome::Cancelled(CancelCause::ByHand)
+    );
     world.pass(Duration::from_secs(2));
     let settings = *world.state.settings();
     assert_eq!(world.coordinator.resend_orders(&settings, world.now), []);
-    let which = Which::Operator(1_200);
+    let which = OperatorSelector::Operator(1_200);
     let refused = world.coordinator.cancel(which, world.now);
     assert_eq!(refused, Err(CancelRefusal::Ended { id: 1_200 }));
-    let which = Which::Operator(1_201);
+    let which = OperatorSelector::Operator(1_201);
     let refused = world.coordinator.cancel(which, world.now);
     assert_eq!(refused, Err(CancelRefusal::UnknownOperator { id: 1_201 }));
 }
@@ -321,10 +330,10 @@ fn the_operator_history_is_bounded() {
     let first = 2_000;
     for id in first..first + ENDED_MAX as u64 + 100 {
         world.request(id, &at(&[])).expect("it fits");
-        let which = Which::Operator(id);
+        let which = OperatorSelector::Operator(id);
         world.coordinator.cancel(which, world.now).expect("at work");
     }
-    assert_eq!(world.coordinator.ended().count(), ENDED_MAX);
+    assert_eq!(world.coordinator.ended_operators().count(), ENDED_MAX);
     assert_eq!(world.outcome(first), "unknown", "the oldest is forgotten");
 }
 
@@ -336,7 +345,7 @@ fn a_store_on_which_a_step_timed_out_is_avoided_for_that_region() {
     world.hear(&region, STORES[0], 5).expect("heard");
     let to = StoreId(STORES[1]);
     world
-        .request(1_200, &Manual::TransferLeader { to })
+        .request(1_200, &ManualRequest::TransferLeader { to })
         .expect("it fits");
     for _second in 0..11 {
         world.pass(Duration::from_secs(1));

@@ -4,82 +4,82 @@
 //! removal could recreate it. Such a peer can be a lagging member, a removed peer that was never
 //! notified, or a child that a lagging parent has yet to split off. A tombstone is therefore
 //! deleted only when no such peer exists anywhere. That is the case when every store holds exactly
-//! the peers listed in the routes, each at the epoch of its route ([`Presence`]); any lagging or
+//! the peers listed in the routes, each at the epoch of its route ([`PeerDigest`]); any lagging or
 //! surplus peer causes a mismatch. Each store must match twice, and nothing may change for
-//! [`REST`], which is longer than a message stays in flight.
+//! [`QUIET_PERIOD`], which is longer than a message stays in flight.
 //!
 //! A single silent store blocks the deletion of all tombstones, because its peers are unknown. A
 //! store that has permanently left the cluster does not, because its messages are ignored. A
-//! cluster keeps its tombstones until it has been free of changes for [`REST`].
+//! cluster keeps its tombstones until it has been free of changes for [`QUIET_PERIOD`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::{Presence, StoreId};
+use tinykv_replica::{PeerDigest, StoreId};
 
-use crate::state::StoreLife;
+use crate::state::StoreLifecycle;
 use crate::view::ClusterView;
 
 /// Time without region changes that is required before tombstones are deleted.
-const REST: Duration = Duration::from_secs(5);
+const QUIET_PERIOD: Duration = Duration::from_secs(5);
 /// Minimum delay after a change before the stores' expected peers are recomputed.
-const PAUSE: Duration = Duration::from_secs(1);
+const RECOMPUTE_DELAY: Duration = Duration::from_secs(1);
 /// Time for which stores are asked to report their peers after any store has reported a tombstone.
-const ASKED_FOR: Duration = Duration::from_secs(60);
+const PRESENCE_REQUEST_PERIOD: Duration = Duration::from_secs(60);
 /// Number of matching reports required from each store.
-const AGREEMENTS: u32 = 2;
+const MATCHING_REPORTS_MIN: u32 = 2;
 
 /// A store's report on its removed and live peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Remains {
+pub struct TombstoneReport {
     /// A subset of the peers for which the store keeps tombstones.
     pub tombstones: Vec<(GroupId, PeerId)>,
     /// A summary of the store's live peers, if placement requested it.
-    pub presence: Option<Presence>,
+    pub presence: Option<PeerDigest>,
 }
 
 /// The response to a store's report on removed peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Collected {
+pub struct TombstoneResponse {
     /// The reported tombstones that the store may delete.
-    pub forgotten: Vec<(GroupId, PeerId)>,
+    pub deletable: Vec<(GroupId, PeerId)>,
     /// Whether the store should report its live peers.
     pub wants_presence: bool,
 }
 
 /// The state of tombstone collection. See the module documentation.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tombstones {
+pub(super) struct TombstoneCollector {
     /// The last time a store reported a tombstone.
-    told_at: Option<Duration>,
+    reported_at: Option<Duration>,
     /// The last time a region or the set of stores changed.
-    disturbed_at: Option<Duration>,
+    changed_at: Option<Duration>,
     /// The expected peers of each store. Cleared on every change.
-    census: Option<Census>,
+    census: Option<PeerCensus>,
 }
 
 #[derive(Clone, Debug)]
-struct Census {
+struct PeerCensus {
     /// The time of the last mismatch, or of the census's creation.
     since: Duration,
-    stores: BTreeMap<StoreId, Expected>,
+    stores: BTreeMap<StoreId, ExpectedPeers>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Expected {
-    presence: Presence,
+struct ExpectedPeers {
+    presence: PeerDigest,
     /// Number of matching reports from the store.
-    agreements: u32,
+    matching_reports: u32,
 }
 
-impl Census {
-    fn new(view: &ClusterView, now: Duration) -> Census {
+impl PeerCensus {
+    fn new(view: &ClusterView, now: Duration) -> PeerCensus {
         let stores = view.stores.values().map(|store| &store.record);
-        let stores = stores.filter(|store| store.life != StoreLife::Tombstone);
-        let mut stores: BTreeMap<StoreId, Expected> = stores
-            .map(|store| (store.id, Expected::default()))
+        let stores = stores.filter(|store| store.life != StoreLifecycle::Tombstone);
+        let mut stores: BTreeMap<StoreId, ExpectedPeers> = stores
+            .map(|store| (store.id, ExpectedPeers::default()))
             .collect();
         for known in view.regions.values() {
             for peer in &known.region.peers {
@@ -88,17 +88,17 @@ impl Census {
                 presence.add(known.region.id, peer.id, known.region.epoch);
             }
         }
-        Census { since: now, stores }
+        PeerCensus { since: now, stores }
     }
 
     /// Compares a store's reported peers with the expected ones. A mismatch resets all agreements.
-    fn compare(&mut self, store: StoreId, found: Presence, now: Duration) {
+    fn compare(&mut self, store: StoreId, found: PeerDigest, now: Duration) {
         match self.stores.get_mut(&store) {
-            Some(expected) if expected.presence == found => expected.agreements += 1,
+            Some(expected) if expected.presence == found => expected.matching_reports += 1,
             _ => {
                 self.since = now;
                 for expected in self.stores.values_mut() {
-                    expected.agreements = 0;
+                    expected.matching_reports = 0;
                 }
             }
         }
@@ -106,35 +106,36 @@ impl Census {
 
     fn is_settled(&self, now: Duration) -> bool {
         let mut stores = self.stores.values();
-        now.saturating_sub(self.since) >= REST && stores.all(|it| it.agreements >= AGREEMENTS)
+        now.saturating_sub(self.since) >= QUIET_PERIOD
+            && stores.all(|it| it.matching_reports >= MATCHING_REPORTS_MIN)
     }
 }
 
-impl Tombstones {
+impl TombstoneCollector {
     /// Discards the census after a region changed or a store joined or left.
-    pub(super) fn disturb(&mut self, now: Duration) {
-        self.disturbed_at = Some(now);
+    pub(super) fn on_cluster_change(&mut self, now: Duration) {
+        self.changed_at = Some(now);
         self.census = None;
     }
 
     /// Handles a store's report and returns the tombstones that it may delete.
-    pub(super) fn hear(
+    pub(super) fn on_report(
         &mut self,
         store: StoreId,
-        remains: &Remains,
+        remains: &TombstoneReport,
         view: &ClusterView,
         now: Duration,
-    ) -> Collected {
+    ) -> TombstoneResponse {
         if !remains.tombstones.is_empty() {
-            self.told_at = Some(now);
+            self.reported_at = Some(now);
         }
         let is_recent = |at: Option<Duration>, span| at.is_some_and(|at| now < at + span);
-        if !is_recent(self.told_at, ASKED_FOR) {
+        if !is_recent(self.reported_at, PRESENCE_REQUEST_PERIOD) {
             self.census = None;
-            return Collected::default();
+            return TombstoneResponse::default();
         }
-        if self.census.is_none() && !is_recent(self.disturbed_at, PAUSE) {
-            self.census = Some(Census::new(view, now));
+        if self.census.is_none() && !is_recent(self.changed_at, RECOMPUTE_DELAY) {
+            self.census = Some(PeerCensus::new(view, now));
         }
         if let (Some(census), Some(found)) = (&mut self.census, remains.presence) {
             census.compare(store, found, now);
@@ -149,8 +150,8 @@ impl Tombstones {
             forgotten.clone_from(&remains.tombstones);
             forgotten.retain(|(group, peer)| !is_member(group, peer));
         }
-        Collected {
-            forgotten,
+        TombstoneResponse {
+            deletable: forgotten,
             wants_presence: true,
         }
     }

@@ -113,8 +113,8 @@ if step >= changes_end + 6 {
             }
         }
         let last: Vec<&LockWait> = there.iter().flatten().collect();
-        let graph = Graph::new(last.iter().copied());
-        let is_stuck = last.iter().any(|wait| graph.circle(wait).is_some());
+        let graph = WaitGraph::new(last.iter().copied());
+        let is_stuck = last.iter().any(|wait| graph.find_cycle(wait).is_some());
         prop_assert_eq!(found_at_last > 0, is_stuck);
     }
 }

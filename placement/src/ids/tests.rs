@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn reserved_ids_are_allocated_in_order() {
-    let mut run = IdRun::default();
+    let mut run = IdRange::default();
     assert_eq!(run.take(1), None);
     run.refill(1_000..1_010);
     assert_eq!(run.take(1), Some(1_000..1_001));
@@ -16,7 +16,7 @@ fn reserved_ids_are_allocated_in_order() {
 
 #[test]
 fn a_shorter_id_range_does_not_replace_a_longer_one() {
-    let mut run = IdRun::default();
+    let mut run = IdRange::default();
     run.refill(2_000..3_000);
     run.refill(1_000..1_010);
     assert_eq!(run.take(1), Some(2_000..2_001));

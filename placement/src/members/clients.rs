@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_process::identity::Starts;
+use tinykv_process::identity::StartHistory;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };
@@ -14,7 +14,7 @@ use tonic::Status;
 use super::known::KnownMembers;
 use crate::config::InitialCluster;
 use crate::group::Group;
-use crate::readiness::Knowledge;
+use crate::readiness::SupportedVersions;
 use crate::state::MemberRecord;
 
 /// Timeout for a greeting, which a live member answers from memory.
@@ -30,7 +30,7 @@ pub(crate) struct MemberClients {
     fingerprint: u64,
     own: PeerId,
     /// The URLs of the members known at startup.
-    first: BTreeMap<PeerId, String>,
+    initial_urls: BTreeMap<PeerId, String>,
     /// Provides the members that joined later, through the replicated state.
     group: Group,
     /// Provides the members that joined later, until the replicated state has arrived.
@@ -45,12 +45,12 @@ impl MemberClients {
         group: Group,
         known_members: Arc<KnownMembers>,
     ) -> MemberClients {
-        let own = cluster.own().id;
+        let own = cluster.own_member().id;
         let others = cluster.members().iter().filter(|member| member.id != own);
         MemberClients {
             fingerprint: cluster.fingerprint(),
             own,
-            first: others.map(|member| (member.id, member.url())).collect(),
+            initial_urls: others.map(|member| (member.id, member.url())).collect(),
             group,
             known_members,
         }
@@ -62,13 +62,13 @@ impl MemberClients {
     }
 
     /// Returns the ids of the other members known at startup.
-    pub(crate) fn ids(&self) -> impl Iterator<Item = PeerId> {
-        self.first.keys().copied()
+    pub(crate) fn initial_ids(&self) -> impl Iterator<Item = PeerId> {
+        self.initial_urls.keys().copied()
     }
 
     /// Returns the ids of the other members from all sources.
     pub(crate) fn all_ids(&self) -> BTreeSet<PeerId> {
-        let mut ids: BTreeSet<PeerId> = self.ids().collect();
+        let mut ids: BTreeSet<PeerId> = self.initial_ids().collect();
         let state = self.group.state().read();
         ids.extend(
             state
@@ -77,21 +77,21 @@ impl MemberClients {
                 .filter(|it| !it.is_invited())
                 .map(|it| it.id),
         );
-        ids.extend(self.known_members.named());
+        ids.extend(self.known_members.listed_ids());
         ids.remove(&self.own);
         ids
     }
 
     /// Returns whether a member's address is known.
-    pub(crate) fn knows(&self, member: PeerId) -> bool {
+    pub(crate) fn has_address(&self, member: PeerId) -> bool {
         self.url(member).is_some()
     }
 
     fn url(&self, member: PeerId) -> Option<String> {
         let known = self.group.state().read().members().get(&member).cloned();
         let known = known.map(|record| record.url);
-        let known = known.or_else(|| self.first.get(&member).cloned());
-        known.or_else(|| Some(self.known_members.told(member)?.url))
+        let known = known.or_else(|| self.initial_urls.get(&member).cloned());
+        known.or_else(|| Some(self.known_members.listed_member(member)?.url))
     }
 
     /// Calls a member. The call fails if it takes longer than `limit`.
@@ -103,7 +103,7 @@ impl MemberClients {
     ) -> Result<T, Status> {
         let url = self.url(member);
         let url = url.ok_or_else(|| Status::not_found("there is no such member"))?;
-        let answer = self.group.within(limit, call(&url)).await;
+        let answer = self.group.with_timeout(limit, call(&url)).await;
         answer.unwrap_or_else(|| Err(Status::deadline_exceeded("no answer in time")))
     }
 
@@ -114,18 +114,18 @@ impl MemberClients {
 
     /// Requests the cluster versions that a member supports. Unless `wanted` is 0, the member first
     /// prepares for that version (`tinykv_process::version`).
-    pub(crate) async fn ask_to_prepare(
+    pub(crate) async fn request_prepare(
         &self,
         member: PeerId,
         wanted: u32,
-    ) -> Result<Knowledge, Status> {
+    ) -> Result<SupportedVersions, Status> {
         let limit = match wanted {
             0 => GREETING_TIME_MAX,
             _ => PREPARATION_TIME_MAX,
         };
         let answer = self.greet_within(member, wanted, limit).await?;
         let (known, required) = (answer.cluster_version_max, answer.cluster_version_required);
-        Ok(Knowledge::told(known, required))
+        Ok(SupportedVersions::from_proto(known, required))
     }
 
     async fn greet_within(
@@ -164,7 +164,7 @@ impl MemberClients {
         &self,
         leader: PeerId,
         record: &MemberRecord,
-        starts: &Starts,
+        starts: &StartHistory,
         cluster_version_max: u32,
     ) -> Result<RegisterResponse, Status> {
         let request = RegisterRequest {

@@ -13,15 +13,15 @@ use tinykv_raft::PeerId;
 use tinykv_tls::Credentials;
 use tonic::{Code, Status};
 
-use super::known::{Joined, KnownMembers};
-use crate::config::{FirstMember, InitialCluster};
+use super::known::{JoinedGroup, KnownMembers};
+use crate::config::{InitialCluster, InitialMember};
 
 /// Delay between two rounds of join requests.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of rounds between two log messages about the wait.
-const ROUNDS_UNTIL_TOLD: u32 = 10;
+const ROUNDS_PER_LOG: u32 = 10;
 /// Timeout for a join request. The contacted member may have to wait for a leader.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the group of the member in this directory. A new member requests it from `contacts`.
 ///
@@ -42,12 +42,12 @@ pub(crate) async fn find_group(
             Ok(cluster_of(joined))
         }
         (Some(_), None) => Err(Failure::storage(format!(
-            "the data directory {} is that of a founding member: start it with --initial-cluster, not \
-             with --join",
+            "the data directory {} belongs to a founding member: start it with --initial-cluster, \
+             not with --join",
             dir.path().display()
         ))),
         (None, _) => {
-            let answer = ask_until_told(own, contacts, credentials).await?;
+            let answer = join_with_retries(own, contacts, credentials).await?;
             accept(answer, own, known_members).map(cluster_of)
         }
     }
@@ -62,9 +62,9 @@ pub fn accept(
     answer: JoinResponse,
     own: (&str, &str),
     known_members: &KnownMembers,
-) -> Result<Joined, Failure> {
-    let (joined, incarnations) = read(answer, own)?;
-    let remembered = known_members.remember_joining(&joined, incarnations);
+) -> Result<JoinedGroup, Failure> {
+    let (joined, incarnations) = parse_response(answer, own)?;
+    let remembered = known_members.persist_join(&joined, incarnations);
     remembered.map_err(|error| {
         Failure::storage(format!(
             "cannot persist the group that this member joins: {error}"
@@ -78,8 +78,8 @@ pub fn joined_cluster(known_members: &KnownMembers) -> Option<InitialCluster> {
     known_members.joined().map(cluster_of)
 }
 
-fn cluster_of(joined: Joined) -> InitialCluster {
-    let Joined {
+fn cluster_of(joined: JoinedGroup) -> InitialCluster {
+    let JoinedGroup {
         group,
         own,
         members,
@@ -88,9 +88,9 @@ fn cluster_of(joined: Joined) -> InitialCluster {
 }
 
 /// The group, and the incarnations of its members.
-type Answer = (Joined, BTreeMap<PeerId, u64>);
+type JoinOutcome = (JoinedGroup, BTreeMap<PeerId, u64>);
 
-async fn ask_until_told(
+async fn join_with_retries(
     own: (&str, &str),
     contacts: &[String],
     credentials: &Credentials,
@@ -98,7 +98,7 @@ async fn ask_until_told(
     for round in 1_u32.. {
         let mut happened = String::new();
         for contact in contacts {
-            match ask(contact, own, credentials).await {
+            match request_join(contact, own, credentials).await {
                 Ok(answer) if answer.refusal.is_empty() => return Ok(answer),
                 Ok(answer) => return Err(Failure::configuration(answer.refusal)),
                 Err(status) if status.code() == Code::Unimplemented => {
@@ -109,15 +109,15 @@ async fn ask_until_told(
                 Err(status) => happened = format!("{contact}: {}", status.message()),
             }
         }
-        if round % ROUNDS_UNTIL_TOLD == 1 {
+        if round % ROUNDS_PER_LOG == 1 {
             tracing::warn!("waiting for a member named by --join to respond ({happened})");
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
     unreachable!("it asks for ever")
 }
 
-async fn ask(
+async fn request_join(
     contact: &str,
     own: (&str, &str),
     credentials: &Credentials,
@@ -129,14 +129,14 @@ async fn ask(
     let channel = credentials.open_channel(contact).await;
     let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
     let mut client = MembersClient::new(channel);
-    match tokio::time::timeout(ANSWER_TIME_MAX, client.join(request)).await {
+    match tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await {
         Ok(answer) => Ok(answer?.into_inner()),
         Err(_) => Err(Status::deadline_exceeded("no answer in time")),
     }
 }
 
-fn read(answer: JoinResponse, own: (&str, &str)) -> Result<Answer, Failure> {
-    let own = FirstMember {
+fn parse_response(answer: JoinResponse, own: (&str, &str)) -> Result<JoinOutcome, Failure> {
+    let own = InitialMember {
         id: PeerId(answer.member_id),
         name: own.0.to_owned(),
         address: own.1.to_owned(),
@@ -146,7 +146,7 @@ fn read(answer: JoinResponse, own: (&str, &str)) -> Result<Answer, Failure> {
         let id = PeerId(member.member_id);
         incarnations.insert(id, member.incarnation);
         let address = member.url.trim_start_matches("http://").to_owned();
-        members.push(FirstMember {
+        members.push(InitialMember {
             id,
             name: member.name,
             address,
@@ -156,7 +156,7 @@ fn read(answer: JoinResponse, own: (&str, &str)) -> Result<Answer, Failure> {
     match is_sound {
         true => {
             let group = answer.group;
-            let joined = Joined {
+            let joined = JoinedGroup {
                 group,
                 own,
                 members,

@@ -28,11 +28,11 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tinykv_env::Env;
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{damaged, read_checked, write_checked};
+use tinykv_process::identity::{corruption_error, read_checked, write_checked};
 use tinykv_proto::placement;
 use tinykv_raft::PeerId;
 
-use crate::config::FirstMember;
+use crate::config::InitialMember;
 
 const FILE: &str = "MEMBERS";
 
@@ -41,20 +41,20 @@ const FORMAT: u32 = 2;
 
 /// Limit on the member list, far above any group's size. At the limit, members that introduce
 /// themselves are not recorded.
-const NAMED_MAX: usize = 64;
+const LISTED_MAX: usize = 64;
 
 /// The other members known to this one. Writes are serialized, and become visible only once they
 /// are durable.
 pub struct KnownMembers {
     env: Arc<dyn Env>,
     dir: PathBuf,
-    known: Mutex<Known>,
-    told: Mutex<BTreeMap<PeerId, Named>>,
+    known: Mutex<MembersFile>,
+    listed: Mutex<BTreeMap<PeerId, ListedMember>>,
 }
 
 /// A member as listed by the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Named {
+pub(crate) struct ListedMember {
     /// The member's advertised URL.
     pub(crate) url: String,
     /// The number that identifies the member's data directory.
@@ -64,7 +64,7 @@ pub(crate) struct Named {
 /// The contents of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Known {
+struct MembersFile {
     format: u32,
     /// Whether this member has applied an entry of the group.
     took_part: bool,
@@ -86,25 +86,25 @@ struct JoinRecord {
 
 /// The group that a member joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinedGroup {
     /// The group's fingerprint.
     pub(crate) group: u64,
     /// The member that joined.
-    pub(crate) own: FirstMember,
+    pub(crate) own: InitialMember,
     /// The members present at the time of the join.
-    pub(crate) members: Vec<FirstMember>,
+    pub(crate) members: Vec<InitialMember>,
 }
 
-impl Known {
-    fn meet(&mut self, incarnations: BTreeMap<PeerId, u64>) {
+impl MembersFile {
+    fn set_incarnations(&mut self, incarnations: BTreeMap<PeerId, u64>) {
         let incarnations = incarnations.into_iter();
         self.incarnations = incarnations.map(|(id, number)| (id.0, number)).collect();
     }
 }
 
 impl JoinRecord {
-    fn of(joined: &Joined) -> JoinRecord {
-        let told = |it: &FirstMember| (it.id.0, it.name.clone(), it.address.clone());
+    fn of(joined: &JoinedGroup) -> JoinRecord {
+        let told = |it: &InitialMember| (it.id.0, it.name.clone(), it.address.clone());
         JoinRecord {
             group: joined.group,
             own: told(&joined.own),
@@ -112,13 +112,13 @@ impl JoinRecord {
         }
     }
 
-    fn read(&self) -> Joined {
-        let member = |(id, name, address): &(u64, String, String)| FirstMember {
+    fn to_group(&self) -> JoinedGroup {
+        let member = |(id, name, address): &(u64, String, String)| InitialMember {
             id: PeerId(*id),
             name: name.clone(),
             address: address.clone(),
         };
-        Joined {
+        JoinedGroup {
             group: self.group,
             own: member(&self.own),
             members: self.members.iter().map(member).collect(),
@@ -132,7 +132,7 @@ impl KnownMembers {
     /// # Errors
     /// [`Failure::Storage`] when it cannot be read or is damaged.
     pub fn open(env: Arc<dyn Env>, dir: &Path) -> Result<KnownMembers, Failure> {
-        let known = read(env.as_ref(), dir)?.unwrap_or(Known {
+        let known = read(env.as_ref(), dir)?.unwrap_or(MembersFile {
             format: FORMAT,
             took_part: false,
             incarnations: BTreeMap::new(),
@@ -142,7 +142,7 @@ impl KnownMembers {
             env,
             dir: dir.to_owned(),
             known: Mutex::new(known),
-            told: Mutex::default(),
+            listed: Mutex::default(),
         })
     }
 
@@ -151,11 +151,11 @@ impl KnownMembers {
     /// # Errors
     /// [`Failure::Storage`] if the directory may not participate again.
     pub fn check_log(&self, is_empty: bool, dir: &Path) -> Result<(), Failure> {
-        match is_empty && self.took_part() {
+        match is_empty && self.has_participated() {
             false => Ok(()),
             true => Err(Failure::storage(format!(
-                "the data directory {} has lost its log: a member that has forgotten its votes \
-                 may not take part again; bring back the whole directory",
+                "the data directory {} has lost its log: a member cannot rejoin without the \
+                 record of its votes; restore the whole directory",
                 dir.display()
             ))),
         }
@@ -167,54 +167,54 @@ impl KnownMembers {
     }
 
     /// Records the members listed in a registration response.
-    pub(crate) fn hear(&self, members: Vec<placement::KnownMember>) {
+    pub(crate) fn on_member_list(&self, members: Vec<placement::KnownMember>) {
         let named = members.into_iter().map(|it| {
             let (url, incarnation) = (it.url, it.incarnation);
-            (PeerId(it.member_id), Named { url, incarnation })
+            (PeerId(it.member_id), ListedMember { url, incarnation })
         });
-        self.told.lock().extend(named);
+        self.listed.lock().extend(named);
     }
 
     /// Records a member that introduced itself, unless it is already listed.
-    pub(crate) fn hear_of(&self, member: PeerId, named: Named) {
-        let mut told = self.told.lock();
-        if told.len() < NAMED_MAX {
+    pub(crate) fn on_introduction(&self, member: PeerId, named: ListedMember) {
+        let mut told = self.listed.lock();
+        if told.len() < LISTED_MAX {
             told.entry(member).or_insert(named);
         }
     }
 
     /// Returns a member that was listed or introduced itself since this process started.
-    pub(crate) fn told(&self, member: PeerId) -> Option<Named> {
-        self.told.lock().get(&member).cloned()
+    pub(crate) fn listed_member(&self, member: PeerId) -> Option<ListedMember> {
+        self.listed.lock().get(&member).cloned()
     }
 
     /// Returns the ids of all members recorded since this process started.
-    pub(crate) fn named(&self) -> Vec<PeerId> {
-        self.told.lock().keys().copied().collect()
+    pub(crate) fn listed_ids(&self) -> Vec<PeerId> {
+        self.listed.lock().keys().copied().collect()
     }
 
     /// Returns whether this member has ever applied an entry of the group, even before a restart.
-    pub(crate) fn took_part(&self) -> bool {
+    pub(crate) fn has_participated(&self) -> bool {
         self.known.lock().took_part
     }
 
     /// Returns the group that this member joined, or `None` for a founding member.
-    pub(crate) fn joined(&self) -> Option<Joined> {
-        self.known.lock().joined.as_ref().map(JoinRecord::read)
+    pub(crate) fn joined(&self) -> Option<JoinedGroup> {
+        self.known.lock().joined.as_ref().map(JoinRecord::to_group)
     }
 
     /// Persists the group that this member joins and the incarnations of its members.
     ///
     /// # Errors
     /// The file cannot be written.
-    pub(crate) fn remember_joining(
+    pub(crate) fn persist_join(
         &self,
-        joined: &Joined,
+        joined: &JoinedGroup,
         incarnations: BTreeMap<PeerId, u64>,
     ) -> io::Result<()> {
         self.change(|known| {
             known.joined = Some(JoinRecord::of(joined));
-            known.meet(incarnations);
+            known.set_incarnations(incarnations);
         })
     }
 
@@ -222,21 +222,24 @@ impl KnownMembers {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub(crate) fn remember(&self, incarnations: BTreeMap<PeerId, u64>) -> io::Result<()> {
-        self.change(|known| known.meet(incarnations))
+    pub(crate) fn persist_incarnations(
+        &self,
+        incarnations: BTreeMap<PeerId, u64>,
+    ) -> io::Result<()> {
+        self.change(|known| known.set_incarnations(incarnations))
     }
 
     /// Persists that this member has applied an entry of the group.
     ///
     /// # Errors
     /// The file cannot be written.
-    pub(crate) fn remember_taking_part(&self) -> io::Result<()> {
+    pub(crate) fn persist_participation(&self) -> io::Result<()> {
         self.change(|known| known.took_part = true)
     }
 
     /// Applies `edit` durably: writes a temporary file, syncs it, renames it and syncs the
     /// directory (D2).
-    fn change(&self, edit: impl FnOnce(&mut Known)) -> io::Result<()> {
+    fn change(&self, edit: impl FnOnce(&mut MembersFile)) -> io::Result<()> {
         let mut known = self.known.lock();
         let mut changed = known.clone();
         edit(&mut changed);
@@ -248,12 +251,12 @@ impl KnownMembers {
     }
 }
 
-fn read(env: &dyn Env, dir: &Path) -> Result<Option<Known>, Failure> {
+fn read(env: &dyn Env, dir: &Path) -> Result<Option<MembersFile>, Failure> {
     let Some(body) = read_checked(env, dir, FILE)? else {
         return Ok(None);
     };
     let path = dir.join(FILE);
-    match serde_json::from_str::<Known>(&body) {
+    match serde_json::from_str::<MembersFile>(&body) {
         Ok(known) if known.format <= FORMAT => Ok(Some(known)),
         Ok(known) => Err(Failure::storage(format!(
             "the file {} was written by a newer version (format {}, this program knows up to \
@@ -261,7 +264,7 @@ fn read(env: &dyn Env, dir: &Path) -> Result<Option<Known>, Failure> {
             path.display(),
             known.format
         ))),
-        Err(_) => Err(damaged(&path)),
+        Err(_) => Err(corruption_error(&path)),
     }
 }
 

@@ -15,7 +15,7 @@ use tinykv_process::failure::Failure;
 use tinykv_process::process::Stop;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_raft::PeerId;
-use tinykv_replica::Birth;
+use tinykv_replica::BirthParams;
 
 use super::clients::MemberClients;
 use super::known::KnownMembers;
@@ -23,11 +23,11 @@ use crate::group::Group;
 use crate::state::{MemberRecord, Refusal, Reply};
 
 /// Delay between two rounds of requests.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between checks for this member's removal.
-const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
+const REMOVAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of rounds between two log messages that list the missing members.
-const ROUNDS_UNTIL_TOLD: u32 = 30;
+const ROUNDS_PER_LOG: u32 = 30;
 
 /// The task that registers this member with the group.
 pub(crate) struct Registration {
@@ -39,9 +39,18 @@ pub(crate) struct Registration {
     /// This member's record.
     pub(crate) record: MemberRecord,
     /// The group's initial state, if this member has yet to create its peer.
-    pub(crate) birth: Option<Birth>,
+    pub(crate) initial_state: Option<BirthParams>,
     /// Whether this member joins, or has joined, an existing group.
     pub(crate) is_joining: bool,
+}
+
+/// The result of one attempt to register.
+enum Attempt {
+    Accepted,
+    /// The member may not participate, for this reason.
+    Refused(String),
+    /// No member could decide.
+    Undecided,
 }
 
 impl Registration {
@@ -50,24 +59,24 @@ impl Registration {
     /// # Errors
     /// [`Failure::Storage`] if the data directory may not participate in the group.
     pub(crate) async fn run(mut self, stop: &Stop) -> Result<(), Failure> {
-        if !self.has_met_all() && !self.meet_all(stop).await? {
+        if !self.has_greeted_all() && !self.greet_all(stop).await? {
             return Ok(());
         }
-        if let Some(birth) = self.birth.take() {
+        if let Some(birth) = self.initial_state.take() {
             self.group.platform().create(birth);
         }
-        if self.is_joining && !self.known_members.took_part() {
+        if self.is_joining && !self.known_members.has_participated() {
             // The other members do not contact a joining member until it has registered.
             self.register(stop).await?;
         }
-        if !self.known_members.took_part() {
-            if !self.take_part(stop).await? {
+        if !self.known_members.has_participated() {
+            if !self.await_first_entry(stop).await? {
                 return Ok(());
             }
             self.follow_cluster_version().await;
             self.known_members
-                .remember_taking_part()
-                .map_err(|error| cannot_write(&error))?;
+                .persist_participation()
+                .map_err(|error| write_error(&error))?;
         }
         self.register(stop).await?;
         self.watch_for_removal(stop).await
@@ -76,13 +85,13 @@ impl Registration {
     /// Waits until an entry of the group is applied locally. Returns false if `stop` is requested.
     /// A joining member re-registers periodically, because it may be removed first and its peer
     /// would then never be created.
-    async fn take_part(&self, stop: &Stop) -> Result<bool, Failure> {
+    async fn await_first_entry(&self, stop: &Stop) -> Result<bool, Failure> {
         let mut asked_at = self.group.now();
         while self.group.state().read().cluster_id().is_none() {
-            if !self.pause(PAUSE, stop).await {
+            if !self.pause(RETRY_INTERVAL, stop).await {
                 return Ok(false);
             }
-            if self.is_joining && self.group.now() >= asked_at + REMOVAL_PAUSE {
+            if self.is_joining && self.group.now() >= asked_at + REMOVAL_POLL_INTERVAL {
                 asked_at = self.group.now();
                 self.register(stop).await?;
             }
@@ -98,7 +107,7 @@ impl Registration {
     }
 
     /// Fetches the leader's time, so that this member can continue from it if the leader fails.
-    async fn hear_time(&self) {
+    async fn fetch_leader_time(&self) {
         let known_leader = self.group.known_leader();
         let Some(leader) = known_leader.leader.filter(|_| !known_leader.leads) else {
             return;
@@ -108,28 +117,28 @@ impl Registration {
             && answer.time_ms > 0
         {
             let time = Duration::from_millis(answer.time_ms);
-            self.group.clock().hear_leader(time, self.group.now());
+            self.group.clock().on_leader_time(time, self.group.now());
         }
     }
 
     /// Periodically checks whether the local peer was removed, which destroys it.
     async fn watch_for_removal(&self, stop: &Stop) -> Result<(), Failure> {
         loop {
-            if !self.pause(REMOVAL_PAUSE, stop).await {
+            if !self.pause(REMOVAL_POLL_INTERVAL, stop).await {
                 return Ok(());
             }
             if self.was_removed().await && !stop.is_requested() {
-                return Err(self.removed());
+                return Err(self.removal_failure());
             }
-            if let Some(copied) = self.find_copy() {
-                return Err(self.refused(&copied));
+            if let Some(copied) = self.detect_directory_copy() {
+                return Err(self.refusal_failure(&copied));
             }
             self.follow_cluster_version().await;
-            self.hear_time().await;
-            if self.is_lost()
-                && let Some(Some(refusal)) = self.try_to_register().await
+            self.fetch_leader_time().await;
+            if self.is_leader_unknown()
+                && let Attempt::Refused(refusal) = self.try_to_register().await
             {
-                return Err(self.refused(&refusal));
+                return Err(self.refusal_failure(&refusal));
             }
         }
     }
@@ -145,60 +154,62 @@ impl Registration {
 
     /// Returns whether the leader or its address is unknown. The membership may have changed while
     /// this member was down, and this member may have been removed.
-    fn is_lost(&self) -> bool {
+    fn is_leader_unknown(&self) -> bool {
         let leader = self.group.known_leader().leader;
-        leader.is_none_or(|leader| leader != self.record.id && !self.member_clients.knows(leader))
+        leader.is_none_or(|leader| {
+            leader != self.record.id && !self.member_clients.has_address(leader)
+        })
     }
 
     /// Returns whether this member has participated in the group and its peer is gone.
     async fn was_removed(&self) -> bool {
         let platform = self.group.platform();
         let is_gone = platform.peer().is_none();
-        is_gone && self.known_members.took_part() && platform.status().await.is_none()
+        is_gone && self.known_members.has_participated() && platform.status().await.is_none()
     }
 
     /// Returns a refusal if another process has since registered with a copy of this data
     /// directory.
-    fn find_copy(&self) -> Option<Refusal> {
+    fn detect_directory_copy(&self) -> Option<Refusal> {
         let state = self.group.state().read();
         let known = state.members().get(&self.record.id)?;
         let is_copied = known.incarnation == self.record.incarnation
-            && !self.group.platform().starts().follows(known.start());
-        is_copied.then(|| known.copied())
+            && !self.group.platform().starts().follows(known.last_start());
+        is_copied.then(|| known.copy_refusal())
     }
 
-    fn refused(&self, why: &dyn Display) -> Failure {
+    fn refusal_failure(&self, why: &dyn Display) -> Failure {
         let dir = self.data_dir.display();
         Failure::storage(format!("the data directory {dir} is refused: {why}"))
     }
 
-    fn removed(&self) -> Failure {
+    fn removal_failure(&self) -> Failure {
         Failure::storage(format!(
-            "member {} was removed from the placement group: its data directory may be deleted; to \
-             come back it must be added again, with an empty one",
+            "member {} was removed from the placement group: its data directory may be deleted; \
+             to rejoin, it must be added again with an empty data directory",
             self.record.name
         ))
     }
 
-    fn has_met_all(&self) -> bool {
-        let mut ids = self.member_clients.ids();
+    fn has_greeted_all(&self) -> bool {
+        let mut ids = self.member_clients.initial_ids();
         ids.all(|id| self.known_members.incarnation(id).is_some())
     }
 
     /// Requests the identity of each other member until all have responded. Returns false if `stop`
     /// is requested first.
-    async fn meet_all(&self, stop: &Stop) -> Result<bool, Failure> {
+    async fn greet_all(&self, stop: &Stop) -> Result<bool, Failure> {
         let mut met: BTreeMap<PeerId, u64> = BTreeMap::new();
         for round in 1_u32.. {
             let missing: Vec<PeerId> = self
                 .member_clients
-                .ids()
+                .initial_ids()
                 .filter(|id| !met.contains_key(id))
                 .collect();
             if missing.is_empty() {
                 break;
             }
-            if round % ROUNDS_UNTIL_TOLD == 0 {
+            if round % ROUNDS_PER_LOG == 0 {
                 tracing::warn!(
                     missing = ?missing.iter().map(|id| id.0).collect::<Vec<_>>(),
                     "waiting to meet all members of --initial-cluster: a new member takes part \
@@ -210,29 +221,31 @@ impl Registration {
                 let Ok(answer) = self.member_clients.greet(id).await else {
                     continue;
                 };
-                self.check_answer(id, answer.asker_incarnation)?;
+                self.check_incarnation(id, answer.asker_incarnation)?;
                 met.insert(id, answer.incarnation);
             }
-            if met.len() < self.member_clients.ids().count() && !self.pause(PAUSE, stop).await {
+            if met.len() < self.member_clients.initial_ids().count()
+                && !self.pause(RETRY_INTERVAL, stop).await
+            {
                 return Ok(false);
             }
         }
         self.known_members
-            .remember(met)
-            .map_err(|error| cannot_write(&error))?;
+            .persist_incarnations(met)
+            .map_err(|error| write_error(&error))?;
         Ok(true)
     }
 
     /// Fails if another member knows this one under a different incarnation, which means that the
     /// original data directory was lost.
-    fn check_answer(&self, other: PeerId, known: u64) -> Result<(), Failure> {
+    fn check_incarnation(&self, other: PeerId, known: u64) -> Result<(), Failure> {
         if known == 0 || known == self.record.incarnation {
             return Ok(());
         }
         Err(Failure::storage(format!(
             "the data directory of member {} is not the one it had when the placement group was \
              founded (member {other} knows incarnation {known:016x}, this is {:016x}): a member \
-             that has lost its data may not take part again; bring back its directory",
+             that has lost its data cannot rejoin; restore its directory",
             self.record.name, self.record.incarnation
         )))
     }
@@ -241,30 +254,29 @@ impl Registration {
     async fn register(&self, stop: &Stop) -> Result<(), Failure> {
         loop {
             match self.try_to_register().await {
-                Some(None) => {
+                Attempt::Accepted => {
                     self.group.platform().confirm_start().await;
                     return Ok(());
                 }
-                Some(Some(refusal)) => return Err(self.refused(&refusal)),
-                None => {}
+                Attempt::Refused(refusal) => return Err(self.refusal_failure(&refusal)),
+                Attempt::Undecided => {}
             }
-            if !self.pause(PAUSE, stop).await {
+            if !self.pause(RETRY_INTERVAL, stop).await {
                 return Ok(());
             }
             if self.was_removed().await {
-                return Err(self.removed());
+                return Err(self.removal_failure());
             }
         }
     }
 
-    /// Makes one attempt to register. Returns `Some(None)` on success, `Some(Some(reason))` if this
-    /// member may not participate, and `None` if no member could decide.
-    async fn try_to_register(&self) -> Option<Option<String>> {
+    /// Makes one attempt to register.
+    async fn try_to_register(&self) -> Attempt {
         let known_leader = self.group.known_leader();
         if known_leader.leads {
             let is_leaving = || self.group.state().read().has_removed_member(self.record.id);
             if is_leaving() {
-                return Some(None);
+                return Attempt::Accepted;
             }
             let starts = self.group.platform().starts();
             let command = self
@@ -273,16 +285,16 @@ impl Registration {
                 .read()
                 .start_member(self.record.clone(), starts);
             return match self.group.propose(&command, None).await {
-                Ok(Reply::Refused(_)) if is_leaving() => Some(None),
-                Ok(Reply::Refused(refusal)) => Some(Some(refusal.to_string())),
-                Ok(_) => Some(None),
-                Err(_) => None,
+                Ok(Reply::Refused(_)) if is_leaving() => Attempt::Accepted,
+                Ok(Reply::Refused(refusal)) => Attempt::Refused(refusal.to_string()),
+                Ok(_) => Attempt::Accepted,
+                Err(_) => Attempt::Undecided,
             };
         }
         // A member that has yet to join may not know the leader or its address, but another member
         // does.
         let candidates = match known_leader.leader {
-            Some(leader) if self.member_clients.knows(leader) => BTreeSet::from([leader]),
+            Some(leader) if self.member_clients.has_address(leader) => BTreeSet::from([leader]),
             _ => self.member_clients.all_ids(),
         };
         let starts = self.group.platform().starts();
@@ -293,16 +305,20 @@ impl Registration {
                 .await
             {
                 Ok(answer) => {
-                    self.known_members.hear(answer.members);
-                    return Some(Some(answer.refusal).filter(|why| !why.is_empty()));
+                    self.known_members.on_member_list(answer.members);
+                    return if answer.refusal.is_empty() {
+                        Attempt::Accepted
+                    } else {
+                        Attempt::Refused(answer.refusal)
+                    };
                 }
                 Err(status) => tracing::debug!("not registered yet: {}", status.message()),
             }
         }
-        None
+        Attempt::Undecided
     }
 }
 
-fn cannot_write(error: &std::io::Error) -> Failure {
+fn write_error(error: &std::io::Error) -> Failure {
     Failure::storage(format!("cannot persist the known members: {error}"))
 }

@@ -8,7 +8,7 @@ use tinykv_raft::PeerId;
 use tinykv_replica::StoreId;
 use tinykv_tls::Credentials;
 
-use super::known::{KnownMembers, Named};
+use super::known::{KnownMembers, ListedMember};
 use crate::config::InitialCluster;
 use crate::machine::SharedState;
 
@@ -48,7 +48,7 @@ impl MemberResolver {
             });
         }
         let of_state = registered.map(|record| (record.url.clone(), record.incarnation));
-        let told = || self.known_members.told(id);
+        let told = || self.known_members.listed_member(id);
         let (url, incarnation) = of_state.or_else(|| {
             let named = told()?;
             Some((named.url, named.incarnation))
@@ -72,17 +72,17 @@ impl Resolver for MemberResolver {
     }
 
     fn own_address(&self) -> String {
-        self.cluster.own().address.clone()
+        self.cluster.own_member().address.clone()
     }
 
-    fn introduced(&self, store: StoreId, destination: Destination) {
+    fn on_address_announced(&self, store: StoreId, destination: Destination) {
         let is_unknown = self.destination(PeerId(store.0)).is_none();
         let Some(incarnation) = destination.incarnation.filter(|_| is_unknown) else {
             return;
         };
         let url = format!("http://{}", destination.address);
         tracing::info!("member {store} introduces itself: it is reached at {url}");
-        let named = Named { url, incarnation };
-        self.known_members.hear_of(PeerId(store.0), named);
+        let named = ListedMember { url, incarnation };
+        self.known_members.on_introduction(PeerId(store.0), named);
     }
 }

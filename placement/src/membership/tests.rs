@@ -143,7 +143,7 @@ fn invalid_membership_changes_are_refused_with_the_reason() {
         apply(&mut state, Command::InviteMember(record(id, 0)));
     }
     let said = refused(&mut state, Command::InviteMember(record(1_008, 0)));
-    assert!(said.contains("as many members"), "{said}");
+    assert!(said.contains("maximum number of members"), "{said}");
 }
 
 #[test]
@@ -155,12 +155,21 @@ fn a_removed_member_is_refused_only_after_its_peer_is_removed() {
     let founder = record(1, 7);
     assert_eq!(check(&state, &region, &founder), Ok(()));
     let stranger = check(&state, &region, &record(77, 7));
-    assert!(matches!(stranger, Err(Objection::Later(_))), "{stranger:?}");
+    assert!(
+        matches!(stranger, Err(RegistrationError::RetryLater(_))),
+        "{stranger:?}"
+    );
     let other = check_registration(&state, &region, Some(8), &founder);
-    assert!(matches!(other, Err(Objection::Foreign(_))), "{other:?}");
+    assert!(
+        matches!(other, Err(RegistrationError::IdentityMismatch(_))),
+        "{other:?}"
+    );
     apply(&mut state, Command::RemoveMember { member: PeerId(1) });
     let leaving = check(&state, &region, &founder);
-    assert!(matches!(leaving, Err(Objection::Later(_))), "{leaving:?}");
+    assert!(
+        matches!(leaving, Err(RegistrationError::RetryLater(_))),
+        "{leaving:?}"
+    );
     assert_eq!(
         state.registered_member(PeerId(1)),
         Some(&founder),
@@ -184,7 +193,7 @@ fn a_member_cannot_be_removed_if_the_quorum_needs_it() {
         let silent: Vec<_> = silent
             .map(|(id, seconds)| (PeerId(*id), Duration::from_secs(*seconds)))
             .collect();
-        why_needed(&region, PeerId(1), &silent, behind)
+        removal_blocker(&region, PeerId(1), &silent, behind)
     };
     assert_eq!(needed(&[], &[]), None);
     assert_eq!(needed(&[(2, 1), (1, 60)], &[PeerId(1)]), None);
@@ -193,7 +202,7 @@ fn a_member_cannot_be_removed_if_the_quorum_needs_it() {
         "a new leader has not heard of it"
     );
     assert!(needed(&[(2, 4)], &[]).is_some_and(|why| why.contains("of the 2 members")));
-    let unknown = why_needed(
+    let unknown = removal_blocker(
         &region,
         PeerId(77),
         &[(PeerId(2), Duration::from_secs(60))],

@@ -32,7 +32,7 @@ pub(super) struct Band {
     clients: Vec<String>,
 }
 
-pub(super) fn of(view: &ClusterView, answers: &[(StoreId, SampleResponse)]) -> Vec<Band> {
+pub(super) fn from_samples(view: &ClusterView, answers: &[(StoreId, SampleResponse)]) -> Vec<Band> {
     let mut all: Vec<_> = view.regions.values().map(|it| &it.region).collect();
     all.sort_by_key(|region| &region.start);
     let mut busy = Vec::new();

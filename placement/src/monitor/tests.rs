@@ -28,7 +28,8 @@ fn bands_preserve_the_total_load_and_the_hottest_region() {
             start: format!("{region_id:04}").into(),
             ..Region::default()
         };
-        view.regions.insert(region.id, RegionView::unheard(region));
+        view.regions
+            .insert(region.id, RegionView::from_route(region));
         let keys_written = if region_id == 777 { 501 } else { 1 };
         answer.regions.push(RegionTraffic {
             region_id,

@@ -18,7 +18,7 @@ use tinykv_tls::Channel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Status};
 
-use super::ToLeader;
+use super::LeaderProxy;
 
 const FILES: [(&str, &str, &str); 5] = [
     ("", "html", include_str!("../../dashboard/index.html")),
@@ -45,14 +45,14 @@ const FILES: [(&str, &str, &str); 5] = [
 ];
 
 /// Allows the page to run only its own scripts, regardless of the contents of displayed keys.
-const POLICY: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'";
+const CSP_HEADER_VALUE: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'";
 
 const EVENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of open dashboard pages per member.
 const PAGES_MAX: usize = 32;
 
-pub(super) fn router(leader: ToLeader) -> Router {
+pub(super) fn router(leader: LeaderProxy) -> Router {
     let places = Arc::new(Semaphore::new(PAGES_MAX));
     let router = Router::new()
         .route(
@@ -61,21 +61,21 @@ pub(super) fn router(leader: ToLeader) -> Router {
         )
         .route(
             "/dashboard/events",
-            get(move |RawQuery(query)| async move { events(leader, places, query) }),
+            get(move |RawQuery(query)| async move { serve_events(leader, places, query) }),
         );
     FILES
         .into_iter()
         .fold(router, |router, (name, kind, contents)| {
             let headers = [
                 (header::CONTENT_TYPE, format!("text/{kind}; charset=utf-8")),
-                (header::CONTENT_SECURITY_POLICY, POLICY.to_owned()),
+                (header::CONTENT_SECURITY_POLICY, CSP_HEADER_VALUE.to_owned()),
                 (header::CACHE_CONTROL, "no-cache".to_owned()),
             ];
             router.route(&format!("/dashboard{name}"), get((headers, contents)))
         })
 }
 
-fn events(leader: ToLeader, places: Arc<Semaphore>, query: Option<String>) -> Response {
+fn serve_events(leader: LeaderProxy, places: Arc<Semaphore>, query: Option<String>) -> Response {
     let Some(after_ms) = query.map_or(Some(0), |it| it.strip_prefix("after=")?.parse().ok()) else {
         return (
             StatusCode::BAD_REQUEST,
@@ -93,10 +93,10 @@ fn events(leader: ToLeader, places: Arc<Semaphore>, query: Option<String>) -> Re
     let stop = leader.stop.clone();
     let page = Page {
         leader,
-        other: None,
+        leader_client: None,
         after_ms,
         pause: Duration::ZERO,
-        _place,
+        _permit: _place,
     };
     let events = stream::unfold(page, async |mut page| {
         Some((Ok::<_, Infallible>(page.next().await), page))
@@ -106,19 +106,19 @@ fn events(leader: ToLeader, places: Arc<Semaphore>, query: Option<String>) -> Re
 
 /// The state of one open dashboard page.
 struct Page {
-    leader: ToLeader,
+    leader: LeaderProxy,
     /// The connection to the member that responded last, unless that was this member.
-    other: Option<Channel>,
+    leader_client: Option<Channel>,
     after_ms: u64,
     pause: Duration,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Page {
     async fn next(&mut self) -> Event {
         tokio::time::sleep(std::mem::replace(&mut self.pause, EVENT_INTERVAL)).await;
-        let Ok(answer) = self.ask().await else {
-            self.other = None;
+        let Ok(answer) = self.query_leader().await else {
+            self.leader_client = None;
             return Event::default().event("leaderless").data("{}");
         };
         self.after_ms = answer.last_ms;
@@ -128,9 +128,9 @@ impl Page {
         Event::default().data(answer.json)
     }
 
-    async fn ask(&mut self) -> Result<DashboardResponse, Status> {
+    async fn query_leader(&mut self) -> Result<DashboardResponse, Status> {
         let (
-            ToLeader {
+            LeaderProxy {
                 service,
                 credentials,
                 ..
@@ -142,10 +142,10 @@ impl Page {
                 after_ms: self.after_ms,
             },
         );
-        if self.other.is_none() {
-            self.other = service.other_leader(credentials).await?;
+        if self.leader_client.is_none() {
+            self.leader_client = service.remote_leader(credentials).await?;
         }
-        let answer = match self.other.clone() {
+        let answer = match self.leader_client.clone() {
             Some(channel) => PlacementClient::new(channel).dashboard(request).await,
             None => service.dashboard(Request::new(request)).await,
         };

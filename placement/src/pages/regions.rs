@@ -12,10 +12,10 @@ use tinykv_proto::placement::placement_server::Placement;
 use tinykv_proto::placement::{OverviewRequest, RegionStatus};
 use tonic::{Request, Status};
 
-use super::ToLeader;
+use super::LeaderProxy;
 
-pub(super) fn router(leader: ToLeader) -> Router {
-    let page = async |State(leader): State<ToLeader>| match all(&leader).await {
+pub(super) fn router(leader: LeaderProxy) -> Router {
+    let page = async |State(leader): State<LeaderProxy>| match fetch_regions(&leader).await {
         Ok(regions) => Ok(Json(json!({"count": regions.len(), "regions": regions}))),
         Err(status) => Err((
             StatusCode::SERVICE_UNAVAILABLE,
@@ -27,15 +27,15 @@ pub(super) fn router(leader: ToLeader) -> Router {
         .with_state(leader)
 }
 
-async fn all(
-    ToLeader {
+async fn fetch_regions(
+    LeaderProxy {
         service,
         credentials,
         ..
-    }: &ToLeader,
+    }: &LeaderProxy,
 ) -> Result<Vec<Value>, Status> {
     let (other, mut regions, mut start_key) = (
-        service.other_leader(credentials).await?,
+        service.remote_leader(credentials).await?,
         Vec::new(),
         Bytes::new(),
     );
@@ -55,7 +55,7 @@ async fn all(
             }
             None => service.overview(Request::new(request)).await?,
         };
-        regions.extend(page.get_ref().regions.iter().map(shown));
+        regions.extend(page.get_ref().regions.iter().map(region_to_json));
         match page.into_inner().regions.pop().and_then(|it| it.region) {
             Some(last) if last.end_key > start_key => start_key = last.end_key,
             _ => return Ok(regions),
@@ -63,7 +63,7 @@ async fn all(
     }
 }
 
-fn shown(status: &RegionStatus) -> Value {
+fn region_to_json(status: &RegionStatus) -> Value {
     let region = status.region.clone().unwrap_or_default();
     let (epoch, peer) = (
         region.region_epoch.unwrap_or_default(),

@@ -7,24 +7,24 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_env::Env;
-use tinykv_node::handle::{NodeHandle, Target};
+use tinykv_node::handle::{NodeHandle, RequestTarget};
 use tinykv_node::regions::directory::RegionView;
 use tinykv_node::transport::Resolver;
-use tinykv_process::identity::{IdentityRecord, Starts};
+use tinykv_process::identity::{IdentityRecord, StartHistory};
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::placement::members_client::MembersClient;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };
 use tinykv_raft::{PeerId, Term};
-use tinykv_replica::{AdminAction, Birth, Command, GroupStatus, Outcome, StoreId};
+use tinykv_replica::{AdminAction, BirthParams, Command, GroupStatus, Outcome, StoreId};
 use tinykv_tls::{Channel, Recipient};
 use tokio::sync::watch;
 use tonic::Status;
 
 use super::Platform;
 use crate::machine::{GROUP, Machine};
-use crate::readiness::Knowledge;
+use crate::readiness::SupportedVersions;
 use crate::state::Reply;
 
 /// The platform of a member that runs as a real process.
@@ -97,15 +97,15 @@ impl Platform for NodePlatform {
         Some((lease.term, lease.valid_until.get()))
     }
 
-    fn changes(&self) -> watch::Receiver<()> {
-        self.node.directory().changes()
+    fn watch_peer(&self) -> watch::Receiver<()> {
+        self.node.directory().subscribe_changes()
     }
 
     fn status(&self) -> BoxFuture<'_, Option<GroupStatus>> {
         Box::pin(self.node.status(GROUP))
     }
 
-    fn create(&self, birth: Birth) {
+    fn create(&self, birth: BirthParams) {
         self.node.create(birth);
     }
 
@@ -115,7 +115,7 @@ impl Platform for NodePlatform {
         term: Option<Term>,
         deadline: Duration,
     ) -> BoxFuture<'_, Outcome<Reply>> {
-        let target = Target {
+        let target = RequestTarget {
             group: GROUP,
             peer: None,
             term,
@@ -125,11 +125,15 @@ impl Platform for NodePlatform {
         Box::pin(self.node.propose(target, command))
     }
 
-    fn admin(&self, action: AdminAction, deadline: Duration) -> BoxFuture<'_, Outcome<Reply>> {
+    fn propose_admin(
+        &self,
+        action: AdminAction,
+        deadline: Duration,
+    ) -> BoxFuture<'_, Outcome<Reply>> {
         Box::pin(self.node.admin(GROUP, action, deadline))
     }
 
-    fn starts(&self) -> Starts {
+    fn starts(&self) -> StartHistory {
         self.record.starts()
     }
 
@@ -137,12 +141,12 @@ impl Platform for NodePlatform {
         Box::pin(self.record.on_admitted())
     }
 
-    fn prepare_for(&self, wanted: u32) -> BoxFuture<'_, Knowledge> {
+    fn prepare_for(&self, wanted: u32) -> BoxFuture<'_, SupportedVersions> {
         Box::pin(async move {
             let record = Arc::clone(&self.record);
             let is_new = record.versions().required < wanted && wanted <= CLUSTER_VERSION_MAX;
             if is_new {
-                let written = tokio::task::spawn_blocking(move || record.require(wanted));
+                let written = tokio::task::spawn_blocking(move || record.require_version(wanted));
                 match written.await {
                     Ok(Ok(())) => tracing::info!("prepared for cluster version {wanted}"),
                     Ok(Err(error)) => {
@@ -151,7 +155,7 @@ impl Platform for NodePlatform {
                     Err(error) => tracing::warn!("cannot prepare for version {wanted}: {error}"),
                 }
             }
-            Knowledge::told(CLUSTER_VERSION_MAX, self.record.versions().required)
+            SupportedVersions::from_proto(CLUSTER_VERSION_MAX, self.record.versions().required)
         })
     }
 

@@ -11,9 +11,9 @@ use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
 use super::cluster::Cluster;
-use super::heat::Heat;
-use super::reason::{Fact, Rule, Why};
-use super::scales::{Scales, Weighed, gather};
+use super::heat::HotThreshold;
+use super::reason::{Fact, Rejection, Rule};
+use super::store_loads::{StoreLoad, StoreLoads, collect_decisions};
 use super::{Action, Decision};
 use crate::view::RegionView;
 
@@ -21,37 +21,37 @@ use crate::view::RegionView;
 pub(super) fn balance(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let mut balancer = Balancer::new(cluster, planned);
     let max = cluster.settings.transfers_max as usize;
-    gather(cluster, Rule::BalanceLeaders, max, room, || balancer.next())
+    collect_decisions(cluster, Rule::BalanceLeaders, max, room, || balancer.next())
 }
 
 struct Balancer<'a> {
     cluster: Cluster<'a>,
     /// Number of leaders per store.
-    scales: Scales,
+    loads: StoreLoads,
     /// Regions with a running operator or a planned decision.
     busy: BTreeSet<GroupId>,
     /// The regions whose leader may be transferred, by the leader's store. Computed once.
     settled: BTreeMap<StoreId, Vec<&'a RegionView>>,
-    heat: Heat,
+    heat: HotThreshold,
 }
 
 impl<'a> Balancer<'a> {
     fn new(cluster: Cluster<'a>, planned: &[Decision]) -> Balancer<'a> {
         let mut balancer = Balancer {
             cluster,
-            scales: Scales::of_leaders(cluster),
+            loads: StoreLoads::from_leader_counts(cluster),
             busy: planned.iter().map(|decision| decision.region).collect(),
             settled: BTreeMap::new(),
-            heat: Heat::new(cluster),
+            heat: HotThreshold::new(cluster),
         };
         balancer.busy.extend(cluster.view.operators.regions());
-        balancer.sort_out();
+        balancer.collect_candidates();
         balancer
     }
 
     /// Collects the candidate regions in one pass, if any stores are imbalanced.
-    fn sort_out(&mut self) {
-        if self.pairs().is_empty() {
+    fn collect_candidates(&mut self) {
+        if self.store_pairs().is_empty() {
             return;
         }
         for region in self.cluster.view.regions.values() {
@@ -63,21 +63,21 @@ impl<'a> Balancer<'a> {
 
     /// Returns the next transfer that improves the balance, if any.
     fn next(&mut self) -> Option<Decision> {
-        let (from, to, region) = self.pairs().into_iter().find_map(|(from, to)| {
+        let (from, to, region) = self.store_pairs().into_iter().find_map(|(from, to)| {
             let mut settled = self.settled.get(&from.0)?.iter();
-            let region = settled.find(|region| self.fits(region, to.0))?;
+            let region = settled.find(|region| self.can_transfer(region, to.0))?;
             Some((from, to, *region))
         })?;
         let decision = self.decide(region, from, to);
         self.busy.insert(region.region.id);
-        self.scales.remove(from.0);
-        self.scales.add(to.0);
+        self.loads.remove(from.0);
+        self.loads.add(to.0);
         Some(decision)
     }
 
-    fn pairs(&self) -> Vec<(Weighed, Weighed)> {
-        self.scales
-            .pairs(self.cluster.settings.leader_difference_max)
+    fn store_pairs(&self) -> Vec<(StoreLoad, StoreLoad)> {
+        self.loads
+            .imbalanced_pairs(self.cluster.settings.leader_difference_max)
     }
 
     fn is_settled(&self, region: &RegionView) -> bool {
@@ -88,18 +88,18 @@ impl<'a> Balancer<'a> {
             && !region.is_joint()
             && !self.heat.is_hot(region)
             && !self.busy.contains(&region.region.id)
-            && !self.cluster.is_left_alone(region)
+            && !self.cluster.is_in_cooldown(region)
     }
 
-    fn fits(&self, region: &RegionView, to: StoreId) -> bool {
+    fn can_transfer(&self, region: &RegionView, to: StoreId) -> bool {
         !self.busy.contains(&region.region.id) && self.cluster.may_lead(region, to)
     }
 
-    fn decide(&self, region: &RegionView, from: Weighed, to: Weighed) -> Decision {
-        let losers = self.scales.losers(from.0, to.0, |store, leaders| {
+    fn decide(&self, region: &RegionView, from: StoreLoad, to: StoreLoad) -> Decision {
+        let losers = self.loads.rejected_stores(from.0, to.0, |store, leaders| {
             match self.cluster.may_lead(region, store) {
-                true => Why::Score(i64::from(leaders)),
-                false => Why::NotCurrent,
+                true => Rejection::Score(i64::from(leaders)),
+                false => Rejection::NotCaughtUp,
             }
         });
         let facts = [

@@ -17,17 +17,17 @@ use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
 use super::cluster::Cluster;
-use super::heat::Heat;
+use super::heat::HotThreshold;
 use super::locations::Locations;
-use super::reason::{Fact, Rule, Why};
-use super::scales::{Additions, Scales, Weighed, gather};
+use super::reason::{Fact, Rejection, Rule};
+use super::store_loads::{PendingAdditions, StoreLoad, StoreLoads, collect_decisions};
 use super::{Action, Decision};
 use crate::view::RegionView;
 
 /// Minimum tolerated difference between the region counts of two stores.
 const DIFFERENCE_MAX: u32 = 2;
 /// The tolerance is also at least the average region count divided by this.
-const DIFFERENCE_SHARE: u32 = 20;
+const TOLERANCE_DIVISOR: u32 = 20;
 /// Maximum number of concurrent balancing moves in the cluster.
 const MOVES_MAX: usize = 4;
 
@@ -43,7 +43,7 @@ pub(super) fn balance(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
         return Vec::new();
     }
     let mut balancer = Balancer::new(cluster, planned);
-    gather(cluster, Rule::BalanceRegions, MOVES_MAX, room, || {
+    collect_decisions(cluster, Rule::BalanceRegions, MOVES_MAX, room, || {
         balancer.next()
     })
 }
@@ -51,9 +51,9 @@ pub(super) fn balance(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
 struct Balancer<'a> {
     cluster: Cluster<'a>,
     /// Number of regions per store.
-    scales: Scales,
+    loads: StoreLoads,
     /// The peers being added to each store.
-    additions: Additions<'a>,
+    additions: PendingAdditions<'a>,
     locations: Locations<'a>,
     /// Regions with a running operator or a planned decision.
     busy: BTreeSet<GroupId>,
@@ -65,12 +65,12 @@ struct Balancer<'a> {
 
 impl<'a> Balancer<'a> {
     fn new(cluster: Cluster<'a>, planned: &[Decision]) -> Balancer<'a> {
-        let scales = Scales::new(cluster, |held| held.regions);
+        let scales = StoreLoads::new(cluster, |held| held.regions);
         let mut balancer = Balancer {
             cluster,
-            tolerance: DIFFERENCE_MAX.max(scales.average() / DIFFERENCE_SHARE),
-            scales,
-            additions: Additions::new(cluster),
+            tolerance: DIFFERENCE_MAX.max(scales.average() / TOLERANCE_DIVISOR),
+            loads: scales,
+            additions: PendingAdditions::new(cluster),
             locations: Locations::new(cluster),
             busy: planned.iter().map(|decision| decision.region).collect(),
             movable: BTreeMap::new(),
@@ -78,20 +78,20 @@ impl<'a> Balancer<'a> {
         balancer.busy.extend(cluster.view.operators.regions());
         for (id, operator) in cluster.view.operators.iter() {
             balancer
-                .scales
-                .foresee_peers(cluster.view, *id, operator.remaining());
+                .loads
+                .apply_peer_steps(cluster.view, *id, operator.remaining_steps());
         }
-        balancer.sort_out();
+        balancer.collect_candidates();
         balancer
     }
 
     /// Collects the candidate peers in one pass, if any stores are imbalanced.
-    fn sort_out(&mut self) {
-        if self.scales.pairs(self.tolerance).is_empty() {
+    fn collect_candidates(&mut self) {
+        if self.loads.imbalanced_pairs(self.tolerance).is_empty() {
             return;
         }
-        let heat = Heat::new(self.cluster);
-        let fits = |region: &&RegionView| !heat.is_hot(region) && self.fits(region);
+        let heat = HotThreshold::new(self.cluster);
+        let fits = |region: &&RegionView| !heat.is_hot(region) && self.can_move(region);
         let regions: Vec<&RegionView> = self.cluster.view.regions.values().filter(fits).collect();
         for led in [false, true] {
             for region in &regions {
@@ -108,20 +108,20 @@ impl<'a> Balancer<'a> {
 
     /// Returns the next move that improves the balance, if any.
     fn next(&mut self) -> Option<Decision> {
-        let pairs = self.scales.pairs(self.tolerance).into_iter();
+        let pairs = self.loads.imbalanced_pairs(self.tolerance).into_iter();
         let mut open = pairs.filter(|(_, to)| !self.is_full(to.0));
         let (from, to, (region, peer)) =
             open.find_map(|(from, to)| Some((from, to, self.choose(from.0, to.0)?)))?;
         let decision = self.decide(region, peer, from.1, to);
         self.busy.insert(region.region.id);
         self.additions.add(to.0);
-        self.scales.remove(from.0);
-        self.scales.add(to.0);
+        self.loads.remove(from.0);
+        self.loads.add(to.0);
         Some(decision)
     }
 
     fn is_full(&self, store: StoreId) -> bool {
-        self.additions.are_enough(store)
+        self.additions.is_at_limit(store)
     }
 
     /// Chooses the region to move. Prefers one that `from` does not lead, then the smallest id.
@@ -137,22 +137,24 @@ impl<'a> Balancer<'a> {
     }
 
     /// Returns whether the region is settled and has no operator or planned decision.
-    fn fits(&self, region: &RegionView) -> bool {
+    fn can_move(&self, region: &RegionView) -> bool {
         !self.busy.contains(&region.region.id) && self.cluster.is_settled(region)
     }
 
-    fn decide(&self, region: &RegionView, peer: Peer, most: u32, to: Weighed) -> Decision {
-        let losers = self.scales.losers(peer.store, to.0, |store, regions| {
-            if region.region.peer_on(store).is_some() {
-                Why::HasPeer
-            } else if self.locations.is_closer(region, peer, store) {
-                Why::Isolation
-            } else if let Some(why) = self.additions.why_enough(store) {
-                why
-            } else {
-                Why::Score(i64::from(regions))
-            }
-        });
+    fn decide(&self, region: &RegionView, peer: Peer, most: u32, to: StoreLoad) -> Decision {
+        let losers = self
+            .loads
+            .rejected_stores(peer.store, to.0, |store, regions| {
+                if region.region.peer_on(store).is_some() {
+                    Rejection::HasPeer
+                } else if self.locations.is_closer(region, peer, store) {
+                    Rejection::Isolation
+                } else if let Some(why) = self.additions.why_at_limit(store) {
+                    why
+                } else {
+                    Rejection::Score(i64::from(regions))
+                }
+            });
         let facts = [
             ("from store", peer.store.0),
             ("regions there", u64::from(most)),

@@ -35,9 +35,9 @@ impl<'a> Cluster<'a> {
         self.view.store_state(store, self.settings, self.now)
     }
 
-    /// See [`ClusterModel::is_left_alone`].
-    pub(super) fn is_left_alone(self, region: &RegionView) -> bool {
-        self.view.is_left_alone(region, self.settings, self.now)
+    /// See [`ClusterModel::is_in_cooldown`].
+    pub(super) fn is_in_cooldown(self, region: &RegionView) -> bool {
+        self.view.is_in_cooldown(region, self.settings, self.now)
     }
 
     /// See [`crate::view::ClusterView::is_avoided`].

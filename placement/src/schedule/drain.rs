@@ -6,7 +6,7 @@ use tinykv_replica::StoreId;
 
 use super::ClusterModel;
 use super::cluster::Cluster;
-use super::reason::{Reason, Why};
+use super::reason::{Reason, Rejection};
 use super::{Action, replicas};
 use crate::state::Settings;
 use crate::view::{RegionView, StoreState};
@@ -16,7 +16,7 @@ const BLOCKED_MAX: usize = 5;
 
 /// The peers and leaders left on a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Remaining {
+pub struct DrainBacklog {
     /// Number of peers on the store.
     pub regions: u32,
     /// Number of leaders on the store.
@@ -28,14 +28,14 @@ pub struct Remaining {
 }
 
 /// Returns the peers and leaders left on a store. The result depends only on the arguments.
-pub fn remaining(
+pub fn backlog(
     view: &ClusterModel,
     settings: &Settings,
     store: StoreId,
     now: Duration,
-) -> Remaining {
+) -> DrainBacklog {
     let cluster = Cluster::new(view, settings, now);
-    let counts = view.counts().get(&store).copied().unwrap_or_default();
+    let counts = view.store_counts().get(&store).copied().unwrap_or_default();
     let leaves = |action: &Action| match action {
         Action::ReplaceReplica { from, .. } | Action::RemovePeer { from, .. } => *from == store,
         _ => false,
@@ -48,43 +48,48 @@ pub fn remaining(
     let idle = held.filter(|known| {
         known.region.peer_on(store).is_some() && !view.operators.contains_key(&known.region.id)
     });
-    Remaining {
+    DrainBacklog {
         regions: counts.regions,
         leaders: counts.leaders,
         moving: u32::try_from(moving).unwrap_or(u32::MAX),
-        blocked_by: silence(cluster, store)
+        blocked_by: heartbeat_blocker(cluster, store)
             .into_iter()
-            .chain(idle.filter_map(|known| block(cluster, known)))
+            .chain(idle.filter_map(|known| region_blocker(cluster, known)))
             .take(BLOCKED_MAX)
             .collect(),
     }
 }
 
 /// Returns a message if the drain is waiting for the store's first heartbeat.
-fn silence(cluster: Cluster<'_>, store: StoreId) -> Option<String> {
+fn heartbeat_blocker(cluster: Cluster<'_>, store: StoreId) -> Option<String> {
     let state = cluster.state(store);
-    (state == StoreState::Joined)
-        .then(|| format!("store {store} has not been heard yet: its peers stay for a few seconds"))
+    (state == StoreState::Joined).then(|| {
+        format!("store {store} has sent no heartbeat yet: its peers stay for a few seconds")
+    })
 }
 
 /// Returns the reason why no move is planned for a region with a peer on a draining store, if it is
 /// blocked.
-fn block(cluster: Cluster<'_>, known: &RegionView) -> Option<String> {
+fn region_blocker(cluster: Cluster<'_>, known: &RegionView) -> Option<String> {
     let region = known.region.id;
     if known.leader.is_none() {
         return Some(format!("region {region} has no known leader"));
     }
-    if cluster.is_left_alone(known) {
+    if cluster.is_in_cooldown(known) {
         return Some(format!(
-            "region {region} is left alone for a minute after something was asked for by hand"
+            "region {region} is left alone for a minute after a manual command"
         ));
     }
     // A new leader has not reported yet which peers are caught up.
     if cluster.now.saturating_sub(known.leader_since) < cluster.settings.leader_settle() {
         return None;
     }
-    let Reason { facts, losers, .. } = replicas::why_stuck(cluster, known)?;
-    let is_full = |why| matches!(why, Why::EnoughAdditions | Why::Slow(_));
+    let Reason {
+        facts,
+        rejected: losers,
+        ..
+    } = replicas::why_stuck(cluster, known)?;
+    let is_full = |why| matches!(why, Rejection::AdditionLimit | Rejection::Slow(_));
     if losers.iter().any(|loser| is_full(loser.why)) {
         return None;
     }

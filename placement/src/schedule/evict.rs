@@ -14,8 +14,8 @@ use tinykv_replica::StoreId;
 
 use super::ClusterModel;
 use super::cluster::Cluster;
-use super::reason::{Fact, Loser, Rule, Why};
-use super::scales::{Scales, gather};
+use super::reason::{Fact, RejectedStore, Rejection, Rule};
+use super::store_loads::{StoreLoads, collect_decisions};
 use super::{Action, Decision};
 use crate::state::Settings;
 use crate::view::RegionView;
@@ -24,16 +24,16 @@ use crate::view::RegionView;
 const BLOCKED_MAX: usize = 5;
 
 /// Plans at most `room` leader transfers, skipping the regions in `planned`.
-pub(super) fn check(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
+pub(super) fn plan(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let mut stores = cluster.view.stores.keys();
-    if !stores.any(|store| must_lead_nothing(cluster.view, *store)) {
+    if !stores.any(|store| must_evict_leaders(cluster.view, *store)) {
         return Vec::new();
     }
     let planned: BTreeSet<GroupId> = planned.iter().map(|decision| decision.region).collect();
     let mut evictor = Evictor::new(cluster);
     let mut regions = cluster.view.regions.values();
     let max = cluster.settings.transfers_max as usize;
-    gather(cluster, Rule::EvictLeaders, max, room, || {
+    collect_decisions(cluster, Rule::EvictLeaders, max, room, || {
         regions.find_map(|region| {
             let busy = planned.contains(&region.region.id);
             let free = !busy && !cluster.view.operators.contains_key(&region.region.id);
@@ -42,13 +42,13 @@ pub(super) fn check(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
     })
 }
 
-fn must_lead_nothing(view: &ClusterModel, store: StoreId) -> bool {
+fn must_evict_leaders(view: &ClusterModel, store: StoreId) -> bool {
     let known = view.stores.get(&store);
     view.evicted.contains(&store) || known.is_some_and(|known| known.stats.cannot_write())
 }
 
 /// Returns the first few reasons why leaders cannot leave the store, one sentence each.
-pub fn eviction_blocked(
+pub fn eviction_blockers(
     view: &ClusterModel,
     settings: &Settings,
     store: StoreId,
@@ -59,7 +59,7 @@ pub fn eviction_blocked(
         region.leader.is_some_and(|leader| leader.store == store)
             && !view.operators.contains_key(&region.region.id)
     });
-    led.filter_map(|region| evictor.block(region))
+    led.filter_map(|region| evictor.blocker(region))
         .take(BLOCKED_MAX)
         .collect()
 }
@@ -67,27 +67,27 @@ pub fn eviction_blocked(
 struct Evictor<'a> {
     cluster: Cluster<'a>,
     /// Number of leaders on each store that is allowed to lead.
-    scales: Scales,
+    loads: StoreLoads,
 }
 
 impl<'a> Evictor<'a> {
     fn new(cluster: Cluster<'a>) -> Evictor<'a> {
         Evictor {
             cluster,
-            scales: Scales::of_leaders(cluster),
+            loads: StoreLoads::from_leader_counts(cluster),
         }
     }
 
     /// Returns a transfer if the region's leader must leave its store and has a successor.
     fn next(&mut self, region: &RegionView) -> Option<Decision> {
         let from = region.leader?.store;
-        let held = region.is_joint() || self.cluster.is_left_alone(region);
-        if held || !must_lead_nothing(self.cluster.view, from) {
+        let held = region.is_joint() || self.cluster.is_in_cooldown(region);
+        if held || !must_evict_leaders(self.cluster.view, from) {
             return None;
         }
-        let (successor, losers) = self.choose(region);
+        let (successor, losers) = self.choose_successor(region);
         let (leaders, to) = successor?;
-        self.scales.add(to);
+        self.loads.add(to);
         let action = Action::TransferLeader { from, to };
         Some(Decision::new(
             region,
@@ -110,36 +110,39 @@ impl<'a> Evictor<'a> {
     }
 
     /// Returns the best successor store with its leader count, and the rejected stores.
-    fn choose(&self, region: &RegionView) -> (Option<(u32, StoreId)>, Vec<Loser>) {
-        let mut losers = self.scales.excluded.clone();
+    fn choose_successor(
+        &self,
+        region: &RegionView,
+    ) -> (Option<(u32, StoreId)>, Vec<RejectedStore>) {
+        let mut losers = self.loads.excluded.clone();
         let mut fit = Vec::new();
-        for (store, leaders) in &self.scales.counts {
+        for (store, leaders) in &self.loads.counts {
             let is_avoided = self.cluster.is_avoided(region.region.id, *store);
             match self.cluster.may_lead(region, *store) {
                 true => fit.push((is_avoided, *leaders, *store)),
-                false => losers.push(Loser {
+                false => losers.push(RejectedStore {
                     store: *store,
-                    why: Why::NotCurrent,
+                    why: Rejection::NotCaughtUp,
                 }),
             }
         }
         fit.sort_unstable();
-        losers.extend(fit.iter().skip(1).map(|(_, leaders, store)| Loser {
+        losers.extend(fit.iter().skip(1).map(|(_, leaders, store)| RejectedStore {
             store: *store,
-            why: Why::Score(i64::from(*leaders)),
+            why: Rejection::Score(i64::from(*leaders)),
         }));
         let best = fit.first().map(|(_, leaders, store)| (*leaders, *store));
         (best, losers)
     }
 
-    fn block(&self, region: &RegionView) -> Option<String> {
+    fn blocker(&self, region: &RegionView) -> Option<String> {
         let id = region.region.id;
-        if self.cluster.is_left_alone(region) {
+        if self.cluster.is_in_cooldown(region) {
             return Some(format!(
-                "region {id} is left alone for a minute after something was asked for by hand"
+                "region {id} is left alone for a minute after a manual command"
             ));
         }
-        let (successor, losers) = self.choose(region);
+        let (successor, losers) = self.choose_successor(region);
         if region.is_joint() || successor.is_some() {
             return None;
         }

@@ -11,17 +11,17 @@ use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::Peer;
 
 use super::ClusterModel;
-use super::operator::copies;
-use super::{Cluster, Decision, Ended, Ending, Operator, OperatorIds, Step, plan};
+use super::operator::replicas_copied;
+use super::{Cluster, Decision, EndedOperator, Operator, OperatorIds, OperatorOutcome, Step, plan};
 use crate::state::Settings;
-use crate::view::HANDS_OFF;
+use crate::view::MANUAL_COOLDOWN;
 use crate::view::StoreState;
 
 /// Limit on the number of plans times the number of regions, about a few seconds of work.
 const WORK_MAX: usize = 4_000_000;
 
 /// The fixed overhead of a move's steps, expressed as bytes to copy.
-const STEPS_AS_BYTES: u64 = 8 << 20;
+const MOVE_OVERHEAD_BYTES: u64 = 8 << 20;
 
 /// The assumed speed of one move until a real one has been observed.
 const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
@@ -31,26 +31,26 @@ const STEP_TIME: Duration = Duration::from_millis(100);
 
 /// The observed speed of one move in bytes per second, if any move has been observed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Speed(pub(crate) Option<f64>);
+pub(crate) struct MoveSpeed(pub(crate) Option<f64>);
 
-impl Speed {
-    pub(crate) fn of<'a>(ended: impl DoubleEndedIterator<Item = &'a Ended>) -> Speed {
+impl MoveSpeed {
+    pub(crate) fn of<'a>(ended: impl DoubleEndedIterator<Item = &'a EndedOperator>) -> MoveSpeed {
         let moves = ended
             .rev()
-            .filter(|it| it.ending == Ending::Success && it.operator.bytes > 0)
+            .filter(|it| it.ending == OperatorOutcome::Success && it.operator.bytes > 0)
             .take(32);
         let (bytes, time) = moves.fold((0, Duration::ZERO), |(bytes, time), it| {
             (
-                bytes + it.operator.bytes + STEPS_AS_BYTES,
+                bytes + it.operator.bytes + MOVE_OVERHEAD_BYTES,
                 time + it.ended_at.saturating_sub(it.operator.began_at),
             )
         });
-        Speed((!time.is_zero()).then(|| bytes as f64 / time.as_secs_f64()))
+        MoveSpeed((!time.is_zero()).then(|| bytes as f64 / time.as_secs_f64()))
     }
 
     /// Estimates the time at which an operator ends.
-    pub(crate) fn end_of(self, operator: &Operator) -> Duration {
-        let bytes = operator.bytes + copies(&operator.steps) * STEPS_AS_BYTES;
+    pub(crate) fn estimate_end(self, operator: &Operator) -> Duration {
+        let bytes = operator.bytes + replicas_copied(&operator.steps) * MOVE_OVERHEAD_BYTES;
         operator.began_at
             + STEP_TIME.max(Duration::from_secs_f64(
                 bytes as f64 / self.0.unwrap_or(BYTES_PER_SECOND),
@@ -64,7 +64,7 @@ pub(crate) struct Simulation {
     pub(crate) view: ClusterModel,
     pub(crate) settings: Settings,
     pub(crate) now: Duration,
-    pub(crate) speed: Speed,
+    pub(crate) speed: MoveSpeed,
     /// The first unused id.
     pub(crate) next_id: u64,
     /// The operators started by the simulation.
@@ -76,7 +76,7 @@ impl Simulation {
     pub(crate) fn run(&mut self) -> bool {
         // Scattering is not simulated, because the coordinator maintains its budgets.
         self.view.scattering.clear();
-        self.settle();
+        self.clear_transient_state();
         let mut last_work = self.now;
         for _ in 0..WORK_MAX / self.view.regions.len().max(200) {
             plan(&self.view, &self.settings, self.now)
@@ -86,14 +86,14 @@ impl Simulation {
                 .view
                 .operators
                 .values()
-                .map(|it| self.speed.end_of(it))
+                .map(|it| self.speed.estimate_end(it))
                 .min()
             {
                 Some(end) => {
                     self.advance(end);
                     last_work = self.now;
                 }
-                None if self.now > last_work + HANDS_OFF => return true,
+                None if self.now > last_work + MANUAL_COOLDOWN => return true,
                 None => self.advance(self.now + Duration::from_secs(1)),
             }
         }
@@ -122,13 +122,13 @@ impl Simulation {
     }
 
     /// Returns the number of replicas copied.
-    pub(crate) fn moves(&self) -> u64 {
-        self.begun.iter().map(|it| copies(&it.steps)).sum()
+    pub(crate) fn move_count(&self) -> u64 {
+        self.begun.iter().map(|it| replicas_copied(&it.steps)).sum()
     }
 
     /// Ends the lags and elections of the moment, which would otherwise keep their regions from ever
     /// moving. Peers that are down, damaged or on a full disk stay unhealthy.
-    fn settle(&mut self) {
+    fn clear_transient_state(&mut self) {
         for id in Vec::from_iter(self.view.regions.keys().copied()) {
             let mut region = self.view.regions[&id].clone();
             for peer in &region.region.peers {
@@ -166,19 +166,19 @@ impl Simulation {
             .view
             .operators
             .values()
-            .filter(|it| self.speed.end_of(it) <= to)
+            .filter(|it| self.speed.estimate_end(it) <= to)
             .map(|it| it.region)
             .collect();
         for region in over {
             let operator = self.view.operators.take(region).expect("it was listed");
             operator
-                .remaining()
+                .remaining_steps()
                 .iter()
-                .for_each(|step| self.take(region, step));
+                .for_each(|step| self.apply_step(region, step));
         }
     }
 
-    fn take(&mut self, id: GroupId, step: &Step) {
+    fn apply_step(&mut self, id: GroupId, step: &Step) {
         let Some(region) = self.view.regions.get_mut(&id) else {
             return;
         };

@@ -11,17 +11,17 @@ const LOAD_MIN: u64 = 128 << 10;
 
 /// Minimum load of a hot region, as a multiple of the average. If all regions have similar load,
 /// balancing by count is sufficient.
-const TIMES_AVERAGE: u64 = 2;
+const AVERAGE_MULTIPLE_MIN: u64 = 2;
 
 /// The load threshold for hot regions. No region is hot while `hot_limit` is 0.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Heat {
-    from: u64,
+pub(super) struct HotThreshold {
+    load_min: u64,
     now: Duration,
 }
 
-impl Heat {
-    pub(super) fn new(cluster: Cluster<'_>) -> Heat {
+impl HotThreshold {
+    pub(super) fn new(cluster: Cluster<'_>) -> HotThreshold {
         let loads = cluster
             .view
             .regions
@@ -29,16 +29,16 @@ impl Heat {
             .map(|known| known.flow.at(cluster.now).load());
         let total = loads.fold(0, u64::saturating_add);
         let average = total / u64::try_from(cluster.view.regions.len().max(1)).unwrap_or(u64::MAX);
-        Heat {
-            from: match cluster.settings.hot_limit {
+        HotThreshold {
+            load_min: match cluster.settings.hot_limit {
                 0 => u64::MAX,
-                _ => LOAD_MIN.max(average.saturating_mul(TIMES_AVERAGE)),
+                _ => LOAD_MIN.max(average.saturating_mul(AVERAGE_MULTIPLE_MIN)),
             },
             now: cluster.now,
         }
     }
 
     pub(super) fn is_hot(&self, region: &RegionView) -> bool {
-        region.flow.at(self.now).load() >= self.from
+        region.flow.at(self.now).load() >= self.load_min
     }
 }

@@ -16,10 +16,10 @@ use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
 
 use super::cluster::Cluster;
-use super::heat::Heat;
+use super::heat::HotThreshold;
 use super::locations::Locations;
-use super::reason::{Fact, Rule, Why};
-use super::scales::{Additions, Scales, Weighed, gather};
+use super::reason::{Fact, Rejection, Rule};
+use super::store_loads::{PendingAdditions, StoreLoad, StoreLoads, collect_decisions};
 use super::{Action, Decision, Step};
 use crate::view::RegionView;
 
@@ -27,11 +27,11 @@ use crate::view::RegionView;
 const STORE_LOAD_MIN: u32 = 1_024;
 
 /// A move must reduce the higher load of the two stores by at least a tenth.
-const GAIN_SHARE: u32 = 10;
+const GAIN_DIVISOR: u32 = 10;
 
 /// Plans at most `room` moves and transfers, skipping the regions in `planned`.
 pub(super) fn spread(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
-    let heat = Heat::new(cluster);
+    let heat = HotThreshold::new(cluster);
     let hot = cluster
         .view
         .regions
@@ -42,17 +42,17 @@ pub(super) fn spread(cluster: Cluster<'_>, planned: &[Decision], room: usize) ->
         return Vec::new();
     }
     let planned = planned.iter().map(|decision| decision.region);
-    let mut spreader = Spreader {
+    let mut spreader = HotBalancer {
         cluster,
         hot,
         busy: planned.chain(cluster.view.operators.regions()).collect(),
         locations: Locations::new(cluster),
-        additions: Additions::new(cluster),
-        peers: weigh(cluster, Kind::Peer),
-        leaders: weigh(cluster, Kind::Leader),
+        additions: PendingAdditions::new(cluster),
+        peers: store_loads(cluster, Kind::Peer),
+        leaders: store_loads(cluster, Kind::Leader),
     };
     let max = cluster.settings.hot_limit as usize;
-    gather(cluster, Rule::HotRegion, max, room, || {
+    collect_decisions(cluster, Rule::HotRegion, max, room, || {
         spreader
             .next(Kind::Peer)
             .or_else(|| spreader.next(Kind::Leader))
@@ -81,7 +81,7 @@ impl Kind {
 }
 
 /// Returns the load of each eligible store as it will be once the running operators finish.
-fn weigh(cluster: Cluster<'_>, kind: Kind) -> Scales {
+fn store_loads(cluster: Cluster<'_>, kind: Kind) -> StoreLoads {
     let mut loads: BTreeMap<StoreId, u32> = BTreeMap::new();
     let mut add = |store: StoreId, load: u32| {
         let sum = loads.entry(store).or_default();
@@ -94,7 +94,7 @@ fn weigh(cluster: Cluster<'_>, kind: Kind) -> Scales {
             .get(id)
             .filter(|operator| operator.region == *id);
         let steps = operator
-            .map(|operator| operator.remaining())
+            .map(|operator| operator.remaining_steps())
             .unwrap_or_default();
         let load = kind.load(region, cluster.now);
         match kind {
@@ -125,7 +125,7 @@ fn weigh(cluster: Cluster<'_>, kind: Kind) -> Scales {
             }
         }
     }
-    let mut scales = Scales::new(cluster, |_| 0);
+    let mut scales = StoreLoads::new(cluster, |_| 0);
     for (store, load) in &mut scales.counts {
         *load = loads.get(store).copied().unwrap_or_default();
     }
@@ -135,27 +135,27 @@ fn weigh(cluster: Cluster<'_>, kind: Kind) -> Scales {
     scales
 }
 
-struct Spreader<'a> {
+struct HotBalancer<'a> {
     cluster: Cluster<'a>,
     /// The hot regions that are eligible for a move.
     hot: Vec<&'a RegionView>,
     /// Regions with a running operator or a planned decision.
     busy: BTreeSet<GroupId>,
     locations: Locations<'a>,
-    additions: Additions<'a>,
+    additions: PendingAdditions<'a>,
     /// The write load of each store, in KiB per second.
-    peers: Scales,
+    peers: StoreLoads,
     /// The read and write load of each store's leaders, in KiB per second.
-    leaders: Scales,
+    leaders: StoreLoads,
 }
 
 /// A candidate move: the source store, the target store, the region and its peer on the source.
-type Choice<'a> = (Weighed, Weighed, &'a RegionView, Peer);
+type CandidateMove<'a> = (StoreLoad, StoreLoad, &'a RegionView, Peer);
 
-impl<'a> Spreader<'a> {
+impl<'a> HotBalancer<'a> {
     fn next(&mut self, kind: Kind) -> Option<Decision> {
-        let scales = self.scales(kind);
-        let pairs = scales.pairs(0).into_iter();
+        let scales = self.loads(kind);
+        let pairs = scales.imbalanced_pairs(0).into_iter();
         let mut pairs = pairs.filter(|(from, _)| from.1 >= STORE_LOAD_MIN);
         let choice = pairs.find_map(|(from, to)| self.choose(kind, from, to))?;
         let decision = self.decide(kind, choice);
@@ -175,7 +175,7 @@ impl<'a> Spreader<'a> {
         Some(decision)
     }
 
-    fn scales(&self, kind: Kind) -> &Scales {
+    fn loads(&self, kind: Kind) -> &StoreLoads {
         match kind {
             Kind::Peer => &self.peers,
             Kind::Leader => &self.leaders,
@@ -184,15 +184,15 @@ impl<'a> Spreader<'a> {
 
     /// Among the regions whose move gains enough, chooses the one that best equalizes the two
     /// stores.
-    fn choose(&self, kind: Kind, from: Weighed, to: Weighed) -> Option<Choice<'a>> {
+    fn choose(&self, kind: Kind, from: StoreLoad, to: StoreLoad) -> Option<CandidateMove<'a>> {
         let worst = |region: &RegionView| {
             let load = kind.load(region, self.cluster.now);
             let left = from.1.checked_sub(load)?;
             let worst = left.max(to.1.saturating_add(load));
-            (worst <= from.1 - from.1 / GAIN_SHARE && worst < from.1).then_some(worst)
+            (worst <= from.1 - from.1 / GAIN_DIVISOR && worst < from.1).then_some(worst)
         };
         let fit = self.hot.iter().filter_map(|region| {
-            let peer = self.movable(kind, region, from.0, to.0)?;
+            let peer = self.movable_peer(kind, region, from.0, to.0)?;
             Some((worst(region)?, region.region.id, *region, peer))
         });
         let (_, _, region, peer) = fit.min_by_key(|(worst, id, _, _)| (*worst, *id))?;
@@ -200,7 +200,13 @@ impl<'a> Spreader<'a> {
     }
 
     /// Returns the region's peer on `from`, if that peer or its leadership can move to `to`.
-    fn movable(&self, kind: Kind, region: &RegionView, from: StoreId, to: StoreId) -> Option<Peer> {
+    fn movable_peer(
+        &self,
+        kind: Kind,
+        region: &RegionView,
+        from: StoreId,
+        to: StoreId,
+    ) -> Option<Peer> {
         if self.busy.contains(&region.region.id) {
             return None;
         }
@@ -216,24 +222,26 @@ impl<'a> Spreader<'a> {
             Kind::Peer => {
                 there.is_none()
                     && !self.cluster.is_avoided(region.region.id, to)
-                    && !self.additions.are_enough(to)
+                    && !self.additions.is_at_limit(to)
                     && !self.locations.is_closer(region, peer, to)
             }
         };
         can_go.then_some(peer)
     }
 
-    fn decide(&self, kind: Kind, (from, to, region, peer): Choice<'_>) -> Decision {
-        let losers = self.scales(kind).losers(from.0, to.0, |store, load| {
-            match (kind, region.region.peer_on(store)) {
-                (Kind::Peer, Some(_)) => Why::HasPeer,
-                (Kind::Leader, None) => Why::NotCurrent,
-                (Kind::Peer, None) if self.locations.is_closer(region, peer, store) => {
-                    Why::Isolation
+    fn decide(&self, kind: Kind, (from, to, region, peer): CandidateMove<'_>) -> Decision {
+        let losers = self
+            .loads(kind)
+            .rejected_stores(from.0, to.0, |store, load| {
+                match (kind, region.region.peer_on(store)) {
+                    (Kind::Peer, Some(_)) => Rejection::HasPeer,
+                    (Kind::Leader, None) => Rejection::NotCaughtUp,
+                    (Kind::Peer, None) if self.locations.is_closer(region, peer, store) => {
+                        Rejection::Isolation
+                    }
+                    _ => Rejection::Score(i64::from(load)),
                 }
-                _ => Why::Score(i64::from(load)),
-            }
-        });
+            });
         let facts = [
             ("from store", from.0.0),
             ("KiB/s there", u64::from(from.1)),

@@ -12,8 +12,8 @@ use tinykv_replica::{Peer, StoreId};
 
 use super::cluster::Cluster;
 use super::locations::{Closeness, Locations};
-use super::reason::{Fact, Loser, Rule, Why};
-use super::scales::{Additions, Scales, gather};
+use super::reason::{Fact, RejectedStore, Rejection, Rule};
+use super::store_loads::{PendingAdditions, StoreLoads, collect_decisions};
 use super::{Action, Decision};
 use crate::view::RegionView;
 
@@ -21,20 +21,20 @@ use crate::view::RegionView;
 const MOVES_MAX: usize = 4;
 
 /// Plans at most `room` moves, skipping the regions in `planned`.
-pub(super) fn mend(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
+pub(super) fn improve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let locations = Locations::new(cluster);
-    if locations.are_all_alike() {
+    if locations.are_unlabelled() {
         return Vec::new();
     }
     let planned: BTreeSet<GroupId> = planned.iter().map(|decision| decision.region).collect();
-    let mut mender = Mender {
+    let mut mender = IsolationPlanner {
         cluster,
         locations,
-        scales: Scales::new(cluster, |held| held.regions),
-        additions: Additions::new(cluster),
+        loads: StoreLoads::new(cluster, |held| held.regions),
+        additions: PendingAdditions::new(cluster),
     };
     let mut regions = cluster.view.regions.values();
-    gather(cluster, Rule::BadIsolation, MOVES_MAX, room, || {
+    collect_decisions(cluster, Rule::BadIsolation, MOVES_MAX, room, || {
         regions.find_map(|region| {
             let busy = planned.contains(&region.region.id);
             (!busy).then(|| mender.next(region)).flatten()
@@ -42,15 +42,15 @@ pub(super) fn mend(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> V
     })
 }
 
-struct Mender<'a> {
+struct IsolationPlanner<'a> {
     cluster: Cluster<'a>,
     locations: Locations<'a>,
     /// Number of regions on each eligible target store.
-    scales: Scales,
-    additions: Additions<'a>,
+    loads: StoreLoads,
+    additions: PendingAdditions<'a>,
 }
 
-impl Mender<'_> {
+impl IsolationPlanner<'_> {
     fn next(&mut self, region: &RegionView) -> Option<Decision> {
         if !self.cluster.is_settled(region) {
             return None;
@@ -70,7 +70,7 @@ impl Mender<'_> {
                 Some((before, peer, to?, losers))
             })?;
         self.additions.add(to);
-        self.scales.add(to);
+        self.loads.add(to);
         let sum = |closeness: Closeness| closeness.iter().map(|shared| u64::from(*shared)).sum();
         let facts = [
             ("from store", peer.store.0),
@@ -99,29 +99,29 @@ impl Mender<'_> {
         region: &RegionView,
         peer: Peer,
         before: Closeness,
-    ) -> (Option<(Closeness, u32, StoreId)>, Vec<Loser>) {
-        let mut losers = self.scales.excluded.clone();
+    ) -> (Option<(Closeness, u32, StoreId)>, Vec<RejectedStore>) {
+        let mut losers = self.loads.excluded.clone();
         let mut fit = Vec::new();
-        for (store, regions) in &self.scales.counts {
+        for (store, regions) in &self.loads.counts {
             let after = self.closeness(region, peer, *store);
             let why = if region.region.peer_on(*store).is_some() {
-                Why::HasPeer
+                Rejection::HasPeer
             } else if self.cluster.is_avoided(region.region.id, *store) {
-                Why::Avoided
+                Rejection::Avoided
             } else if after >= before {
-                Why::Isolation
-            } else if let Some(why) = self.additions.why_enough(*store) {
+                Rejection::Isolation
+            } else if let Some(why) = self.additions.why_at_limit(*store) {
                 why
             } else {
                 fit.push((after, *regions, *store));
                 continue;
             };
-            losers.push(Loser { store: *store, why });
+            losers.push(RejectedStore { store: *store, why });
         }
         fit.sort_unstable();
-        losers.extend(fit.iter().skip(1).map(|(_, regions, store)| Loser {
+        losers.extend(fit.iter().skip(1).map(|(_, regions, store)| RejectedStore {
             store: *store,
-            why: Why::Score(i64::from(*regions)),
+            why: Rejection::Score(i64::from(*regions)),
         }));
         (fit.first().copied(), losers)
     }

@@ -22,7 +22,7 @@ pub(super) struct Locations<'a> {
     /// Number of levels.
     levels: usize,
     /// The level, counted from the widest, on which no two replicas may share a domain.
-    apart: Option<usize>,
+    isolation_depth: Option<usize>,
 }
 
 impl<'a> Locations<'a> {
@@ -42,12 +42,12 @@ impl<'a> Locations<'a> {
         Locations {
             stores: stores.collect(),
             levels: levels.iter().count(),
-            apart,
+            isolation_depth: apart,
         }
     }
 
     /// Returns whether no store has a location label.
-    pub(super) fn are_all_alike(&self) -> bool {
+    pub(super) fn are_unlabelled(&self) -> bool {
         self.stores
             .values()
             .all(|place| *place == [None; LEVELS_MAX])
@@ -61,7 +61,10 @@ impl<'a> Locations<'a> {
     ) -> Closeness {
         let mut closeness = [0; LEVELS_MAX];
         for other in others {
-            for count in closeness.iter_mut().take(self.shared(store, other.store)) {
+            for count in closeness
+                .iter_mut()
+                .take(self.shared_levels(store, other.store))
+            {
                 *count = u8::saturating_add(*count, 1);
             }
         }
@@ -81,12 +84,13 @@ impl<'a> Locations<'a> {
         store: StoreId,
         mut others: impl Iterator<Item = Peer>,
     ) -> bool {
-        let apart = self.apart;
-        apart.is_some_and(|apart| others.any(|other| self.shared(store, other.store) > apart))
+        let apart = self.isolation_depth;
+        apart
+            .is_some_and(|apart| others.any(|other| self.shared_levels(store, other.store) > apart))
     }
 
     /// Returns the number of levels that two stores share, counted from the widest.
-    fn shared(&self, one: StoreId, other: StoreId) -> usize {
+    fn shared_levels(&self, one: StoreId, other: StoreId) -> usize {
         let (Some(one), Some(other)) = (self.stores.get(&one), self.stores.get(&other)) else {
             return self.levels;
         };

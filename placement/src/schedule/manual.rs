@@ -2,7 +2,7 @@
 //!
 //! A request becomes either a decision with the rule [`Rule::Manual`] or a refusal whose message
 //! suggests a fix. While its operator runs, nothing else is planned for the region. Afterwards the
-//! rules skip the region for [`HANDS_OFF`](crate::view::HANDS_OFF) as long as all its voters are healthy, so that a manual
+//! rules skip the region for [`MANUAL_COOLDOWN`](crate::view::MANUAL_COOLDOWN) as long as all its voters are healthy, so that a manual
 //! change is not undone within seconds.
 
 mod merging;
@@ -34,7 +34,7 @@ const SPLIT_KEY_BYTES_MAX: usize = 128 << 10;
 
 /// A manually requested action on a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Manual {
+pub enum ManualRequest {
     /// Splits the region.
     Split {
         /// Stored (routing) keys strictly inside the region, in ascending order. If empty, the
@@ -70,11 +70,11 @@ pub enum Manual {
     },
 }
 
-impl Manual {
+impl ManualRequest {
     /// Returns the target region if the request is a merge.
     pub fn target(&self) -> Option<GroupId> {
         match self {
-            Manual::Merge { target } => Some(*target),
+            ManualRequest::Merge { target } => Some(*target),
             _ => None,
         }
     }
@@ -85,24 +85,24 @@ pub fn decide(
     view: &ClusterModel,
     settings: &Settings,
     id: GroupId,
-    request: &Manual,
+    request: &ManualRequest,
     now: Duration,
 ) -> Result<Decision, ManualRefusal> {
-    let region = check_free(view, id)?;
+    let region = check_available(view, id)?;
     let cluster = Cluster::new(view, settings, now);
-    let case = Case { cluster, region };
+    let case = RequestChecker { cluster, region };
     let action = match request {
-        Manual::Split { keys } => case.split(keys)?,
-        Manual::TransferLeader { to } => case.transfer(*to)?,
-        Manual::AddPeer { to } => {
+        ManualRequest::Split { keys } => case.split(keys)?,
+        ManualRequest::TransferLeader { to } => case.transfer(*to)?,
+        ManualRequest::AddPeer { to } => {
             case.check_target(*to, None)?;
             if region.region.peers.len() >= PEERS_MAX {
                 return Err(ManualRefusal::TooManyPeers { region: id });
             }
             Action::AddReplica { to: *to }
         }
-        Manual::RemovePeer { from } => case.remove(*from)?,
-        Manual::MovePeer { from, to } => {
+        ManualRequest::RemovePeer { from } => case.remove(*from)?,
+        ManualRequest::MovePeer { from, to } => {
             let old = case.peer_on(*from)?;
             case.check_target(*to, Some(old))?;
             Action::ReplaceReplica {
@@ -111,7 +111,7 @@ pub fn decide(
                 to: *to,
             }
         }
-        Manual::Merge { target } => case.merge(*target)?,
+        ManualRequest::Merge { target } => case.merge(*target)?,
     };
     Ok(Decision {
         region: id,
@@ -122,7 +122,7 @@ pub fn decide(
 }
 
 /// Returns the region if it can currently accept a manual operator.
-pub fn check_free(view: &ClusterModel, id: GroupId) -> Result<&RegionView, ManualRefusal> {
+pub fn check_available(view: &ClusterModel, id: GroupId) -> Result<&RegionView, ManualRefusal> {
     let Some(region) = view.regions.get(&id) else {
         return Err(ManualRefusal::UnknownRegion { region: id });
     };
@@ -143,12 +143,12 @@ pub fn check_free(view: &ClusterModel, id: GroupId) -> Result<&RegionView, Manua
     Ok(region)
 }
 
-struct Case<'a> {
+struct RequestChecker<'a> {
     cluster: Cluster<'a>,
     region: &'a RegionView,
 }
 
-impl Case<'_> {
+impl RequestChecker<'_> {
     fn split(&self, keys: &[Bytes]) -> Result<Action, ManualRefusal> {
         let region = &self.region.region;
         if keys.len() > SPLIT_KEYS_MAX {
@@ -181,7 +181,7 @@ impl Case<'_> {
                 }
             }
         }
-        self.check_whole(self.region, usize::MAX)?;
+        self.check_replicas(self.region, usize::MAX)?;
         Ok(Action::Split {
             keys: keys.to_vec(),
         })
@@ -189,7 +189,7 @@ impl Case<'_> {
 
     /// Checks that the region has no damaged peer, and between the configured number and
     /// `voters_max` voters. Repairs take priority, and a manual operator would block them.
-    fn check_whole(&self, known: &RegionView, voters_max: usize) -> Result<(), ManualRefusal> {
+    fn check_replicas(&self, known: &RegionView, voters_max: usize) -> Result<(), ManualRefusal> {
         let region = known.region.id;
         let (voters, wanted) = (known.voters().count(), self.cluster.view.replicas_wanted);
         if !(wanted as usize..=voters_max).contains(&voters) {
@@ -226,7 +226,7 @@ impl Case<'_> {
         }
         self.check_space(to)?;
         if !self.is_healthy(peer) {
-            return Err(ManualRefusal::Unfit {
+            return Err(ManualRefusal::CannotLead {
                 region,
                 store,
                 peer: peer.id,
@@ -251,7 +251,7 @@ impl Case<'_> {
         let enough = peer.role == PeerRole::Learner || staying.len() > wanted as usize / 2;
         let id = peer.id;
         if !enough || !self.cluster.may_remove(self.region, id) {
-            return Err(ManualRefusal::Needed {
+            return Err(ManualRefusal::VoterNeeded {
                 region: self.region.region.id,
                 store: from,
                 left: staying.len(),

@@ -22,15 +22,15 @@ use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
 use super::cluster::Cluster;
-use super::heat::Heat;
-use super::merging::{moves, splits, stays_whole, together};
-use super::reason::{Fact, Neighbour, Reason, Rule, Why};
-use super::scales::{Additions, gather, why_occupied};
+use super::heat::HotThreshold;
+use super::merging::{combined_size, has_split_headroom, lowest_split_thresholds, required_moves};
+use super::reason::{Fact, Neighbour, Reason, Rejection, Rule};
+use super::store_loads::{PendingAdditions, collect_decisions, why_ineligible};
 use super::{Action, Decision};
 use crate::view::{RegionView, SplitThresholds, StoreState};
 
 /// Plans at most `room` merges, skipping the regions in `planned`.
-pub(super) fn check(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
+pub(super) fn plan(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let max = cluster.settings.merge_limit as usize;
     if max == 0
         || cluster.now.saturating_sub(cluster.view.since) < cluster.settings.split_merge_interval()
@@ -38,7 +38,7 @@ pub(super) fn check(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
         return Vec::new();
     }
     let mut merger = Merger::new(cluster, planned);
-    gather(cluster, Rule::MergeSmall, max, room, || merger.next())
+    collect_decisions(cluster, Rule::MergeSmall, max, room, || merger.next())
 }
 
 /// The cost of a merge: the number of peer moves, then the target's size in bytes.
@@ -49,13 +49,13 @@ struct Merger<'a> {
     /// All regions in key order.
     regions: Vec<&'a RegionView>,
     /// Number of regions examined so far.
-    looked_at: usize,
+    examined: usize,
     /// Regions that already have a decision in this plan.
     busy: BTreeSet<GroupId>,
     /// Number of merges that involve each store.
     merges: BTreeMap<StoreId, u32>,
-    additions: Additions<'a>,
-    heat: Heat,
+    additions: PendingAdditions<'a>,
+    heat: HotThreshold,
     /// The lowest thresholds at which any store splits a region.
     splits: SplitThresholds,
 }
@@ -67,17 +67,17 @@ impl<'a> Merger<'a> {
         let mut merger = Merger {
             cluster,
             regions,
-            looked_at: 0,
+            examined: 0,
             busy: planned.iter().map(|decision| decision.region).collect(),
             merges: BTreeMap::new(),
-            additions: Additions::new(cluster),
-            heat: Heat::new(cluster),
-            splits: splits(cluster.view),
+            additions: PendingAdditions::new(cluster),
+            heat: HotThreshold::new(cluster),
+            splits: lowest_split_thresholds(cluster.view),
         };
         for operator in cluster.view.operators.values() {
             let about = [Some(operator.region), operator.action.target()];
             if let [Some(source), Some(target)] = about.map(|id| cluster.view.regions.get(&id?)) {
-                merger.count(source, target);
+                merger.record_merge(source, target);
             }
         }
         merger
@@ -85,9 +85,9 @@ impl<'a> Merger<'a> {
 
     /// Returns a decision for the next region that can be merged into a neighbour.
     fn next(&mut self) -> Option<Decision> {
-        while let Some(source) = self.regions.get(self.looked_at).copied() {
-            self.looked_at += 1;
-            if self.unfit(source).is_none()
+        while let Some(source) = self.regions.get(self.examined).copied() {
+            self.examined += 1;
+            if self.why_ineligible(source).is_none()
                 && let Some(decision) = self.merge(source)
             {
                 return Some(decision);
@@ -97,7 +97,7 @@ impl<'a> Merger<'a> {
     }
 
     fn merge(&mut self, source: &RegionView) -> Option<Decision> {
-        let at = self.looked_at - 1;
+        let at = self.examined - 1;
         let beside = [at.checked_sub(1), Some(at + 1)];
         let beside = beside.into_iter().flatten();
         let beside: Vec<&RegionView> = beside
@@ -105,17 +105,17 @@ impl<'a> Merger<'a> {
             .collect();
         let judged = beside
             .into_iter()
-            .map(|known| (self.judge(source, known), known));
-        let judged: Vec<(Result<Cost, Why>, &RegionView)> = judged.collect();
+            .map(|known| (self.merge_cost(source, known), known));
+        let judged: Vec<(Result<Cost, Rejection>, &RegionView)> = judged.collect();
         let possible = judged.iter();
         let possible = possible.filter_map(|(cost, known)| Some((cost.ok()?, *known)));
         let (_, target) = possible.min_by_key(|(cost, known)| (*cost, known.region.id))?;
         let neighbours = judged.into_iter().map(|(cost, known)| Neighbour {
             region: known.region.id,
             is_chosen: known.region.id == target.region.id,
-            why: cost.map_or_else(|why| why, |(moves, _)| score(moves)),
+            why: cost.map_or_else(|why| why, |(moves, _)| score_rejection(moves)),
         });
-        let (bytes, keys) = together(source, target);
+        let (bytes, keys) = combined_size(source, target);
         let facts = [
             ("bytes", source.stats.size_bytes),
             ("keys", source.stats.keys),
@@ -126,10 +126,10 @@ impl<'a> Merger<'a> {
             neighbours: neighbours.collect(),
             ..Reason::new(Rule::MergeSmall, Fact::list(facts))
         };
-        for (_, to) in self.moves(source, target) {
+        for (_, to) in self.required_moves(source, target) {
             self.additions.add(to);
         }
-        self.count(source, target);
+        self.record_merge(source, target);
         let target = target.region.id;
         self.busy.extend([source.region.id, target]);
         Some(Decision {
@@ -141,36 +141,36 @@ impl<'a> Merger<'a> {
     }
 
     /// Returns the cost of merging `source` into `target`, or the reason why that is not possible.
-    fn judge(&self, source: &RegionView, target: &RegionView) -> Result<Cost, Why> {
+    fn merge_cost(&self, source: &RegionView, target: &RegionView) -> Result<Cost, Rejection> {
         let (one, other) = (&source.region, &target.region);
         let border = match one.start < other.start {
             true => (&one.end, &other.start),
             false => (&other.end, &one.start),
         };
         if border.0 != border.1 || is_bootstrap_edge(border.1) {
-            return Err(Why::Border);
+            return Err(Rejection::Border);
         }
-        if let Some(why) = self.unfit(target) {
+        if let Some(why) = self.why_ineligible(target) {
             return Err(why);
         }
-        let (bytes, keys) = together(source, target);
+        let (bytes, keys) = combined_size(source, target);
         let keys_max = 2 * u64::from(self.cluster.settings.merge_keys_max);
         if bytes > self.cluster.settings.merged_size_max() || keys > keys_max {
-            return Err(Why::TooLarge);
+            return Err(Rejection::TooLarge);
         }
         if self.would_be_split(source, target, bytes) {
-            return Err(Why::WouldBeSplit);
+            return Err(Rejection::WouldBeSplit);
         }
         if self
-            .stores(source, target)
+            .involved_stores(source, target)
             .into_iter()
             .any(|it| self.is_full(it))
         {
-            return Err(Why::EnoughMerges);
+            return Err(Rejection::MergeLimit);
         }
-        let moves = self.moves(source, target);
+        let moves = self.required_moves(source, target);
         for (_, to) in &moves {
-            if let Some(why) = self.additions.why_enough(*to) {
+            if let Some(why) = self.additions.why_at_limit(*to) {
                 return Err(why);
             }
         }
@@ -186,16 +186,16 @@ impl<'a> Merger<'a> {
             (flow, keys.saturating_add(amount.keys))
         });
         let splits = self.splits;
-        !(stays_whole(bytes, splits.size_bytes)
-            && stays_whole(flow, splits.bytes_per_s)
-            && stays_whole(keys, splits.requests_per_s))
+        !(has_split_headroom(bytes, splits.size_bytes)
+            && has_split_headroom(flow, splits.bytes_per_s)
+            && has_split_headroom(keys, splits.requests_per_s))
     }
 
     /// Returns the reason why the region cannot currently be merged with any neighbour.
-    fn unfit(&self, known: &RegionView) -> Option<Why> {
+    fn why_ineligible(&self, known: &RegionView) -> Option<Rejection> {
         let id = known.region.id;
         let settings = self.cluster.settings;
-        let since_cut = known.cut_at.map(|at| self.cluster.now.saturating_sub(at));
+        let since_cut = known.split_at.map(|at| self.cluster.now.saturating_sub(at));
         let takes_peers = |store: StoreId| {
             let stats = self
                 .cluster
@@ -203,7 +203,7 @@ impl<'a> Merger<'a> {
                 .stores
                 .get(&store)
                 .map(|known| &known.stats);
-            stats.is_some_and(|stats| why_occupied(stats).is_none())
+            stats.is_some_and(|stats| why_ineligible(stats).is_none())
                 && self
                     .cluster
                     .view
@@ -213,43 +213,43 @@ impl<'a> Merger<'a> {
         if known.stats.size_bytes > settings.merge_size_max()
             || known.stats.keys > u64::from(settings.merge_keys_max)
         {
-            Some(Why::NotSmall)
+            Some(Rejection::NotSmall)
         } else if since_cut.is_some_and(|since| since < settings.split_merge_interval()) {
-            Some(Why::CutLately)
+            Some(Rejection::RecentlySplit)
         } else if self.heat.is_hot(known) {
-            Some(Why::Hot)
+            Some(Rejection::Hot)
         } else if self.busy.contains(&id) || self.cluster.view.scattering.contains_key(&id) {
-            Some(Why::Busy)
+            Some(Rejection::Busy)
         } else if !self.cluster.is_settled(known) {
-            Some(Why::NotSettled)
+            Some(Rejection::NotSettled)
         } else if !known
             .region
             .peers
             .iter()
             .all(|peer| takes_peers(peer.store))
         {
-            Some(Why::NotUp)
+            Some(Rejection::NotUp)
         } else {
             None
         }
     }
 
-    fn moves(
+    fn required_moves(
         &self,
         source: &RegionView,
         target: &RegionView,
     ) -> Vec<(tinykv_replica::Peer, StoreId)> {
-        moves(self.cluster, &source.region, &target.region)
+        required_moves(self.cluster, &source.region, &target.region)
     }
 
     /// Returns the stores involved in a merge.
-    fn stores(&self, source: &RegionView, target: &RegionView) -> BTreeSet<StoreId> {
+    fn involved_stores(&self, source: &RegionView, target: &RegionView) -> BTreeSet<StoreId> {
         let peers = source.region.peers.iter().chain(&target.region.peers);
         peers.map(|peer| peer.store).collect()
     }
 
-    fn count(&mut self, source: &RegionView, target: &RegionView) {
-        for store in self.stores(source, target) {
+    fn record_merge(&mut self, source: &RegionView, target: &RegionView) {
+        for store in self.involved_stores(source, target) {
             *self.merges.entry(store).or_default() += 1;
         }
     }
@@ -260,6 +260,6 @@ impl<'a> Merger<'a> {
     }
 }
 
-fn score(moves: usize) -> Why {
-    Why::Score(i64::try_from(moves).unwrap_or(i64::MAX))
+fn score_rejection(moves: usize) -> Rejection {
+    Rejection::Score(i64::try_from(moves).unwrap_or(i64::MAX))
 }

@@ -18,8 +18,8 @@ use tinykv_replica::{Peer, PeerRole, Region, RegionEpoch, StoreId};
 use super::ClusterModel;
 use super::cluster::Cluster;
 use super::locations::Locations;
-use super::order::{Cause, Change};
-use crate::state::StoreLife;
+use super::order::{CancelCause, Change};
+use crate::state::StoreLifecycle;
 use crate::view::{RegionView, SplitThresholds};
 
 /// The two regions of a merge, as of the operator's start.
@@ -58,29 +58,33 @@ impl Merge {
     }
 
     /// Returns the reason to cancel the merge, if there is one. `source` still exists.
-    pub(super) fn obstacle(&self, cluster: Cluster<'_>, source: &RegionView) -> Option<Cause> {
+    pub(super) fn cancel_cause(
+        &self,
+        cluster: Cluster<'_>,
+        source: &RegionView,
+    ) -> Option<CancelCause> {
         let Some(target) = cluster.view.regions.get(&self.target) else {
             let target = self.target;
-            return Some(Cause::TargetGone { target });
+            return Some(CancelCause::TargetGone { target });
         };
         let damaged = [source, target].map(|known| cluster.first_damaged(known));
         if let Some(peer) = damaged.into_iter().flatten().next() {
-            return Some(Cause::PeerDamaged { peer: peer.id });
+            return Some(CancelCause::PeerDamaged { peer: peer.id });
         }
         let region = &source.region;
-        if region.epoch.version > self.version + 1 && self.has_its_range(region) {
+        if region.epoch.version > self.version + 1 && self.is_range_unchanged(region) {
             let target = self.target;
-            return Some(Cause::MergeTakenBack { target });
+            return Some(CancelCause::MergeRolledBack { target });
         }
-        if !self.has_its_range(region) {
-            return Some(Cause::PartnerChanged { region: region.id });
+        if !self.is_range_unchanged(region) {
+            return Some(CancelCause::PartnerChanged { region: region.id });
         }
-        (target.region.epoch != self.target_epoch).then_some(Cause::PartnerChanged {
+        (target.region.epoch != self.target_epoch).then_some(CancelCause::PartnerChanged {
             region: self.target,
         })
     }
 
-    fn has_its_range(&self, source: &Region) -> bool {
+    fn is_range_unchanged(&self, source: &Region) -> bool {
         (&source.start, &source.end) == (&self.range.0, &self.range.1)
     }
 
@@ -103,7 +107,7 @@ impl Merge {
 
 /// Returns the moves that put the source's peers on the target's stores. Peers and stores are
 /// paired so that the replicas stay as far apart as possible in between.
-pub(super) fn moves(
+pub(super) fn required_moves(
     cluster: Cluster<'_>,
     source: &Region,
     target: &Region,
@@ -131,7 +135,7 @@ pub(super) fn moves(
 }
 
 /// Returns the boundary key of two regions, if they are adjacent.
-pub(super) fn border<'a>(one: &'a Region, other: &'a Region) -> Option<&'a Bytes> {
+pub(super) fn shared_boundary<'a>(one: &'a Region, other: &'a Region) -> Option<&'a Bytes> {
     let meet = |left: &'a Region, right: &Region| {
         let end = &left.end;
         (!end.is_empty() && *end == right.start).then_some(end)
@@ -140,7 +144,7 @@ pub(super) fn border<'a>(one: &'a Region, other: &'a Region) -> Option<&'a Bytes
 }
 
 /// Returns the approximate combined size in bytes and key count of two regions.
-pub(super) fn together(one: &RegionView, other: &RegionView) -> (u64, u64) {
+pub(super) fn combined_size(one: &RegionView, other: &RegionView) -> (u64, u64) {
     (
         one.stats.size_bytes.saturating_add(other.stats.size_bytes),
         one.stats.keys.saturating_add(other.stats.keys),
@@ -148,9 +152,9 @@ pub(super) fn together(one: &RegionView, other: &RegionView) -> (u64, u64) {
 }
 
 /// Returns the lowest split thresholds of all stores, because a region may move to any of them.
-pub(super) fn splits(view: &ClusterModel) -> SplitThresholds {
+pub(super) fn lowest_split_thresholds(view: &ClusterModel) -> SplitThresholds {
     let stores = view.stores.values();
-    let there = stores.filter(|store| store.record.life != StoreLife::Tombstone);
+    let there = stores.filter(|store| store.record.life != StoreLifecycle::Tombstone);
     there.fold(SplitThresholds::default(), |lowest, store| {
         lowest.lowest(store.stats.splits)
     })
@@ -158,6 +162,6 @@ pub(super) fn splits(view: &ClusterModel) -> SplitThresholds {
 
 /// Returns whether `amount` is at most two thirds of a split threshold, so that it must grow by
 /// half before a split. A threshold of 0 disables splitting.
-pub(super) fn stays_whole(amount: u64, threshold: u64) -> bool {
+pub(super) fn has_split_headroom(amount: u64, threshold: u64) -> bool {
     threshold == 0 || amount <= threshold / 3 * 2
 }

@@ -27,8 +27,8 @@ impl ClusterModel {
     /// Returns whether the rules must currently skip the region. A region is never skipped if it
     /// has an unhealthy voter or a damaged peer, lacks voters that were not removed manually, or is
     /// led from a full store. Such a region may not accept writes until it is repaired.
-    pub fn is_left_alone(&self, region: &RegionView, settings: &Settings, now: Duration) -> bool {
-        let Some(alone) = self.left_alone.get(&region.region.id) else {
+    pub fn is_in_cooldown(&self, region: &RegionView, settings: &Settings, now: Duration) -> bool {
+        let Some(alone) = self.cooldowns.get(&region.region.id) else {
             return false;
         };
         let leader = region.leader.and_then(|it| self.stores.get(&it.store));
@@ -38,7 +38,7 @@ impl ClusterModel {
         let is_whole = region.voters().count() >= self.replicas_wanted as usize;
         let cluster = Cluster::new(self, settings, now);
         now < alone.until
-            && (is_whole || alone.lacks_on_purpose)
+            && (is_whole || alone.allows_missing_voter)
             && cluster.all_healthy(region)
             && cluster.first_damaged(region).is_none()
     }

@@ -2,10 +2,10 @@
 
 use tinykv_replica::StoreId;
 
-use super::heat::Heat;
-use super::scales::Scales;
-use super::{Cluster, blocked, eviction_blocked, remaining};
-use crate::state::StoreLife;
+use super::heat::HotThreshold;
+use super::store_loads::StoreLoads;
+use super::{Cluster, backlog, blocked_repairs, eviction_blockers};
+use crate::state::StoreLifecycle;
 use crate::view::{RegionView, StoreState, StoreView};
 
 impl Cluster<'_> {
@@ -39,22 +39,22 @@ impl Cluster<'_> {
             notes.push(format!("its peer on store {} {why}", peer.store));
         }
         notes.extend(
-            blocked(self, [region].into_iter())
+            blocked_repairs(self, [region].into_iter())
                 .map(|(_, reason)| format!("no store can take a new peer: {reason}")),
         );
         notes.extend(
             self.view
                 .operators
                 .get(&id)
-                .map(|it| format!("operator {} is at work on it", it.id)),
+                .map(|it| format!("operator {} is running on it", it.id)),
         );
         let states = [
             (
-                self.is_left_alone(region),
-                "the rules leave it alone for a minute after an operator's command",
+                self.is_in_cooldown(region),
+                "the rules leave it alone for a minute after a manual command",
             ),
             (
-                Heat::new(self).is_hot(region),
+                HotThreshold::new(self).is_hot(region),
                 "it is hot, so it moves by load and not by count",
             ),
             (
@@ -74,17 +74,21 @@ impl Cluster<'_> {
     pub(crate) fn store_notes(self, store: &StoreView) -> Vec<String> {
         let id = store.record.id;
         let mut notes = vec![format!("store {id} is {}", self.state(id))];
-        notes.push(standing(
-            &Scales::new(self, |held| held.regions),
+        notes.push(balance_note(
+            &StoreLoads::new(self, |held| held.regions),
             id,
             "regions",
         ));
-        notes.push(standing(&Scales::of_leaders(self), id, "leaders"));
-        if store.record.life == StoreLife::Leaving {
-            notes.extend(remaining(self.view, self.settings, id, self.now).blocked_by);
+        notes.push(balance_note(
+            &StoreLoads::from_leader_counts(self),
+            id,
+            "leaders",
+        ));
+        if store.record.life == StoreLifecycle::Leaving {
+            notes.extend(backlog(self.view, self.settings, id, self.now).blocked_by);
         }
         if self.view.evicted.contains(&id) {
-            notes.extend(eviction_blocked(self.view, self.settings, id, self.now));
+            notes.extend(eviction_blockers(self.view, self.settings, id, self.now));
         }
         notes
     }
@@ -104,7 +108,7 @@ impl Cluster<'_> {
     }
 }
 
-fn standing(scales: &Scales, store: StoreId, what: &str) -> String {
+fn balance_note(scales: &StoreLoads, store: StoreId, what: &str) -> String {
     match scales.excluded.iter().find(|it| it.store == store) {
         Some(excluded) => format!(
             "it takes no part in the balance of {what}: {}",

@@ -14,11 +14,11 @@ use tinykv_replica::{Peer, StoreId};
 use super::ClusterModel;
 use super::cluster::Cluster;
 use super::merging::{self, Merge};
-use super::order::{Cause, Ending, Order, Progress};
+use super::order::{CancelCause, OperatorOutcome, Order, Progress};
 use super::reason::{Reason, Rule};
 use super::step::Step;
 use super::{Action, Decision, Scores, replicas};
-use crate::state::{Settings, StoreLife};
+use crate::state::{Settings, StoreLifecycle};
 use crate::view::RegionView;
 
 /// Freshly allocated ids for one operator.
@@ -31,7 +31,7 @@ pub struct OperatorIds {
 }
 
 /// Minimum delay before the same order is resent.
-const SAME_AGAIN_AFTER: Duration = Duration::from_millis(200);
+const RESEND_DELAY_MIN: Duration = Duration::from_millis(200);
 
 /// Maximum number of peers that manual requests can give a region.
 pub(super) const PEERS_MAX: usize = 7;
@@ -41,7 +41,7 @@ impl OperatorIds {
     pub const COUNT: u32 = 1 + PEERS_MAX as u32;
 
     /// Splits a range of [`OperatorIds::COUNT`] ids into the operator's id and the peer ids.
-    pub fn of(run: &Range<u64>) -> OperatorIds {
+    pub fn from_range(run: &Range<u64>) -> OperatorIds {
         OperatorIds {
             operator: run.start,
             peer: PeerId(run.start + 1),
@@ -73,7 +73,7 @@ pub struct Operator {
     /// The last order sent, with its send time.
     pub sent: Option<(Order, Duration)>,
     /// Whether the region had all its configured voters at the operator's start.
-    pub was_whole: bool,
+    pub had_all_voters: bool,
     /// The stores' region or leader counts before and after the operator.
     pub scores: Scores,
     /// Number of bytes that the operator copies between stores.
@@ -82,11 +82,11 @@ pub struct Operator {
 
 /// An operator that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ended {
+pub struct EndedOperator {
     /// The operator in its final state.
     pub operator: Operator,
     /// The operator's outcome.
-    pub ending: Ending,
+    pub ending: OperatorOutcome,
     /// The operator's end time.
     pub ended_at: Duration,
 }
@@ -106,12 +106,12 @@ impl Operator {
         if region.region.epoch != decision.epoch {
             return None;
         }
-        let steps = steps(&decision.action, ids.peer, cluster, region)?;
+        let steps = plan_steps(&decision.action, ids.peer, cluster, region)?;
         Some(Operator {
             id: ids.operator,
             region: decision.region,
             scores: Scores::new(view, decision.region, &steps),
-            bytes: copies(&steps) * region.stats.size_bytes,
+            bytes: replicas_copied(&steps) * region.stats.size_bytes,
             steps,
             action: decision.action,
             reason: decision.reason,
@@ -120,17 +120,17 @@ impl Operator {
             step_began_at: now,
             advanced_at: now,
             sent: None,
-            was_whole: true,
+            had_all_voters: true,
         })
     }
 
     /// Returns whether the operator acts on the region, as source or as target.
-    pub fn is_on(&self, region: GroupId) -> bool {
+    pub fn involves(&self, region: GroupId) -> bool {
         self.region == region || self.action.target() == Some(region)
     }
 
     /// Returns the steps that are not done yet.
-    pub fn remaining(&self) -> &[Step] {
+    pub fn remaining_steps(&self) -> &[Step] {
         self.steps.get(self.position..).unwrap_or_default()
     }
 
@@ -139,35 +139,34 @@ impl Operator {
         let cluster = Cluster::new(view, settings, now);
         self.advanced_at = now;
         let Some(region) = view.regions.get(&self.region) else {
-            return self.without_region(view, now);
+            return self.advance_without_region(view, now);
         };
         if let Some(Step::Merge(merge)) = self.steps.last()
-            && let Some(cause) = merge.obstacle(cluster, region)
+            && let Some(cause) = merge.cancel_cause(cluster, region)
         {
-            return Progress::Ended(Ending::Cancelled(cause));
+            return Progress::Ended(OperatorOutcome::Cancelled(cause));
         }
         while let Some(step) = self.steps.get(self.position) {
             if !step.is_done(view, region) {
-                if now.saturating_sub(self.progressed_at(step, view, region))
-                    > step.time_max(region)
+                if now.saturating_sub(self.progressed_at(step, view, region)) > step.timeout(region)
                 {
-                    return Progress::Ended(Ending::Timeout);
+                    return Progress::Ended(OperatorOutcome::Timeout);
                 }
-                if let Some(cause) = self.is_in_vain(step, cluster, region) {
-                    return Progress::Ended(Ending::Cancelled(cause));
+                if let Some(cause) = self.why_learner_stuck(step, cluster, region) {
+                    return Progress::Ended(OperatorOutcome::Cancelled(cause));
                 }
                 return step.order(cluster, region);
             }
             self.position += 1;
             self.step_began_at = now;
         }
-        Progress::Ended(Ending::Success)
+        Progress::Ended(OperatorOutcome::Success)
     }
 
     /// Returns the time from which a step's timeout runs. A learner may be waiting for its turn as long
     /// as its store or the leader's transfers any snapshot.
     fn progressed_at(&self, step: &Step, view: &ClusterModel, region: &RegionView) -> Duration {
-        let ends = step.newcomer().zip(region.leader);
+        let ends = step.learner_store().zip(region.leader);
         let stores = ends.into_iter().flat_map(|(to, from)| [to, from.store]);
         let times = stores.filter_map(|store| Some(view.stores.get(&store)?.transferred_at));
         times.fold(self.step_began_at, Duration::max)
@@ -176,27 +175,35 @@ impl Operator {
     /// Returns the reason why an awaited learner will not catch up: its store is draining or
     /// unreachable. An unreachable store cancels only automatic operators, and only if another
     /// store could take the peer.
-    fn is_in_vain(&self, step: &Step, cluster: Cluster<'_>, region: &RegionView) -> Option<Cause> {
-        let store = step.newcomer()?;
+    fn why_learner_stuck(
+        &self,
+        step: &Step,
+        cluster: Cluster<'_>,
+        region: &RegionView,
+    ) -> Option<CancelCause> {
+        let store = step.learner_store()?;
         let life = cluster
             .view
             .stores
             .get(&store)
             .map(|known| known.record.life);
-        if life != Some(StoreLife::Serving) {
-            return Some(Cause::StoreLeaves { store });
+        if life != Some(StoreLifecycle::Serving) {
+            return Some(CancelCause::StoreDraining { store });
         }
         let from = region.leader?.store;
         let is_stuck = self.reason.rule != Rule::Manual
-            && cluster.view.reach.is_cut(from, store, cluster.now)
+            && cluster
+                .view
+                .reachability
+                .is_link_down(from, store, cluster.now)
             && replicas::has_alternative(cluster, region, store);
-        is_stuck.then_some(Cause::StoreUnreachable { store, from })
+        is_stuck.then_some(CancelCause::StoreUnreachable { store, from })
     }
 
     /// Returns the store that the current step waits for.
     pub fn awaited_store(&self) -> Option<StoreId> {
-        let step = self.remaining().first()?;
-        step.newcomer().or(match step {
+        let step = self.remaining_steps().first()?;
+        step.learner_store().or(match step {
             Step::TransferLeader { to, .. } => Some(*to),
             _ => None,
         })
@@ -205,22 +212,22 @@ impl Operator {
     /// Advances an operator whose region has no route. After a split, the right part may be
     /// reported first, which briefly leaves the left part without a route. That is the only case in
     /// which a region returns. A merge removes the region permanently.
-    fn without_region(&mut self, view: &ClusterModel, now: Duration) -> Progress {
+    fn advance_without_region(&mut self, view: &ClusterModel, now: Duration) -> Progress {
         let waited = now.saturating_sub(self.step_began_at);
         match self.steps.get(self.position) {
             Some(Step::Merge(merge)) if merge.is_done(view) => {
                 self.position += 1;
-                Progress::Ended(Ending::Success)
+                Progress::Ended(OperatorOutcome::Success)
             }
             Some(step @ Step::Split { .. }) => {
-                let unheard = RegionView::unheard(tinykv_replica::Region::default());
-                if waited > step.time_max(&unheard) {
-                    Progress::Ended(Ending::Timeout)
+                let unheard = RegionView::from_route(tinykv_replica::Region::default());
+                if waited > step.timeout(&unheard) {
+                    Progress::Ended(OperatorOutcome::Timeout)
                 } else {
                     Progress::Wait
                 }
             }
-            _ => Progress::Ended(Ending::Cancelled(Cause::RegionGone)),
+            _ => Progress::Ended(OperatorOutcome::Cancelled(CancelCause::RegionGone)),
         }
     }
 
@@ -228,7 +235,7 @@ impl Operator {
     /// order, so without this limit the two would exchange it in a tight loop.
     pub fn may_send(&mut self, order: &Order, now: Duration) -> bool {
         let sent = self.sent.as_ref().filter(|(sent, _)| sent == order);
-        let is_due = sent.is_none_or(|(_, at)| now.saturating_sub(*at) >= SAME_AGAIN_AFTER);
+        let is_due = sent.is_none_or(|(_, at)| now.saturating_sub(*at) >= RESEND_DELAY_MIN);
         if is_due {
             self.sent = Some((order.clone(), now));
         }
@@ -236,44 +243,44 @@ impl Operator {
     }
 
     /// Returns the timeout of the current step.
-    pub fn time_max(&self, region: &RegionView) -> Duration {
-        self.remaining()
+    pub fn step_timeout(&self, region: &RegionView) -> Duration {
+        self.remaining_steps()
             .first()
-            .map_or(Duration::ZERO, |step| step.time_max(region))
+            .map_or(Duration::ZERO, |step| step.timeout(region))
     }
 }
 
-impl Ended {
+impl EndedOperator {
     /// Returns one sentence that explains a failure, or an empty string on success.
-    pub fn outcome(&self) -> String {
-        match (&self.ending, self.operator.remaining().first()) {
-            (Ending::Success, _) => String::new(),
-            (Ending::Cancelled(cause), _) => cause.to_string(),
-            (Ending::Timeout, Some(Step::Split { keys, .. })) if keys.is_empty() => {
+    pub fn failure_message(&self) -> String {
+        match (&self.ending, self.operator.remaining_steps().first()) {
+            (OperatorOutcome::Success, _) => String::new(),
+            (OperatorOutcome::Cancelled(cause), _) => cause.to_string(),
+            (OperatorOutcome::Timeout, Some(Step::Split { keys, .. })) if keys.is_empty() => {
                 "the leader of the region did not split it: it may be too small to have a middle"
                     .into()
             }
-            (Ending::Timeout, Some(step)) => {
+            (OperatorOutcome::Timeout, Some(step)) => {
                 let spent = self.ended_at.saturating_sub(self.operator.step_began_at);
                 format!(
                     "the step `{step}` was not done within {} s",
                     spent.as_secs()
                 )
             }
-            (Ending::Timeout, None) => "it took too long".into(),
+            (OperatorOutcome::Timeout, None) => "it took too long".into(),
         }
     }
 }
 
 /// Returns the number of replicas that these steps copy to a store.
-pub(super) fn copies(steps: &[Step]) -> u64 {
+pub(super) fn replicas_copied(steps: &[Step]) -> u64 {
     steps
         .iter()
         .filter(|step| matches!(step, Step::AddLearner { .. }))
         .count() as u64
 }
 
-fn steps(
+fn plan_steps(
     action: &Action,
     new_peer: PeerId,
     cluster: Cluster<'_>,
@@ -284,10 +291,10 @@ fn steps(
         Some(Step::TransferLeader { to, peer })
     };
     Some(match action {
-        Action::AddReplica { to } => add(Peer::voter(new_peer, *to)),
+        Action::AddReplica { to } => add_steps(Peer::voter(new_peer, *to)),
         Action::ReplaceReplica { old, from, to } => {
             let old = Peer::voter(*old, *from);
-            replace(old, Peer::voter(new_peer, *to), region, cluster.settings)
+            replace_steps(old, Peer::voter(new_peer, *to), region, cluster.settings)
         }
         Action::PromoteLearner { peer, store } => vec![Step::Promote {
             peer: *peer,
@@ -315,12 +322,12 @@ fn steps(
         }],
         Action::Merge { target } => {
             let (source, target) = (&region.region, &cluster.view.regions.get(target)?.region);
-            let moves = merging::moves(cluster, source, target);
+            let moves = merging::required_moves(cluster, source, target);
             let ids = (new_peer.0..).map(PeerId);
             let moves = moves.into_iter().zip(ids);
             let steps = moves.flat_map(|((old, to), id)| {
                 let new = Peer::voter(id, to);
-                replace(old, new, region, cluster.settings)
+                replace_steps(old, new, region, cluster.settings)
             });
             let merge = Step::Merge(Merge::new(source, target));
             steps.chain([merge]).collect()
@@ -328,7 +335,7 @@ fn steps(
     })
 }
 
-fn add(new: Peer) -> Vec<Step> {
+fn add_steps(new: Peer) -> Vec<Step> {
     let (peer, store) = (new.id, new.store);
     vec![
         Step::AddLearner { peer, store },
@@ -337,14 +344,14 @@ fn add(new: Peer) -> Vec<Step> {
 }
 
 /// Returns the steps that replace `old` with `new`.
-fn replace(old: Peer, new: Peer, region: &RegionView, settings: &Settings) -> Vec<Step> {
+fn replace_steps(old: Peer, new: Peer, region: &RegionView, settings: &Settings) -> Vec<Step> {
     let (store, peer) = (new.store, new.id);
     let mut steps = match settings.joint_changes {
         true => vec![
             Step::AddLearner { peer, store },
             Step::Exchange { new, old },
         ],
-        false => add(new),
+        false => add_steps(new),
     };
     let leads = region.leader.is_some_and(|leader| leader.id == old.id);
     if leads && !settings.joint_changes {

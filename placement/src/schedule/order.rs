@@ -51,35 +51,35 @@ pub enum Progress {
     /// There is nothing to send until the next heartbeat.
     Wait,
     /// The operator has ended.
-    Ended(Ending),
+    Ended(OperatorOutcome),
 }
 
 /// The outcome of an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum OperatorOutcome {
     /// All steps are done.
     Success,
     /// A step timed out.
     Timeout,
     /// The operator was cancelled. Rules plan again automatically; a manual request must be
     /// repeated.
-    Cancelled(Cause),
+    Cancelled(CancelCause),
 }
 
 /// The reason why an operator was cancelled. `Display` gives one sentence.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Cause {
+pub enum CancelCause {
     /// An administrator cancelled the operator.
     #[error("it was cancelled by hand")]
     ByHand,
     /// The region's leader found no key to split at.
     #[error(transparent)]
-    Indivisible(crate::view::Indivisible),
+    Indivisible(crate::view::UnsplittableReason),
     /// The region has disappeared from the routes.
-    #[error("the region is not there any more")]
+    #[error("the region no longer exists")]
     RegionGone,
     /// The store has received another peer of the region in the meantime.
-    #[error("store {store} has peer {peer} of the region by now")]
+    #[error("store {store} already has peer {peer} of the region")]
     StoreHasPeer {
         /// The target store.
         store: StoreId,
@@ -100,7 +100,7 @@ pub enum Cause {
     },
     /// The peer cannot currently become leader.
     #[error("peer {peer} cannot lead: it is not a caught-up voter on a live store")]
-    PeerUnfit {
+    PeerCannotLead {
         /// The intended leader.
         peer: PeerId,
     },
@@ -111,8 +111,8 @@ pub enum Cause {
         peer: PeerId,
     },
     /// The store is being drained, so it gets no new peers.
-    #[error("store {store} leaves the cluster")]
-    StoreLeaves {
+    #[error("store {store} is leaving the cluster")]
+    StoreDraining {
         /// The draining store.
         store: StoreId,
     },
@@ -125,7 +125,7 @@ pub enum Cause {
         from: StoreId,
     },
     /// The target of the merge has disappeared.
-    #[error("the merge target, region {target}, is not there any more")]
+    #[error("the merge target, region {target}, no longer exists")]
     TargetGone {
         /// The target of the merge.
         target: GroupId,
@@ -141,7 +141,7 @@ pub enum Cause {
         "the stores rolled back the merge into region {target}: a peer was too slow, or region \
          {target} changed meanwhile"
     )]
-    MergeTakenBack {
+    MergeRolledBack {
         /// The target of the merge.
         target: GroupId,
     },
@@ -153,12 +153,12 @@ pub enum Cause {
     },
 }
 
-impl fmt::Display for Ending {
+impl fmt::Display for OperatorOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Ending::Success => "success",
-            Ending::Timeout => "timeout",
-            Ending::Cancelled(_) => "cancelled",
+            OperatorOutcome::Success => "success",
+            OperatorOutcome::Timeout => "timeout",
+            OperatorOutcome::Cancelled(_) => "cancelled",
         })
     }
 }

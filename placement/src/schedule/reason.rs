@@ -116,7 +116,7 @@ pub struct Reason {
     /// The chosen store and its score. Lower is better.
     pub chosen: Option<(StoreId, i64)>,
     /// The rejected stores, each with its reason.
-    pub losers: Vec<Loser>,
+    pub rejected: Vec<RejectedStore>,
     /// For a merge, the regions adjacent to the source.
     pub neighbours: Vec<Neighbour>,
 }
@@ -128,7 +128,7 @@ impl Reason {
             rule,
             facts,
             chosen: None,
-            losers: Vec::new(),
+            rejected: Vec::new(),
             neighbours: Vec::new(),
         }
     }
@@ -142,7 +142,7 @@ pub struct Neighbour {
     /// Whether it was chosen as the target.
     pub is_chosen: bool,
     /// Its score, or the reason why it was not eligible.
-    pub why: Why,
+    pub why: Rejection,
 }
 
 /// A named number.
@@ -163,16 +163,16 @@ impl Fact {
 
 /// A store that was considered and not chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Loser {
+pub struct RejectedStore {
     /// The rejected store.
     pub store: StoreId,
     /// The reason for rejecting it.
-    pub why: Why,
+    pub why: Rejection,
 }
 
 /// The reason why a store or region was not chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum Rejection {
     /// The candidate was eligible, but another had a better (lower) score.
     Score(i64),
     /// The store already has a peer of the region.
@@ -188,14 +188,14 @@ pub enum Why {
     /// The store's disk is full.
     NoSpace,
     /// The store has reached its limit of concurrent peer additions.
-    EnoughAdditions,
+    AdditionLimit,
     /// The store has reached its addition limit, which is reduced because it is or recently was
     /// slow. Holds its slow score.
     Slow(u64),
     /// The store has not sent heartbeats without a gap for long enough.
     NotSteady,
     /// The store's peer of the region is not a caught-up voter.
-    NotCurrent,
+    NotCaughtUp,
     /// The store's disk is stalled or very slow.
     Stalled,
     /// Leaders are being evicted from the store.
@@ -213,14 +213,14 @@ pub enum Why {
     /// The stores would split the merged region again because of its size or load.
     WouldBeSplit,
     /// The region was split recently.
-    CutLately,
+    RecentlySplit,
     /// The region is hot.
     Hot,
     /// The region does not have exactly its configured replicas, has an unhealthy one, or is not
     /// currently under the rules' control.
     NotSettled,
     /// One of the stores has reached its limit of concurrent merges.
-    EnoughMerges,
+    MergeLimit,
 }
 
 impl fmt::Display for Rule {
@@ -229,37 +229,37 @@ impl fmt::Display for Rule {
     }
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Why::Score(score) => write!(f, "score {score}"),
-            Why::HasPeer => f.write_str("has a peer already"),
-            Why::NotUp => f.write_str("not up"),
-            Why::Unreachable => f.write_str("other stores cannot reach it"),
-            Why::Busy => f.write_str("busy"),
-            Why::Avoided => f.write_str("an operator recently got stuck on it"),
-            Why::NoSpace => f.write_str("no space on its disk"),
-            Why::EnoughAdditions => f.write_str("enough peers are being added to it"),
-            Why::Slow(score) => {
+            Rejection::Score(score) => write!(f, "score {score}"),
+            Rejection::HasPeer => f.write_str("has a peer already"),
+            Rejection::NotUp => f.write_str("not up"),
+            Rejection::Unreachable => f.write_str("other stores cannot reach it"),
+            Rejection::Busy => f.write_str("busy"),
+            Rejection::Avoided => f.write_str("an operator recently got stuck on it"),
+            Rejection::NoSpace => f.write_str("no space on its disk"),
+            Rejection::AdditionLimit => f.write_str("enough peers are being added to it"),
+            Rejection::Slow(score) => {
                 write!(
                     f,
                     "enough peers are being added to it while it is slow: {score} of 100"
                 )
             }
-            Why::NotSteady => f.write_str("not up for long enough"),
-            Why::NotCurrent => f.write_str("its peer is not a caught-up voter"),
-            Why::Stalled => f.write_str("its disk is stalled"),
-            Why::Evicted => f.write_str("its leaders are evicted"),
-            Why::Isolation => f.write_str("too close to other replicas"),
-            Why::Needed => f.write_str("its peer is needed"),
-            Why::Border => f.write_str("the border stays"),
-            Why::NotSmall => f.write_str("not small"),
-            Why::TooLarge => f.write_str("too large together"),
-            Why::WouldBeSplit => f.write_str("would be split again"),
-            Why::CutLately => f.write_str("split recently"),
-            Why::Hot => f.write_str("hot"),
-            Why::NotSettled => f.write_str("not settled"),
-            Why::EnoughMerges => f.write_str("enough merges on its stores"),
+            Rejection::NotSteady => f.write_str("not up for long enough"),
+            Rejection::NotCaughtUp => f.write_str("its peer is not a caught-up voter"),
+            Rejection::Stalled => f.write_str("its disk is stalled"),
+            Rejection::Evicted => f.write_str("its leaders are evicted"),
+            Rejection::Isolation => f.write_str("too close to other replicas"),
+            Rejection::Needed => f.write_str("its peer is needed"),
+            Rejection::Border => f.write_str("the border stays"),
+            Rejection::NotSmall => f.write_str("not small"),
+            Rejection::TooLarge => f.write_str("too large together"),
+            Rejection::WouldBeSplit => f.write_str("would be split again"),
+            Rejection::RecentlySplit => f.write_str("split recently"),
+            Rejection::Hot => f.write_str("hot"),
+            Rejection::NotSettled => f.write_str("not settled"),
+            Rejection::MergeLimit => f.write_str("enough merges on its stores"),
         }
     }
 }
@@ -274,7 +274,7 @@ impl fmt::Display for Reason {
         if let Some((store, score)) = self.chosen {
             write!(f, "; store {store} chosen (score {score})")?;
         }
-        for (position, loser) in self.losers.iter().enumerate() {
+        for (position, loser) in self.rejected.iter().enumerate() {
             let separator = if position == 0 { "; not " } else { ", not " };
             write!(f, "{separator}store {} ({})", loser.store, loser.why)?;
         }

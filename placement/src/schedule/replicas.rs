@@ -26,11 +26,11 @@ use tinykv_replica::{Peer, StoreId};
 use super::ClusterModel;
 use super::cluster::Cluster;
 use super::locations::{Closeness, Locations};
-use super::reason::{Fact, Loser, Reason, Rule, Why};
-use super::scales::{Additions, why_occupied};
+use super::reason::{Fact, Reason, RejectedStore, Rejection, Rule};
 use super::step::Step;
+use super::store_loads::{PendingAdditions, why_ineligible};
 use super::{Action, Decision};
-use crate::state::StoreLife;
+use crate::state::StoreLifecycle;
 use crate::view::{Counts, RegionView, StoreState};
 
 /// Checks every region and returns at most `room` decisions.
@@ -45,11 +45,11 @@ pub(super) fn check(cluster: Cluster<'_>, room: usize) -> Vec<Decision> {
         if busy || region.leader.is_none() || region.is_joint() {
             continue;
         }
-        if cluster.is_left_alone(region) {
+        if cluster.is_in_cooldown(region) {
             continue;
         }
         if let Some((action, reason)) = checker.check(region) {
-            checker.note(&action);
+            checker.record_decision(&action);
             decisions.push(Decision {
                 region: region.region.id,
                 epoch: region.region.epoch,
@@ -72,14 +72,14 @@ pub(super) fn why_stuck(cluster: Cluster<'_>, region: &RegionView) -> Option<Rea
     if region.voters().count() != cluster.view.replicas_wanted as usize {
         return Some(reason);
     }
-    let leaving = checker.leaving(region);
+    let leaving = checker.voter_to_replace(region);
     let target = checker.choose_target(region, leaving, &mut reason);
     target.is_none().then_some(reason)
 }
 
 /// Returns those of `regions` that need a new peer which no store can take, each with the stores'
 /// reasons.
-pub(crate) fn blocked<'a>(
+pub(crate) fn blocked_repairs<'a>(
     cluster: Cluster<'a>,
     regions: impl Iterator<Item = &'a RegionView>,
 ) -> impl Iterator<Item = (GroupId, Reason)> {
@@ -87,22 +87,22 @@ pub(crate) fn blocked<'a>(
     regions
         .filter(move |it| !cluster.view.operators.contains_key(&it.region.id))
         .filter_map(move |region| {
-            let leaving = checker.leaving(region);
+            let leaving = checker.voter_to_replace(region);
             let rule = match region
                 .voters()
                 .count()
                 .cmp(&(cluster.view.replicas_wanted as usize))
             {
                 Ordering::Less => Rule::MissingReplica,
-                Ordering::Equal => checker.why_leave(region, leaving?)?,
+                Ordering::Equal => checker.replacement_rule(region, leaving?)?,
                 Ordering::Greater => return None,
             };
             let mut reason = checker.reason(region, rule);
             let target = checker.choose_target(region, leaving, &mut reason);
             let only_waits = reason
-                .losers
+                .rejected
                 .iter()
-                .any(|it| matches!(it.why, Why::EnoughAdditions | Why::Slow(_)));
+                .any(|it| matches!(it.why, Rejection::AdditionLimit | Rejection::Slow(_)));
             (target.is_none() && !only_waits).then_some((region.region.id, reason))
         })
 }
@@ -114,10 +114,10 @@ pub(super) fn has_alternative(cluster: Cluster<'_>, region: &RegionView, learner
 }
 
 /// Returns the counts of each store, including the peers that are being added to it.
-fn load(view: &ClusterModel) -> BTreeMap<StoreId, Counts> {
-    let mut load = view.counts();
+fn projected_counts(view: &ClusterModel) -> BTreeMap<StoreId, Counts> {
+    let mut load = view.store_counts();
     for (id, operator) in view.operators.iter() {
-        for step in operator.remaining() {
+        for step in operator.remaining_steps() {
             let Step::AddLearner { peer, store } = step else {
                 continue;
             };
@@ -131,12 +131,12 @@ fn load(view: &ClusterModel) -> BTreeMap<StoreId, Counts> {
 
 /// The rank of a voter, lowest removed first: whether it is healthy, whether its store stays, its
 /// distance from the others, whether it leads, and the negated region count of its store.
-type Usefulness = (bool, bool, Reverse<Closeness>, bool, i64);
+type VoterRank = (bool, bool, Reverse<Closeness>, bool, i64);
 
 struct Checker<'a> {
     cluster: Cluster<'a>,
     load: BTreeMap<StoreId, Counts>,
-    additions: Additions<'a>,
+    additions: PendingAdditions<'a>,
     locations: Locations<'a>,
     /// Stores that most other stores cannot reach.
     out_of_reach: BTreeSet<StoreId>,
@@ -146,13 +146,13 @@ impl<'a> Checker<'a> {
     fn new(cluster: Cluster<'a>) -> Checker<'a> {
         Checker {
             cluster,
-            load: load(cluster.view),
-            additions: Additions::new(cluster),
+            load: projected_counts(cluster.view),
+            additions: PendingAdditions::new(cluster),
             locations: Locations::new(cluster),
             out_of_reach: cluster
                 .view
-                .reach
-                .out_of_reach(cluster.view.regions.values(), cluster.now),
+                .reachability
+                .unreachable_stores(cluster.view.regions.values(), cluster.now),
         }
     }
 
@@ -175,7 +175,7 @@ impl<'a> Checker<'a> {
         // It does not matter whether a draining store is also silent, because no operator waits for
         // it.
         let store = self.cluster.view.stores.get(&learner.store);
-        let stays = store.is_some_and(|store| store.record.life == StoreLife::Serving);
+        let stays = store.is_some_and(|store| store.record.life == StoreLifecycle::Serving);
         let leaves = !stays || self.cluster.state(learner.store) == StoreState::Down;
         let is_cut = self.is_out_of_reach(region, learner.store);
         let lost = leaves || (is_cut && self.has_alternative(region, learner.store));
@@ -209,12 +209,12 @@ impl<'a> Checker<'a> {
     /// fullest store.
     fn remove_extra(&self, region: &RegionView) -> Option<(Action, Reason)> {
         let mut reason = self.reason(region, Rule::ExtraReplica);
-        let mut ranked: Vec<(Usefulness, Peer)> = Vec::new();
+        let mut ranked: Vec<(VoterRank, Peer)> = Vec::new();
         for peer in region.voters() {
             if !self.cluster.may_remove(region, peer.id) {
-                reason.losers.push(Loser {
+                reason.rejected.push(RejectedStore {
                     store: peer.store,
-                    why: Why::Needed,
+                    why: Rejection::Needed,
                 });
                 continue;
             }
@@ -230,17 +230,19 @@ impl<'a> Checker<'a> {
         let mut ranked = ranked.into_iter();
         let (rank, peer) = ranked.next()?;
         reason.chosen = Some((peer.store, rank.4));
-        reason.losers.extend(ranked.map(|(rank, peer)| Loser {
-            store: peer.store,
-            why: Why::Score(rank.4),
-        }));
-        Some((self.removal(region, peer)?, reason))
+        reason
+            .rejected
+            .extend(ranked.map(|(rank, peer)| RejectedStore {
+                store: peer.store,
+                why: Rejection::Score(rank.4),
+            }));
+        Some((self.removal_action(region, peer)?, reason))
     }
 
     /// Replaces a voter that is damaged or on a down or draining store with one on another store.
     fn replace(&self, region: &RegionView) -> Option<(Action, Reason)> {
         region.voters().find_map(|peer| {
-            let rule = self.why_leave(region, peer)?;
+            let rule = self.replacement_rule(region, peer)?;
             let mut reason = self.reason(region, rule);
             let action = match self.choose_target(region, Some(peer), &mut reason) {
                 Some(to) => Action::ReplaceReplica {
@@ -248,34 +250,34 @@ impl<'a> Checker<'a> {
                     from: peer.store,
                     to,
                 },
-                None if rule == Rule::DamagedReplica => self.make_room(region, peer)?,
+                None if rule == Rule::DamagedReplica => self.remove_damaged_first(region, peer)?,
                 None => return None,
             };
             Some((action, reason))
         })
     }
 
-    fn why_leave(&self, region: &RegionView, peer: Peer) -> Option<Rule> {
+    fn replacement_rule(&self, region: &RegionView, peer: Peer) -> Option<Rule> {
         match self.cluster.state(peer.store) {
             StoreState::Down | StoreState::Unknown | StoreState::Tombstone => {
                 Some(Rule::DownReplica)
             }
             StoreState::Offline => Some(Rule::OfflineReplica),
             // A draining store's peers would be moved even if it reconnected.
-            StoreState::Disconnected if self.is_drained(peer.store) => Some(Rule::OfflineReplica),
+            StoreState::Disconnected if self.is_draining(peer.store) => Some(Rule::OfflineReplica),
             _ if self.cluster.is_damaged(region, peer) => Some(Rule::DamagedReplica),
             // The store is alive, but the peer has not responded to its leader for `down_after`.
-            _ if self.is_missed(region, peer) => Some(Rule::DownReplica),
+            _ if self.is_reported_down(region, peer) => Some(Rule::DownReplica),
             StoreState::Joined | StoreState::Up | StoreState::Disconnected => None,
         }
     }
 
-    fn is_drained(&self, store: StoreId) -> bool {
+    fn is_draining(&self, store: StoreId) -> bool {
         let store = self.cluster.view.stores.get(&store);
-        store.is_some_and(|store| store.record.life == StoreLife::Leaving)
+        store.is_some_and(|store| store.record.life == StoreLifecycle::Leaving)
     }
 
-    fn is_missed(&self, region: &RegionView, peer: Peer) -> bool {
+    fn is_reported_down(&self, region: &RegionView, peer: Peer) -> bool {
         let silence = region.down.get(&peer.id);
         silence.is_some_and(|silence| *silence > self.cluster.settings.down_after())
     }
@@ -286,8 +288,8 @@ impl<'a> Checker<'a> {
         let is_cut = |from| {
             self.cluster
                 .view
-                .reach
-                .is_cut(from, store, self.cluster.now)
+                .reachability
+                .is_link_down(from, store, self.cluster.now)
         };
         self.out_of_reach.contains(&store) || from.is_some_and(is_cut)
     }
@@ -295,19 +297,19 @@ impl<'a> Checker<'a> {
     fn has_alternative(&self, region: &RegionView, learner: StoreId) -> bool {
         let leaving = region.region.peer_on(learner);
         let mut stores = self.cluster.view.stores.keys();
-        stores.any(|store| self.reject(region, leaving, *store).is_none())
+        stores.any(|store| self.why_ineligible(region, leaving, *store).is_none())
     }
 
     /// Returns the first voter that must be replaced.
-    fn leaving(&self, region: &RegionView) -> Option<Peer> {
+    fn voter_to_replace(&self, region: &RegionView) -> Option<Peer> {
         let mut voters = region.voters();
-        voters.find(|peer| self.why_leave(region, *peer).is_some())
+        voters.find(|peer| self.replacement_rule(region, *peer).is_some())
     }
 
     /// Removes a damaged voter first, so that its store can take a new peer afterwards. Applies
     /// only if no other store could take one and a majority of the configured voters remain
     /// healthy.
-    fn make_room(&self, region: &RegionView, peer: Peer) -> Option<Action> {
+    fn remove_damaged_first(&self, region: &RegionView, peer: Peer) -> Option<Action> {
         let mut stores = self.cluster.view.stores.keys();
         let elsewhere = stores.any(|store| {
             self.cluster.state(*store) == StoreState::Up
@@ -321,10 +323,10 @@ impl<'a> Checker<'a> {
         if elsewhere || !enough {
             return None;
         }
-        self.removal(region, peer)
+        self.removal_action(region, peer)
     }
 
-    fn removal(&self, region: &RegionView, peer: Peer) -> Option<Action> {
+    fn removal_action(&self, region: &RegionView, peer: Peer) -> Option<Action> {
         let leads = region.leader.is_some_and(|leader| leader.id == peer.id);
         let leader_to = if leads {
             let successor = region
@@ -353,8 +355,8 @@ impl<'a> Checker<'a> {
         let mut best: Option<(bool, Closeness, i64, StoreId)> = None;
         let mut candidates = Vec::new();
         for store in self.cluster.view.stores.keys() {
-            match self.reject(region, leaving, *store) {
-                Some(why) => reason.losers.push(Loser { store: *store, why }),
+            match self.why_ineligible(region, leaving, *store) {
+                Some(why) => reason.rejected.push(RejectedStore { store: *store, why }),
                 None => {
                     let close = self.closeness(region, leaving, *store);
                     let avoided = self.cluster.is_avoided(region.region.id, *store);
@@ -370,13 +372,13 @@ impl<'a> Checker<'a> {
         reason.chosen = Some((chosen, score));
         let others = candidates.into_iter().filter(|other| other.3 != chosen);
         reason
-            .losers
-            .extend(others.map(|(avoided, close, score, store)| Loser {
+            .rejected
+            .extend(others.map(|(avoided, close, score, store)| RejectedStore {
                 store,
                 why: match (avoided == is_avoided, close == closest) {
-                    (false, _) => Why::Avoided,
-                    (true, true) => Why::Score(score),
-                    (true, false) => Why::Isolation,
+                    (false, _) => Rejection::Avoided,
+                    (true, true) => Rejection::Score(score),
+                    (true, false) => Rejection::Isolation,
                 },
             }));
         Some(chosen)
@@ -384,34 +386,41 @@ impl<'a> Checker<'a> {
 
     /// Returns how close a peer on `store` would be to all peers except `leaving`.
     fn closeness(&self, region: &RegionView, leaving: Option<Peer>, store: StoreId) -> Closeness {
-        self.locations.closeness(store, staying(region, leaving))
+        self.locations
+            .closeness(store, remaining_peers(region, leaving))
     }
 
     fn is_too_close(&self, region: &RegionView, leaving: Option<Peer>, store: StoreId) -> bool {
-        self.locations.is_too_close(store, staying(region, leaving))
+        self.locations
+            .is_too_close(store, remaining_peers(region, leaving))
     }
 
-    fn reject(&self, region: &RegionView, leaving: Option<Peer>, store: StoreId) -> Option<Why> {
+    fn why_ineligible(
+        &self,
+        region: &RegionView,
+        leaving: Option<Peer>,
+        store: StoreId,
+    ) -> Option<Rejection> {
         let known = self.cluster.view.stores.get(&store)?;
         if region.region.peer_on(store).is_some() {
-            Some(Why::HasPeer)
+            Some(Rejection::HasPeer)
         } else if self.cluster.state(store) != StoreState::Up {
-            Some(Why::NotUp)
+            Some(Rejection::NotUp)
         } else if self.is_out_of_reach(region, store) {
-            Some(Why::Unreachable)
-        } else if let Some(why) = why_occupied(&known.stats) {
+            Some(Rejection::Unreachable)
+        } else if let Some(why) = why_ineligible(&known.stats) {
             Some(why)
-        } else if let Some(why) = self.additions.why_enough(store) {
+        } else if let Some(why) = self.additions.why_at_limit(store) {
             Some(why)
         } else if self.is_too_close(region, leaving, store) {
-            Some(Why::Isolation)
+            Some(Rejection::Isolation)
         } else {
             None
         }
     }
 
     /// Accounts for a decision of this plan, so that later decisions see its effect.
-    fn note(&mut self, action: &Action) {
+    fn record_decision(&mut self, action: &Action) {
         if let Action::AddReplica { to } | Action::ReplaceReplica { to, .. } = action {
             self.additions.add(*to);
             self.load.entry(*to).or_default().regions += 1;
@@ -442,7 +451,7 @@ impl<'a> Checker<'a> {
 }
 
 /// Returns all peers except `leaving`.
-fn staying(region: &RegionView, leaving: Option<Peer>) -> impl Iterator<Item = Peer> {
+fn remaining_peers(region: &RegionView, leaving: Option<Peer>) -> impl Iterator<Item = Peer> {
     let peers = region.region.peers.iter().copied();
     peers.filter(move |peer| leaving.is_none_or(|leaving| leaving.id != peer.id))
 }

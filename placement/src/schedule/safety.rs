@@ -9,7 +9,7 @@ use crate::view::{RegionView, StoreState};
 impl Cluster<'_> {
     /// Returns whether a peer is a responsive, caught-up voter on a live store.
     pub(super) fn is_healthy(self, region: &RegionView, peer: Peer) -> bool {
-        peer.role == PeerRole::Voter && self.is_well(region, peer)
+        peer.role == PeerRole::Voter && self.is_healthy_in_any_role(region, peer)
     }
 
     /// Returns whether the store has a voter that could become the leader.
@@ -19,9 +19,9 @@ impl Cluster<'_> {
     }
 
     /// Like [`Cluster::is_healthy`], but also accepts peers that are not voters.
-    fn is_well(self, region: &RegionView, peer: Peer) -> bool {
+    fn is_healthy_in_any_role(self, region: &RegionView, peer: Peer) -> bool {
         let heard = matches!(self.state(peer.store), StoreState::Up | StoreState::Offline);
-        heard && region.is_current(peer.id) && !self.is_damaged(region, peer)
+        heard && region.is_caught_up(peer.id) && !self.is_damaged(region, peer)
     }
 
     /// Returns whether all voters of a region are healthy and its leader is known.
@@ -37,7 +37,7 @@ impl Cluster<'_> {
             && region.learners().next().is_none()
             && region.voters().count() == self.view.replicas_wanted as usize
             && self.all_healthy(region)
-            && !self.is_left_alone(region)
+            && !self.is_in_cooldown(region)
     }
 
     /// Returns the region's first voter or learner that its store reported as damaged (D6).
@@ -62,21 +62,21 @@ impl Cluster<'_> {
             return true;
         }
         let remaining: Vec<Peer> = region.voters().filter(|voter| voter.id != peer).collect();
-        self.are_enough(region, &remaining)
+        self.has_healthy_majority(region, &remaining)
     }
 
     /// Returns whether the voters have a healthy majority after `new` replaces `old`.
     pub(super) fn may_exchange(self, region: &RegionView, new: Peer, old: PeerId) -> bool {
         let staying = region.voters().filter(|voter| voter.id != old);
         let voters: Vec<Peer> = staying.chain([new]).collect();
-        self.are_enough(region, &voters)
+        self.has_healthy_majority(region, &voters)
     }
 
     /// Returns whether a majority of the future `voters` are healthy.
-    fn are_enough(self, region: &RegionView, voters: &[Peer]) -> bool {
+    fn has_healthy_majority(self, region: &RegionView, voters: &[Peer]) -> bool {
         let well = voters
             .iter()
-            .filter(|voter| self.is_well(region, **voter))
+            .filter(|voter| self.is_healthy_in_any_role(region, **voter))
             .count();
         well > voters.len() / 2
     }

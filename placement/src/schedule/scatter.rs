@@ -14,8 +14,8 @@ use tinykv_replica::{Peer, StoreId};
 
 use super::cluster::Cluster;
 use super::locations::Locations;
-use super::reason::{Fact, Loser, Rule, Why};
-use super::scales::{Additions, Scales, Weighed, gather};
+use super::reason::{Fact, RejectedStore, Rejection, Rule};
+use super::store_loads::{PendingAdditions, StoreLoad, StoreLoads, collect_decisions};
 use super::{Action, Decision};
 use crate::view::RegionView;
 
@@ -34,7 +34,7 @@ pub(super) fn scatter(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
         return Vec::new();
     }
     let mut scatterer = Scatterer::new(cluster, planned);
-    gather(cluster, Rule::Scatter, OPERATORS_MAX, room, || {
+    collect_decisions(cluster, Rule::Scatter, OPERATORS_MAX, room, || {
         scatterer.next_move().or_else(|| scatterer.next_transfer())
     })
 }
@@ -43,10 +43,10 @@ struct Scatterer<'a> {
     cluster: Cluster<'a>,
     locations: Locations<'a>,
     /// Number of the set's peers per store.
-    peers: Scales,
+    peers: StoreLoads,
     /// Number of the set's leaders per store.
-    leaders: Scales,
-    additions: Additions<'a>,
+    leaders: StoreLoads,
+    additions: PendingAdditions<'a>,
     /// The regions of the set that are eligible for a move.
     free: Vec<&'a RegionView>,
     /// Regions that already have a decision in this plan.
@@ -59,14 +59,14 @@ impl<'a> Scatterer<'a> {
             let ids = cluster.view.scattering.keys();
             ids.filter_map(|id| cluster.view.regions.get(id))
         };
-        let held = cluster.view.count(set());
-        let mut peers = Scales::of(cluster, &held, |held| held.regions);
-        let mut leaders = Scales::of(cluster, &held, |held| held.leaders);
+        let held = cluster.view.store_counts_for(set());
+        let mut peers = StoreLoads::from_counts(cluster, &held, |held| held.regions);
+        let mut leaders = StoreLoads::from_counts(cluster, &held, |held| held.leaders);
         leaders.exclude_evicted(cluster.view);
         for (id, operator) in cluster.view.operators.iter() {
             if cluster.view.scattering.contains_key(id) {
-                peers.foresee_peers(cluster.view, *id, operator.remaining());
-                leaders.foresee_leaders(cluster.view, *id, operator.remaining());
+                peers.apply_peer_steps(cluster.view, *id, operator.remaining_steps());
+                leaders.apply_leader_steps(cluster.view, *id, operator.remaining_steps());
             }
         }
         Scatterer {
@@ -74,7 +74,7 @@ impl<'a> Scatterer<'a> {
             locations: Locations::new(cluster),
             peers,
             leaders,
-            additions: Additions::new(cluster),
+            additions: PendingAdditions::new(cluster),
             free: set().filter(|region| cluster.is_settled(region)).collect(),
             busy: planned.iter().map(|decision| decision.region).collect(),
         }
@@ -84,19 +84,19 @@ impl<'a> Scatterer<'a> {
     fn next_move(&mut self) -> Option<Decision> {
         let (from, to, (region, peer)) = self
             .peers
-            .pairs(TOLERANCE)
+            .imbalanced_pairs(TOLERANCE)
             .into_iter()
-            .filter(|(_, to)| !self.additions.are_enough(to.0))
-            .find_map(|(from, to)| Some((from, to, self.movable(from.0, to.0)?)))?;
+            .filter(|(_, to)| !self.additions.is_at_limit(to.0))
+            .find_map(|(from, to)| Some((from, to, self.find_movable(from.0, to.0)?)))?;
         self.busy.insert(region.region.id);
         self.additions.add(to.0);
         self.peers.remove(from.0);
         self.peers.add(to.0);
-        let losers = self.peers.losers(from.0, to.0, |store, held| {
+        let losers = self.peers.rejected_stores(from.0, to.0, |store, held| {
             match region.region.peer_on(store) {
-                Some(_) => Why::HasPeer,
-                None if self.is_closer(region, peer, store) => Why::Isolation,
-                None => Why::Score(i64::from(held)),
+                Some(_) => Rejection::HasPeer,
+                None if self.is_closer(region, peer, store) => Rejection::Isolation,
+                None => Rejection::Score(i64::from(held)),
             }
         });
         let action = Action::ReplaceReplica {
@@ -112,16 +112,16 @@ impl<'a> Scatterer<'a> {
     fn next_transfer(&mut self) -> Option<Decision> {
         let (from, to, region) = self
             .leaders
-            .pairs(TOLERANCE)
+            .imbalanced_pairs(TOLERANCE)
             .into_iter()
-            .find_map(|(from, to)| Some((from, to, self.transferable(from.0, to.0)?)))?;
+            .find_map(|(from, to)| Some((from, to, self.find_transferable(from.0, to.0)?)))?;
         self.busy.insert(region.region.id);
         self.leaders.remove(from.0);
         self.leaders.add(to.0);
-        let losers = self.leaders.losers(from.0, to.0, |store, led| {
+        let losers = self.leaders.rejected_stores(from.0, to.0, |store, led| {
             match self.cluster.may_lead(region, store) {
-                true => Why::Score(i64::from(led)),
-                false => Why::NotCurrent,
+                true => Rejection::Score(i64::from(led)),
+                false => Rejection::NotCaughtUp,
             }
         });
         let action = Action::TransferLeader {
@@ -135,7 +135,7 @@ impl<'a> Scatterer<'a> {
         Some(decision(region, action, from, to, names, losers))
     }
 
-    fn movable(&self, from: StoreId, to: StoreId) -> Option<(&'a RegionView, Peer)> {
+    fn find_movable(&self, from: StoreId, to: StoreId) -> Option<(&'a RegionView, Peer)> {
         let mut free = self.free.iter();
         free.find_map(|region| {
             let peer = region.region.peer_on(from)?;
@@ -147,7 +147,7 @@ impl<'a> Scatterer<'a> {
         })
     }
 
-    fn transferable(&self, from: StoreId, to: StoreId) -> Option<&'a RegionView> {
+    fn find_transferable(&self, from: StoreId, to: StoreId) -> Option<&'a RegionView> {
         let mut free = self.free.iter().copied();
         free.find(|region| {
             !self.busy.contains(&region.region.id)
@@ -164,10 +164,10 @@ impl<'a> Scatterer<'a> {
 fn decision(
     region: &RegionView,
     action: Action,
-    from: Weighed,
-    to: Weighed,
+    from: StoreLoad,
+    to: StoreLoad,
     [there, at_target]: [&'static str; 2],
-    losers: Vec<Loser>,
+    losers: Vec<RejectedStore>,
 ) -> Decision {
     let facts = [
         ("from store", from.0.0),

@@ -5,7 +5,7 @@ use tinykv_replica::StoreId;
 
 use super::ClusterModel;
 use super::Step;
-use super::scales::Scales;
+use super::store_loads::StoreLoads;
 
 /// The counts of each store before and after a decision. Running operators count as completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,21 +20,21 @@ impl Scores {
     pub(crate) fn new(view: &ClusterModel, region: GroupId, steps: &[Step]) -> Scores {
         let of_leaders = matches!(steps, [Step::TransferLeader { .. }]);
         let foresee = if of_leaders {
-            Scales::foresee_leaders
+            StoreLoads::apply_leader_steps
         } else {
-            Scales::foresee_peers
+            StoreLoads::apply_peer_steps
         };
         let counts = view
-            .counts()
+            .store_counts()
             .into_iter()
             .map(|(id, it)| (id, if of_leaders { it.leaders } else { it.regions }));
-        let mut scales = Scales {
+        let mut scales = StoreLoads {
             counts: counts.collect(),
             excluded: Vec::new(),
         };
         view.operators
             .iter()
-            .for_each(|(id, it)| foresee(&mut scales, view, *id, it.remaining()));
+            .for_each(|(id, it)| foresee(&mut scales, view, *id, it.remaining_steps()));
         let before = scales.counts.clone();
         foresee(&mut scales, view, region, steps);
         let stores = |region| {

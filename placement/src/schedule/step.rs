@@ -3,7 +3,7 @@
 //!
 //! A step is done when the region is in the desired state, regardless of the cause. A conflict,
 //! such as another peer on the store or a voter that is still needed, ends the operator with a
-//! [`Cause`].
+//! [`CancelCause`].
 //!
 //! No order is sent while a region is in a joint configuration, regardless of its origin. The
 //! leader leaves that configuration on its own as soon as it takes effect, and so does the next
@@ -20,7 +20,7 @@ use tinykv_replica::{Peer, PeerRole, StoreId};
 use super::ClusterModel;
 use super::cluster::Cluster;
 use super::merging::Merge;
-use super::order::{Cause, Change, Ending, Order, Progress};
+use super::order::{CancelCause, Change, OperatorOutcome, Order, Progress};
 use crate::view::RegionView;
 
 /// Timeout for a leader transfer or a membership change that copies no data.
@@ -92,7 +92,7 @@ impl Step {
     pub(super) fn is_done(&self, view: &ClusterModel, region: &RegionView) -> bool {
         match self {
             Step::AddLearner { peer, .. } => {
-                region.region.peer(*peer).is_some() && region.is_current(*peer)
+                region.region.peer(*peer).is_some() && region.is_caught_up(*peer)
             }
             Step::Promote { peer, .. } => region
                 .region
@@ -108,14 +108,14 @@ impl Step {
                 region.leader.is_some_and(|leader| leader.id == *peer)
             }
             Step::Split { version, keys } => {
-                region.region.epoch.version > *version && begin_at(view, keys)
+                region.region.epoch.version > *version && regions_start_at(view, keys)
             }
             Step::Merge(merge) => merge.is_done(view),
         }
     }
 
     /// Returns the store whose new peer must catch up for this step.
-    pub(super) fn newcomer(&self) -> Option<StoreId> {
+    pub(super) fn learner_store(&self) -> Option<StoreId> {
         match self {
             Step::AddLearner { store, .. } | Step::Promote { store, .. } => Some(*store),
             Step::Exchange { new, .. } => Some(new.store),
@@ -126,7 +126,7 @@ impl Step {
         }
     }
 
-    pub(super) fn time_max(&self, region: &RegionView) -> Duration {
+    pub(super) fn timeout(&self, region: &RegionView) -> Duration {
         match self {
             Step::AddLearner { .. } | Step::Promote { .. } | Step::Exchange { .. } => {
                 let seconds = region.stats.size_bytes / LEARNER_BYTES_PER_SECOND;
@@ -146,43 +146,45 @@ impl Step {
         if region.is_joint() {
             return Progress::Wait;
         }
-        if let Some(peer) = self.waits_for_damaged(cluster, region) {
-            return cancelled(Cause::PeerDamaged { peer });
+        if let Some(peer) = self.awaited_damaged_peer(cluster, region) {
+            return cancelled(CancelCause::PeerDamaged { peer });
         }
         let change = match self {
             Step::AddLearner { peer, store } => match region.region.peer_on(*store) {
                 None => Change::AddLearner(Peer::learner(*peer, *store)),
                 Some(there) if there.id == *peer => return Progress::Wait,
                 Some(there) => {
-                    return cancelled(Cause::StoreHasPeer {
+                    return cancelled(CancelCause::StoreHasPeer {
                         store: *store,
                         peer: there.id,
                     });
                 }
             },
             Step::Promote { peer, store } => match region.region.peer(*peer) {
-                None => return cancelled(Cause::PeerGone { peer: *peer }),
-                Some(_) if !region.is_current(*peer) => return Progress::Wait,
+                None => return cancelled(CancelCause::PeerGone { peer: *peer }),
+                Some(_) if !region.is_caught_up(*peer) => return Progress::Wait,
                 Some(_) => Change::Promote(Peer::voter(*peer, *store)),
             },
-            Step::Exchange { new, old } => match exchange(cluster, region, *new, *old) {
-                Ok(Some(change)) => change,
-                Ok(None) => return Progress::Wait,
-                Err(cause) => return cancelled(cause),
-            },
+            Step::Exchange { new, old } => {
+                match next_exchange_change(cluster, region, *new, *old) {
+                    Ok(Some(change)) => change,
+                    Ok(None) => return Progress::Wait,
+                    Err(cause) => return cancelled(cause),
+                }
+            }
             Step::Remove { peer, .. } => {
                 let Some(there) = region.region.peer(*peer) else {
                     return Progress::Wait;
                 };
                 // Check again at send time, against the current view (M10).
                 if !cluster.may_remove(region, *peer) {
-                    return cancelled(Cause::PeerNeeded { peer: *peer });
+                    return cancelled(CancelCause::PeerNeeded { peer: *peer });
                 }
                 // A leader cannot remove itself, so transfer leadership to a healthy voter first.
                 if leader.id == *peer {
                     match successor(cluster, region, *peer) {
                         Some(successor) => Change::TransferLeader(successor),
-                        None => return cancelled(Cause::PeerNeeded { peer: *peer }),
+                        None => return cancelled(CancelCause::PeerNeeded { peer: *peer }),
                     }
                 } else {
                     Change::Remove(there)
@@ -190,7 +192,7 @@ impl Step {
             }
             Step::TransferLeader { peer, .. } => match region.region.peer(*peer) {
                 Some(there) if cluster.is_healthy(region, there) => Change::TransferLeader(there),
-                _ => return cancelled(Cause::PeerUnfit { peer: *peer }),
+                _ => return cancelled(CancelCause::PeerCannotLead { peer: *peer }),
             },
             Step::Split { version, keys } => {
                 if region.region.epoch.version > *version {
@@ -198,10 +200,10 @@ impl Step {
                 }
                 // The repair takes priority, and its rule cannot run until this operator ends.
                 if let Some(damaged) = cluster.first_damaged(region) {
-                    return cancelled(Cause::PeerDamaged { peer: damaged.id });
+                    return cancelled(CancelCause::PeerDamaged { peer: damaged.id });
                 }
                 if let Some(why) = region.stats.indivisible.filter(|_| keys.is_empty()) {
-                    return cancelled(Cause::Indivisible(why));
+                    return cancelled(CancelCause::Indivisible(why));
                 }
                 Change::Split(keys.clone())
             }
@@ -219,7 +221,7 @@ impl Step {
     }
 
     /// Returns the peer that must catch up for this step, if it is damaged and so never will.
-    fn waits_for_damaged(&self, cluster: Cluster<'_>, region: &RegionView) -> Option<PeerId> {
+    fn awaited_damaged_peer(&self, cluster: Cluster<'_>, region: &RegionView) -> Option<PeerId> {
         let peer = match self {
             Step::AddLearner { peer, .. } | Step::Promote { peer, .. } => *peer,
             Step::Exchange { new, .. } => new.id,
@@ -235,16 +237,16 @@ impl Step {
 
 /// Returns the next change toward promoting `new` and removing `old`, or `None` until `new` has
 /// caught up.
-fn exchange(
+fn next_exchange_change(
     cluster: Cluster<'_>,
     region: &RegionView,
     new: Peer,
     old: Peer,
-) -> Result<Option<Change>, Cause> {
+) -> Result<Option<Change>, CancelCause> {
     let Some(learner) = region.region.peer(new.id) else {
-        return Err(Cause::PeerGone { peer: new.id });
+        return Err(CancelCause::PeerGone { peer: new.id });
     };
-    if !region.is_current(new.id) {
+    if !region.is_caught_up(new.id) {
         return Ok(None);
     }
     let there = region.region.peer(old.id);
@@ -253,7 +255,7 @@ fn exchange(
     }
     // Check at send time, against the current view (M10).
     if !cluster.may_exchange(region, learner, old.id) {
-        return Err(Cause::PeerNeeded { peer: old.id });
+        return Err(CancelCause::PeerNeeded { peer: old.id });
     }
     let leads = region.leader.is_some_and(|leader| leader.id == old.id);
     let successor = successor(cluster, region, old.id).filter(|_| leads);
@@ -275,7 +277,7 @@ fn successor(cluster: Cluster<'_>, region: &RegionView, peer: PeerId) -> Option<
 }
 
 /// Returns whether a region starts at each of the keys.
-fn begin_at(view: &ClusterModel, keys: &[Bytes]) -> bool {
+fn regions_start_at(view: &ClusterModel, keys: &[Bytes]) -> bool {
     let found = view
         .regions
         .values()
@@ -292,15 +294,15 @@ fn after_split(view: &ClusterModel, version: u64, keys: &[Bytes]) -> Progress {
         known.region.epoch.version > version && keys.iter().any(inside)
     });
     match elsewhere {
-        Some(known) => cancelled(Cause::SplitElsewhere {
+        Some(known) => cancelled(CancelCause::SplitElsewhere {
             region: known.region.id,
         }),
         None => Progress::Wait,
     }
 }
 
-fn cancelled(cause: Cause) -> Progress {
-    Progress::Ended(Ending::Cancelled(cause))
+fn cancelled(cause: CancelCause) -> Progress {
+    Progress::Ended(OperatorOutcome::Cancelled(cause))
 }
 
 impl fmt::Display for Step {

@@ -3,7 +3,6 @@
 mod balancing;
 mod damage;
 mod draining;
-mod driving;
 mod evicting;
 mod exchanging;
 mod forecasts;
@@ -11,8 +10,9 @@ mod heat;
 mod isolation;
 mod manual;
 mod merging;
+mod operator_steps;
 mod planning;
-mod reaching;
+mod reachability;
 mod safety;
 mod scattering;
 
@@ -24,7 +24,7 @@ use tinykv_replica::{Peer, PeerRole, Region};
 
 use super::ClusterModel;
 use super::*;
-use crate::state::{StoreLife, StoreRecord};
+use crate::state::{StoreLifecycle, StoreRecord};
 use crate::view::ClusterView;
 use crate::view::{RegionReport, RegionStats, StoreStats, StoreView};
 
@@ -56,13 +56,13 @@ impl World {
             next_peer: 10_000,
         };
         for id in 1..=stores {
-            world.join(id, StoreLife::Serving);
+            world.join(id, StoreLifecycle::Serving);
             world.beat(id);
         }
         world
     }
 
-    fn join(&mut self, id: u64, life: StoreLife) {
+    fn join(&mut self, id: u64, life: StoreLifecycle) {
         let record = StoreRecord {
             life,
             ..StoreRecord::serving(id)
@@ -71,7 +71,7 @@ impl World {
             .view
             .stores
             .entry(StoreId(id))
-            .or_insert_with(|| StoreView::unheard(record.clone(), Duration::ZERO));
+            .or_insert_with(|| StoreView::from_record(record.clone(), Duration::ZERO));
         known.record = record;
     }
 
@@ -124,7 +124,7 @@ impl World {
             },
             peers: peers.clone(),
         };
-        self.view.follow_region(&region, &[], Duration::ZERO);
+        self.view.sync_region(&region, &[], Duration::ZERO);
         self.report(id, stores[0], |_| ());
         self.known(id).leader_since = Duration::from_secs(1);
     }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use tinykv_access::{Change, Grant, Policy, Secret};
+use tinykv_access::{Change, Grant, Policy, SecretHash};
+use tinykv_keys::cluster_version::POLICY_FROM;
 use tinykv_process::security::Session;
 use tinykv_proto::security::access_server::Access;
 use tinykv_proto::security::{
@@ -11,8 +12,8 @@ use tinykv_proto::security::{
 use tonic::{Request, Response, Status};
 
 use super::Service;
-use super::audit::Line;
-use crate::state::{Command, POLICY_FROM, Reply};
+use super::audit::AuditEntry;
+use crate::state::{Command, Reply};
 
 /// Maximum number of steps in one policy change.
 const STEPS_MAX: usize = 1024;
@@ -26,7 +27,7 @@ impl Access for Service {
         let session = session(&request)?;
         let policy = self.current_policy(session).await?;
         let allowed = session.check_grant(&Grant::EVERYTHING);
-        allowed.map_err(|denial| session.refused("list users and roles", denial))?;
+        allowed.map_err(|denial| session.record_denial("list users and roles", denial))?;
         let encoded = match request.get_ref().known_revision {
             Some(known) if known >= policy.revision => Vec::new(),
             _ if session.is_process() => policy.encode(),
@@ -45,7 +46,7 @@ impl Access for Service {
                 policy
                     .users
                     .values_mut()
-                    .for_each(|user| user.secrets.fill(Secret::default()));
+                    .for_each(|user| user.secrets.fill(SecretHash::default()));
                 policy.encode()
             }
         };
@@ -63,7 +64,7 @@ impl Access for Service {
         let steps = Change::decode(&message.steps).filter(|it| (1..=STEPS_MAX).contains(&it.len()));
         let steps = steps.ok_or_else(|| {
             Status::invalid_argument(format!(
-                "a change has 1 to {STEPS_MAX} steps that this release knows"
+                "a change must have 1 to {STEPS_MAX} steps that this release knows"
             ))
         })?;
         let action = steps
@@ -71,18 +72,18 @@ impl Access for Service {
             .map(Change::to_string)
             .collect::<Vec<_>>()
             .join("; ");
-        let _turn = self.shared.revision_turn.lock().await;
+        let _turn = self.shared.revision_lock.lock().await;
         let policy = self.current_policy(session).await?;
         let header = Some(self.operator_header(message.header.as_ref())?);
         let mut needs = steps
             .iter()
-            .filter_map(|step| step.needs(session.name().unwrap_or_default()));
+            .filter_map(|step| step.required_grant(session.name().unwrap_or_default()));
         let allowed = session
-            .check_known()
+            .check_authenticated()
             .and_then(|()| needs.try_for_each(|it| session.check_grant(&it)));
-        allowed.map_err(|denial| session.refused(&action, denial))?;
-        let mut line = Line::new(session.clone(), action);
-        let revised = self.revise(&policy, &steps, session).await;
+        allowed.map_err(|denial| session.record_denial(&action, denial))?;
+        let mut line = AuditEntry::new(session.clone(), action);
+        let revised = self.propose_revision(&policy, &steps, session).await;
         line.end(revised.as_ref().err().map(Status::message));
         Ok(Response::new(ChangePolicyResponse {
             header,
@@ -94,14 +95,14 @@ impl Access for Service {
 impl Service {
     /// Returns the current policy, and applies it to the session's further checks.
     async fn current_policy(&self, session: &Session) -> Result<Arc<Policy>, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let policy = self.group().state().read().policy();
-        session.guard().adopt(Arc::clone(&policy)).await;
+        session.guard().adopt_policy(Arc::clone(&policy)).await;
         Ok(policy)
     }
 
     /// Replicates the next revision and returns its number.
-    async fn revise(
+    async fn propose_revision(
         &self,
         policy: &Policy,
         steps: &[Change],
@@ -115,7 +116,7 @@ impl Service {
             )));
         }
         let next = policy
-            .with(steps)
+            .with_changes(steps)
             .map_err(|it| Status::invalid_argument(it.to_string()))?;
         let is_administrator = session
             .name()
@@ -134,7 +135,7 @@ impl Service {
         {
             return Err(Status::failed_precondition(refusal.to_string()));
         }
-        session.guard().adopt(Arc::clone(&next)).await;
+        session.guard().adopt_policy(Arc::clone(&next)).await;
         Ok(next.revision)
     }
 }

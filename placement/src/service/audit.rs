@@ -5,7 +5,7 @@ use tinykv_proto::{pdpb, placement};
 use tonic::{Request, Response, Status};
 
 /// A request that may change the cluster.
-pub(super) trait Audited {
+pub(super) trait AuditedRequest {
     type Response;
 
     /// Describes the requested change, or returns `None` for a read-only request.
@@ -16,7 +16,7 @@ pub(super) trait Audited {
 }
 
 /// Handles a call, and logs its change with the outcome.
-pub(super) async fn audited<R: Audited, F>(
+pub(super) async fn audited<R: AuditedRequest, F>(
     request: Request<R>,
     answer: impl FnOnce(R) -> F,
 ) -> Result<Response<R::Response>, Status>
@@ -26,7 +26,7 @@ where
     let session = request.extensions().get::<Session>().cloned();
     let mut line = session
         .zip(request.get_ref().change())
-        .map(|(session, change)| Line::new(session, change));
+        .map(|(session, change)| AuditEntry::new(session, change));
     let answered = answer(request.into_inner()).await;
     if let Some(line) = &mut line {
         line.end(
@@ -40,16 +40,16 @@ where
 
 /// The audit log entry for one change. It is written on drop, so a caller cannot avoid it by
 /// disconnecting.
-pub(super) struct Line {
+pub(super) struct AuditEntry {
     session: Session,
     change: String,
     error: Option<String>,
 }
 
-impl Line {
-    pub(super) fn new(session: Session, change: String) -> Line {
+impl AuditEntry {
+    pub(super) fn new(session: Session, change: String) -> AuditEntry {
         let error = Some("the caller left before the outcome was known".to_owned());
-        Line {
+        AuditEntry {
             session,
             change,
             error,
@@ -61,17 +61,18 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for AuditEntry {
     fn drop(&mut self) {
-        self.session.changed(&self.change, self.error.as_deref());
+        self.session
+            .record_change(&self.change, self.error.as_deref());
     }
 }
 
-/// Implements `Audited` for messages that share fields but no type. None of them carries a key's
+/// Implements `AuditedRequest` for messages that share fields but no type. None of them carries a key's
 /// value.
 macro_rules! audited {
     ($($package:ident::$request:ident => $response:ident, $changes:expr;)*) => {$(
-        impl Audited for $package::$request {
+        impl AuditedRequest for $package::$request {
             type Response = $package::$response;
 
             fn change(&self) -> Option<String> {

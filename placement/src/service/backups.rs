@@ -1,12 +1,13 @@
 //! The schedule of backups and their latest results.
 
+use tinykv_keys::cluster_version::BACKUPS_FROM;
 use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::placement::backups_request::Change;
 use tinykv_proto::placement::{BackupSchedule, BackupStatus, BackupsRequest, BackupsResponse};
 use tonic::Status;
 
-use super::{Service, failure};
-use crate::state::{BACKUPS_FROM, Backups, Command, State};
+use super::{Service, error_header};
+use crate::state::{Backups, Command, State};
 
 /// Delay before a failed scheduled backup is retried, unless the schedule's interval is shorter.
 const RETRY_MS: u64 = 60_000;
@@ -19,15 +20,15 @@ impl Service {
         &self,
         request: BackupsRequest,
     ) -> Result<BackupsResponse, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let mut header = self.operator_header(request.header.as_ref())?;
         let now_ms = self.group().time_ms();
         if let Some(change) = request.change {
-            let _turn = self.shared.revision_turn.lock().await;
-            let next = changed(&self.group().state().read(), change, now_ms);
+            let _turn = self.shared.revision_lock.lock().await;
+            let next = apply_change(&self.group().state().read(), change, now_ms);
             header = match next {
                 Ok(next) => self.change(header, &Command::SetBackups(next)).await?,
-                Err(sentence) => failure(header, ErrorType::InvalidValue, sentence),
+                Err(sentence) => error_header(header, ErrorType::InvalidValue, sentence),
             };
         }
         let status = status(self.group().state().read().backups(), now_ms);
@@ -61,7 +62,7 @@ pub(super) fn status(backups: &Backups, now_ms: u64) -> BackupStatus {
     }
 }
 
-fn changed(state: &State, change: Change, now_ms: u64) -> Result<Backups, String> {
+fn apply_change(state: &State, change: Change, now_ms: u64) -> Result<Backups, String> {
     if state.cluster_version() < BACKUPS_FROM {
         return Err(format!(
             "this needs cluster version {BACKUPS_FROM}: run `tinykv-ctl config set cluster_version {BACKUPS_FROM}`"

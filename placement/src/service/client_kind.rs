@@ -21,11 +21,11 @@ const CONNECTIONS_MAX: usize = 16_384;
 /// The remote addresses of the connections that have been identified as raw clients.
 #[derive(Debug, Default)]
 pub(super) struct ClientKinds {
-    raw: Mutex<Remembered>,
+    raw: Mutex<RawConnections>,
 }
 
 #[derive(Debug, Default)]
-struct Remembered {
+struct RawConnections {
     /// Number of lookups so far, used as the clock for LRU eviction.
     count: u64,
     last_heard: BTreeMap<SocketAddr, u64>,
@@ -35,7 +35,7 @@ struct Remembered {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     /// The kind that the client states in its metadata.
-    named: Option<KeyView>,
+    declared: Option<KeyView>,
     address: Option<SocketAddr>,
 }
 
@@ -48,7 +48,7 @@ impl Caller {
             _ => None,
         };
         Caller {
-            named,
+            declared: named,
             address: request.remote_addr(),
         }
     }
@@ -57,13 +57,13 @@ impl Caller {
 impl ClientKinds {
     /// Returns the key encoding for a call's response. `key` is a key from the request, if it has
     /// one.
-    pub(super) fn of(
+    pub(super) fn key_view(
         &self,
         caller: Caller,
         header: Option<&pdpb::RequestHeader>,
         key: Option<&[u8]>,
     ) -> KeyView {
-        match caller.named {
+        match caller.declared {
             Some(key_view) => key_view,
             None if header.is_some_and(|header| header.sender_incarnation != 0) => KeyView::Stored,
             None => self.guess(caller.address, key),
@@ -127,7 +127,7 @@ mod tests {
             ..pdpb::RequestHeader::default()
         };
         assert_eq!(
-            kinds.of(Caller::of(&request), Some(&store), Some(b"")),
+            kinds.key_view(Caller::of(&request), Some(&store), Some(b"")),
             KeyView::Stored
         );
         for (said, expected) in [
@@ -136,7 +136,10 @@ mod tests {
         ] {
             let value = said.parse().expect("ascii");
             request.metadata_mut().insert(KEY_VIEW_METADATA, value);
-            assert_eq!(kinds.of(Caller::of(&request), Some(&store), None), expected);
+            assert_eq!(
+                kinds.key_view(Caller::of(&request), Some(&store), None),
+                expected
+            );
         }
     }
 

@@ -16,16 +16,16 @@ use tinykv_replica::StoreId;
 use tinykv_tls::{Channel, Credentials, Recipient};
 use tonic::{Request, Status};
 
-use super::{Leader, Service, millis};
+use super::{Leader, Service, to_millis};
 use crate::coordinator::Coordinator;
 use crate::feeds::Feeds;
-use crate::monitor::INTERVAL;
+use crate::monitor::SAMPLE_INTERVAL;
 use crate::network::Network;
 use crate::problems::{self, Probes, Problem};
-use crate::schedule::{Operator, Speed};
+use crate::schedule::{MoveSpeed, Operator};
 
 /// Timeout for a response from a store or another member.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of samples in one event.
 const SAMPLES_MAX: usize = 60;
@@ -38,7 +38,7 @@ impl Service {
     pub(crate) async fn monitor(self, credentials: Credentials) {
         let mut channels = BTreeMap::new();
         loop {
-            self.group().sleep(INTERVAL).await;
+            self.group().sleep(SAMPLE_INTERVAL).await;
             if self.sample(&credentials, &mut channels).await.is_none() {
                 self.shared.monitor.lock().pause();
                 channels.clear();
@@ -47,13 +47,13 @@ impl Service {
     }
 
     /// Returns a connection to the leader, or `None` if this member is the leader.
-    pub(crate) async fn other_leader(
+    pub(crate) async fn remote_leader(
         &self,
         credentials: &Credentials,
     ) -> Result<Option<Channel>, Status> {
         let leader = match self.find_leader().await {
-            Some(Leader::Here(_)) => return Ok(None),
-            Some(Leader::There(id)) => self.members().into_iter().find(|it| it.member_id == id.0),
+            Some(Leader::Local(_)) => return Ok(None),
+            Some(Leader::Remote(id)) => self.members().into_iter().find(|it| it.member_id == id.0),
             None => None,
         };
         let channel = leader.and_then(|it| Some(connect(it.client_urls.first()?, credentials)));
@@ -67,8 +67,10 @@ impl Service {
         &self,
         request: DashboardRequest,
     ) -> Result<DashboardResponse, Status> {
-        let (leadership, (overview, problems)) =
-            (self.lead().await?, self.overview_and_problems().await?);
+        let (leadership, (overview, problems)) = (
+            self.require_leadership().await?,
+            self.overview_and_problems().await?,
+        );
         let (now_ms, operators) = (
             self.group().time_ms(),
             operators(&leadership.coordinator(), self.group().now()),
@@ -76,7 +78,7 @@ impl Service {
         let (feeds, network) = (Feeds::of(&overview), Network::of(&overview));
         let mut monitor = self.shared.monitor.lock();
         let (since, backups) = (
-            monitor.date(&problems, now_ms).clone(),
+            monitor.track_problems(&problems, now_ms).clone(),
             overview.backups.unwrap_or_default(),
         );
         let samples: Vec<_> = monitor
@@ -96,7 +98,7 @@ impl Service {
             "backup_age_ms": backups.completed_age_ms,
             "verified_age_ms": backups.verified_age_ms,
             "backup_error": backups.error,
-            "stores": overview.stores.iter().filter(|it| it.state != "tombstone").map(store).collect::<Vec<_>>(),
+            "stores": overview.stores.iter().filter(|it| it.state != "tombstone").map(store_to_json).collect::<Vec<_>>(),
             "operators": operators,
             "feeds": feeds,
             "network": network,
@@ -134,8 +136,8 @@ impl Service {
             async move {
                 let answer = self
                     .group()
-                    .within(
-                        ANSWER_TIME_MAX,
+                    .with_timeout(
+                        RESPONSE_TIMEOUT,
                         ActivityClient::new(channel).sample(SampleRequest {}),
                     )
                     .await?;
@@ -145,10 +147,10 @@ impl Service {
         let answers: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
         let (settings, now) = (*self.group().state().read().settings(), self.group().now());
         let now_ms = self.group().time_ms();
-        leadership.change(|coordinator| {
-            coordinator.note_blocked(&settings, now);
+        leadership.update_coordinator(|coordinator| {
+            coordinator.record_blocked_repairs(&settings, now);
             let mut monitor = self.shared.monitor.lock();
-            monitor.date(&problems, now_ms);
+            monitor.track_problems(&problems, now_ms);
             monitor.record(coordinator.view(), &answers, now_ms);
         });
         Some(())
@@ -160,10 +162,10 @@ impl Service {
             .await?
             .into_inner();
         let (mut problems, settings) = (
-            problems::of(&overview, &Probes::new()),
+            problems::find_all(&overview, &Probes::new()),
             overview.settings.unwrap_or_default(),
         );
-        for member in self.standings().await {
+        for member in self.member_statuses().await {
             if member.standing() == MemberStanding::Voting
                 && member.silent_ms > settings.store_disconnected_after_ms
             {
@@ -178,10 +180,10 @@ impl Service {
 }
 
 fn connect(address: &str, credentials: &Credentials) -> Channel {
-    credentials.channel(address).with_timeout(ANSWER_TIME_MAX)
+    credentials.channel(address).with_timeout(RESPONSE_TIMEOUT)
 }
 
-fn store(status: &StoreStatus) -> Value {
+fn store_to_json(status: &StoreStatus) -> Value {
     let store = status.store.clone().unwrap_or_default();
     json!({
         "id": store.id, "address": store.address, "state": status.state, "regions": status.regions,
@@ -196,16 +198,16 @@ fn operators(coordinator: &Coordinator, now: Duration) -> Vec<Value> {
     let shown = |it: &Operator, state: &str, time: Duration| {
         json!({
             "id": it.id, "region": it.region.0, "kind": it.action.name(), "reason": it.reason.to_string(),
-            "step": it.remaining().first().map(ToString::to_string), "state": state, "ms": millis(time),
+            "step": it.remaining_steps().first().map(ToString::to_string), "state": state, "ms": to_millis(time),
         })
     };
-    let speed = Speed::of(coordinator.ended());
+    let speed = MoveSpeed::of(coordinator.ended_operators());
     let running = coordinator
         .view()
         .operators
         .values()
-        .map(|it| shown(it, "running", speed.end_of(it).saturating_sub(now)));
-    let ended = coordinator.ended().rev().take(ENDED_MAX);
+        .map(|it| shown(it, "running", speed.estimate_end(it).saturating_sub(now)));
+    let ended = coordinator.ended_operators().rev().take(ENDED_MAX);
     running
         .chain(ended.map(|it| {
             shown(

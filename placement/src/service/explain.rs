@@ -13,8 +13,8 @@ use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 use tonic::Status;
 
-use super::{Service, failure, millis};
-use crate::coordinator::{CancelRefusal, Coordinator, Refused};
+use super::{Service, error_header, to_millis};
+use crate::coordinator::{CancelRefusal, Coordinator, RefusalRecord};
 use crate::schedule::{Cluster, Operator, Reason, Rule, Scores};
 use crate::state::{Command, Refusal};
 
@@ -29,7 +29,7 @@ impl Service {
         &self,
         request: ExplainRequest,
     ) -> Result<ExplainResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let mut header = self.operator_header(request.header.as_ref())?;
         let (settings, now) = (*self.group().state().read().settings(), self.group().now());
         let coordinator = leadership.coordinator();
@@ -58,7 +58,7 @@ impl Service {
             Some(Subject::OperatorId(_)) | None => Ok(Vec::new()),
         };
         if let Err(sentence) = &notes {
-            header = failure(header, ErrorType::EntryNotFound, sentence);
+            header = error_header(header, ErrorType::EntryNotFound, sentence);
         }
         decisions.drain(..decisions.len().saturating_sub(request.limit as usize));
         let rules =
@@ -74,7 +74,7 @@ impl Service {
                         .filter(|it| it.reason.rule == *rule)
                         .count() as u64,
                     ended: coordinator
-                        .ended()
+                        .ended_operators()
                         .filter(|it| it.operator.reason.rule == *rule)
                         .count() as u64,
                 });
@@ -90,7 +90,7 @@ impl Service {
     }
 
     /// Records a rejected command for a store.
-    pub(super) fn note_refusal(&self, command: &Command, refusal: &Refusal) {
+    pub(super) fn record_refusal(&self, command: &Command, refusal: &Refusal) {
         let (kind, store) = match command {
             Command::SetStoreLife { store, .. } => ("drain", store),
             Command::EvictLeaders { store } => ("evict-leader", store),
@@ -103,13 +103,20 @@ impl Service {
             }
             _ => return,
         };
-        self.note_refused_store(kind, *store, refusal.to_string());
+        self.record_store_refusal(kind, *store, refusal.to_string());
     }
 
-    pub(super) fn note_refused_store(&self, kind: &'static str, store: StoreId, sentence: String) {
+    pub(super) fn record_store_refusal(
+        &self,
+        kind: &'static str,
+        store: StoreId,
+        sentence: String,
+    ) {
         if let Some(leadership) = self.leader_loop().presumed_leadership() {
             let now = self.group().now();
-            leadership.change(|it| it.refuse(kind, (None, vec![store]), sentence, now));
+            leadership.update_coordinator(|it| {
+                it.record_refusal(kind, (None, vec![store]), sentence, now)
+            });
         }
     }
 }
@@ -125,7 +132,7 @@ pub(crate) fn refused_stores(coordinator: &Coordinator, now: Duration) -> Vec<Re
     let shown = latest.into_iter().map(|(store_id, it)| RefusedStore {
         store_id,
         reason: it.sentence.clone(),
-        age_ms: millis(now.saturating_sub(it.at)),
+        age_ms: to_millis(now.saturating_sub(it.at)),
     });
     shown.collect()
 }
@@ -133,7 +140,7 @@ pub(crate) fn refused_stores(coordinator: &Coordinator, now: Duration) -> Vec<Re
 /// Returns the decisions about `subject`, oldest first.
 fn decisions(coordinator: &Coordinator, subject: Option<Subject>, now: Duration) -> Vec<Decision> {
     let is_meant = |operator: &Operator| match subject {
-        Some(Subject::RegionId(id)) => operator.is_on(GroupId(id)),
+        Some(Subject::RegionId(id)) => operator.involves(GroupId(id)),
         Some(Subject::StoreId(id)) => operator
             .scores
             .stores
@@ -142,51 +149,53 @@ fn decisions(coordinator: &Coordinator, subject: Option<Subject>, now: Duration)
         Some(Subject::OperatorId(id)) => operator.id == id,
         None => false,
     };
-    let is_named = |refused: &&Refused| match subject {
+    let is_named = |refused: &&RefusalRecord| match subject {
         Some(Subject::RegionId(id)) => refused.region == Some(GroupId(id)),
         Some(Subject::StoreId(id)) => refused.stores.contains(&StoreId(id)),
         Some(Subject::OperatorId(_)) | None => false,
     };
-    let ended = coordinator.ended().filter(|it| is_meant(&it.operator));
+    let ended = coordinator
+        .ended_operators()
+        .filter(|it| is_meant(&it.operator));
     let ended = ended.map(|it| Decision {
-        outcome: it.outcome(),
-        ..decision(&it.operator, &it.ending.to_string(), now)
+        outcome: it.failure_message(),
+        ..decision_to_proto(&it.operator, &it.ending.to_string(), now)
     });
     let running = coordinator
         .view()
         .operators
         .values()
         .filter(|it| is_meant(it))
-        .map(|it| decision(it, "running", now));
+        .map(|it| decision_to_proto(it, "running", now));
     let refused = coordinator.refusals().filter(is_named).map(|it| Decision {
         region_id: it.region.map_or(0, |region| region.0),
-        age_ms: millis(now.saturating_sub(it.at)),
+        age_ms: to_millis(now.saturating_sub(it.at)),
         kind: it.kind.to_owned(),
         state: "refused".to_owned(),
         outcome: it.sentence.clone(),
-        ..reasons(&it.reason, &it.scores)
+        ..reason_to_proto(&it.reason, &it.scores)
     });
     let mut all: Vec<Decision> = ended.chain(running).chain(refused).collect();
     all.sort_by_key(|it| Reverse(it.age_ms));
     all
 }
 
-pub(super) fn decision(operator: &Operator, state: &str, now: Duration) -> Decision {
+pub(super) fn decision_to_proto(operator: &Operator, state: &str, now: Duration) -> Decision {
     Decision {
         id: operator.id,
         region_id: operator.region.0,
-        age_ms: millis(now.saturating_sub(operator.began_at)),
+        age_ms: to_millis(now.saturating_sub(operator.began_at)),
         kind: operator.action.name().to_owned(),
         state: state.to_owned(),
         steps: operator.steps.iter().map(ToString::to_string).collect(),
         bytes: operator.bytes,
-        ..reasons(&operator.reason, &operator.scores)
+        ..reason_to_proto(&operator.reason, &operator.scores)
     }
 }
 
-fn reasons(reason: &Reason, scores: &Scores) -> Decision {
+fn reason_to_proto(reason: &Reason, scores: &Scores) -> Decision {
     let candidate = |&(store, before, after): &(StoreId, u32, u32)| {
-        let lost = reason.losers.iter().find(|it| it.store == store);
+        let lost = reason.rejected.iter().find(|it| it.store == store);
         let verdict = match (
             reason.chosen.filter(|it| it.0 == store),
             after.cmp(&before),

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::stores::check_sender;
-use super::{Answers, Service, failure, refusal, unavailable};
+use super::{ResponseStream, Service, error_header, refusal_header, unavailable};
 use crate::convert::{order_to_proto, report_from_proto};
 use crate::leadership::Leadership;
 use crate::schedule::Order;
@@ -31,18 +31,18 @@ struct Session {
     leadership: Arc<Leadership>,
     heartbeats: Heartbeats,
     /// Set once the first heartbeat has identified the store.
-    open: Option<Open>,
+    open: Option<OpenStream>,
 }
 
 /// A stream that is registered to receive orders.
-struct Open {
+struct OpenStream {
     leadership: Arc<Leadership>,
     store: StoreId,
     number: u64,
     orders: mpsc::Receiver<Order>,
 }
 
-impl Drop for Open {
+impl Drop for OpenStream {
     fn drop(&mut self) {
         self.leadership.close_stream(self.store, self.number);
     }
@@ -56,10 +56,10 @@ impl Service {
     pub async fn heartbeat_stream(
         &self,
         heartbeats: Heartbeats,
-    ) -> Result<Answers<pdpb::RegionHeartbeatResponse>, Status> {
+    ) -> Result<ResponseStream<pdpb::RegionHeartbeatResponse>, Status> {
         let session = Session {
             service: self.clone(),
-            leadership: self.lead().await?,
+            leadership: self.require_leadership().await?,
             heartbeats,
             open: None,
         };
@@ -110,7 +110,7 @@ impl Session {
 
     fn order(&self, order: &Order) -> Result<pdpb::RegionHeartbeatResponse, Status> {
         let mut response = order_to_proto(order);
-        response.header = Some(super::success(self.service.cluster_id()?));
+        response.header = Some(super::success_header(self.service.cluster_id()?));
         Ok(response)
     }
 
@@ -133,7 +133,7 @@ impl Session {
         let group = self.service.group().clone();
         let sender = check_sender(&group.state().read(), heartbeat.header.as_ref(), store);
         if let Err((kind, sentence)) = sender {
-            return refuse(failure(header, kind, sentence), region.0);
+            return refuse(error_header(header, kind, sentence), region.0);
         }
         self.open(store);
         let regions = std::slice::from_ref(&report.region);
@@ -142,7 +142,7 @@ impl Session {
             Reply::Routed { removed } => removed,
             Reply::Refused(reason) => {
                 tracing::debug!("heartbeat refused: {reason}");
-                return refuse(refusal(header, &reason), region.0);
+                return refuse(refusal_header(header, &reason), region.0);
             }
             other => return Err(Status::internal(format!("unexpected reply {other:?}"))),
         };
@@ -157,7 +157,7 @@ impl Session {
             Ok(()) => Ok(None),
             Err(stale) => {
                 tracing::debug!("heartbeat refused: {stale}");
-                let header = failure(header, pdpb::ErrorType::Unknown, stale.to_string());
+                let header = error_header(header, pdpb::ErrorType::Unknown, stale.to_string());
                 refuse(header, region.0)
             }
         }
@@ -168,7 +168,7 @@ impl Session {
             return;
         }
         let (number, orders) = self.leadership.open_stream(store);
-        self.open = Some(Open {
+        self.open = Some(OpenStream {
             leadership: Arc::clone(&self.leadership),
             store,
             number,
@@ -199,7 +199,7 @@ impl Service {
     }
 }
 
-async fn next_order(open: &mut Option<Open>) -> Option<Order> {
+async fn next_order(open: &mut Option<OpenStream>) -> Option<Order> {
     match open {
         Some(open) => open.orders.recv().await,
         None => std::future::pending().await,

@@ -1,10 +1,11 @@
 //! RPCs with which TiKV's clients read and set the GC safe point of transactional keys.
 
+use tinykv_keys::cluster_version::HISTORY_FROM;
 use tinykv_proto::{etcdserverpb, pdpb};
 use tonic::{Request, Response, Status};
 
-use super::{Service, refusal, unavailable};
-use crate::state::{Command, HISTORY_FROM, Reply};
+use super::{Service, refusal_header, unavailable};
+use crate::state::{Command, Reply};
 
 /// The key at which older Go clients read the safe point, with a prefix if they use a keyspace.
 /// They refuse to read data if they have not found it for 99 seconds.
@@ -12,14 +13,14 @@ const SAFE_POINT_KEY: &[u8] = b"/tidb/store/gcworker/saved_safe_point";
 
 /// The service name under which Go clients report their GC progress. It is not treated as a hold,
 /// which would never expire.
-const COLLECTOR: &str = "gc_worker";
+const GC_SERVICE_NAME: &str = "gc_worker";
 
 impl Service {
     pub(super) async fn safe_point(
         &self,
         message: pdpb::GetGcSafePointRequest,
     ) -> Result<pdpb::GetGcSafePointResponse, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let history = self.group().state().read().history().clone();
         let now_ms = self.group().time_ms();
         let holds = history.holds.into_iter().filter_map(|(name, hold)| {
@@ -39,11 +40,11 @@ impl Service {
         message: pdpb::UpdateGcSafePointRequest,
     ) -> Result<pdpb::UpdateGcSafePointResponse, Status> {
         let mut header = self.header(message.header.as_ref())?;
-        let command = self.raising(message.safe_point).await?;
+        let command = self.safe_point_command(message.safe_point).await?;
         let mut new_safe_point = 0;
         match self.change_history(&command).await? {
             Reply::History { safe_point, .. } => new_safe_point = safe_point,
-            Reply::Refused(why) => header = refusal(header, &why),
+            Reply::Refused(why) => header = refusal_header(header, &why),
             other => return Err(Status::internal(format!("unexpected reply {other:?}"))),
         }
         Ok(pdpb::UpdateGcSafePointResponse {
@@ -63,8 +64,8 @@ impl Service {
         let life_ms = u64::try_from(message.ttl)
             .unwrap_or(0)
             .saturating_mul(1_000);
-        let command = match message.service_id == COLLECTOR {
-            true => self.raising(message.safe_point).await?,
+        let command = match message.service_id == GC_SERVICE_NAME {
+            true => self.safe_point_command(message.safe_point).await?,
             false => Command::HoldHistory {
                 name: String::from_utf8_lossy(&message.service_id).into_owned(),
                 at: message.safe_point,
@@ -75,7 +76,7 @@ impl Service {
         let mut min_safe_point = 0;
         match self.change_history(&command).await? {
             Reply::History { readable_from, .. } => min_safe_point = readable_from,
-            Reply::Refused(why) => header = refusal(header, &why),
+            Reply::Refused(why) => header = refusal_header(header, &why),
             other => return Err(Status::internal(format!("unexpected reply {other:?}"))),
         }
         Ok(pdpb::UpdateServiceGcSafePointResponse {
@@ -91,16 +92,19 @@ impl Service {
         if cleared > self.group().state().read().history().cleared {
             let command = Command::ClearHistory { upto: cleared };
             if let Err(status) = self.change_history(&command).await {
-                tracing::debug!("a cleared history was not noted: {}", status.message());
+                tracing::debug!(
+                    "cannot record the progress of garbage collection: {}",
+                    status.message()
+                );
             }
         }
     }
 
     /// Builds the command that raises the safe point. A safe point in the future is rejected,
     /// because it would fail every transaction until then.
-    async fn raising(&self, safe_point: u64) -> Result<Command, Status> {
-        let leadership = self.lead().await?;
-        let drawn = self.leader_loop().draw_timestamps(&leadership, 1).await;
+    async fn safe_point_command(&self, safe_point: u64) -> Result<Command, Status> {
+        let leadership = self.require_leadership().await?;
+        let drawn = self.leader_loop().allocate_timestamps(&leadership, 1).await;
         if safe_point > drawn.map_err(|error| unavailable(&error))?.version() {
             let problem = format!("safe point {safe_point} is from the future");
             return Err(Status::invalid_argument(problem));
@@ -110,7 +114,7 @@ impl Service {
     }
 
     async fn change_history(&self, command: &Command) -> Result<Reply, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let version = self.group().state().read().cluster_version();
         if version < HISTORY_FROM {
             return Err(Status::failed_precondition(format!(
@@ -128,7 +132,7 @@ impl etcdserverpb::kv_server::Kv for Service {
         &self,
         request: Request<etcdserverpb::RangeRequest>,
     ) -> Result<Response<etcdserverpb::RangeResponse>, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let key = request.into_inner().key;
         let kvs: Vec<_> = match key.ends_with(SAFE_POINT_KEY) {
             true => {

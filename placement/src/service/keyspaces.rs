@@ -3,7 +3,7 @@
 use tinykv_proto::keyspacepb;
 use tonic::{Request, Response, Status};
 
-use super::{Service, failure};
+use super::{Service, error_header};
 use tinykv_proto::pdpb::ErrorType;
 
 const DEFAULT: &str = "DEFAULT";
@@ -29,7 +29,7 @@ impl keyspacepb::keyspace_server::Keyspace for Service {
         } else {
             let message = format!("there is no keyspace {}", request.name);
             keyspacepb::LoadKeyspaceResponse {
-                header: Some(failure(header, ErrorType::EntryNotFound, message)),
+                header: Some(error_header(header, ErrorType::EntryNotFound, message)),
                 keyspace: None,
             }
         };

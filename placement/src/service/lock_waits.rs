@@ -5,7 +5,7 @@ use tinykv_replica::StoreId;
 use tonic::Status;
 
 use super::stores::check_sender;
-use super::{Service, failure};
+use super::{Service, error_header};
 use crate::deadlocks::LockWait;
 
 /// Maximum number of waits in one report. A store reports further ones after others have ended.
@@ -16,11 +16,11 @@ impl Service {
         &self,
         message: placement::ReportLockWaitsRequest,
     ) -> Result<placement::ReportLockWaitsResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let refuse = |kind, sentence| {
             Ok(placement::ReportLockWaitsResponse {
-                header: Some(failure(header.clone(), kind, sentence)),
+                header: Some(error_header(header.clone(), kind, sentence)),
                 deadlocks: Vec::new(),
             })
         };

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use tinykv_process::identity::Starts;
+use tinykv_process::identity::StartHistory;
 use tinykv_proto::placement;
 use tinykv_raft::PeerId;
 use tonic::{Request, Response, Status};
 
 use super::members::known_members_to_proto;
-use super::{Leader, Service, millis, unavailable};
-use crate::membership::{Objection, check_registration};
-use crate::readiness::Knowledge;
+use super::{Leader, Service, to_millis, unavailable};
+use crate::membership::{RegistrationError, check_registration};
+use crate::readiness::SupportedVersions;
 use crate::state::{MemberRecord, Reply};
 
 /// Longest time between two leases of a working leader, which renews its lease every 100 ms.
@@ -40,7 +40,7 @@ impl placement::members_server::Members for Service {
         let group = leader_loop.group();
         let time_ms = match leads {
             true => group.time_ms(),
-            false => group.clock().at(group.now()).map_or(0, millis),
+            false => group.clock().at(group.now()).map_or(0, to_millis),
         };
         Ok(Response::new(placement::GreetResponse {
             incarnation: leader_loop.member().incarnation,
@@ -58,8 +58,8 @@ impl placement::members_server::Members for Service {
     ) -> Result<Response<placement::JoinResponse>, Status> {
         let request = request.into_inner();
         match self.find_leader().await {
-            Some(Leader::Here(_)) => Ok(Response::new(self.admit(&request))),
-            Some(Leader::There(leader)) => {
+            Some(Leader::Local(_)) => Ok(Response::new(self.admit(&request))),
+            Some(Leader::Remote(leader)) => {
                 let answer = self.shared.member_clients.join(leader, request).await;
                 answer.map(Response::new)
             }
@@ -73,7 +73,7 @@ impl placement::members_server::Members for Service {
     ) -> Result<Response<placement::RegisterResponse>, Status> {
         let request = request.into_inner();
         self.check_group(request.group)?;
-        let knowledge = Knowledge::told(request.cluster_version_max, 0);
+        let knowledge = SupportedVersions::from_proto(request.cluster_version_max, 0);
         let record = MemberRecord {
             id: PeerId(request.member_id),
             name: request.name,
@@ -82,15 +82,15 @@ impl placement::members_server::Members for Service {
             start_number: request.start_number,
             process: 0,
         };
-        let starts = Starts::from_proto(&request.starts);
+        let starts = StartHistory::from_proto(&request.starts);
         match self.find_leader().await {
-            Some(Leader::Here(leadership)) => {
+            Some(Leader::Local(leadership)) => {
                 let answer = self.register_here(record, starts, knowledge).await?;
                 // A member that has registered can be added to the Raft group.
                 leadership.wake_loop();
                 Ok(Response::new(answer))
             }
-            Some(Leader::There(leader)) => {
+            Some(Leader::Remote(leader)) => {
                 let member_clients = &self.shared.member_clients;
                 let answer = member_clients
                     .register(leader, &record, &starts, knowledge.known)
@@ -106,14 +106,14 @@ impl Service {
     async fn register_here(
         &self,
         record: MemberRecord,
-        starts: Starts,
-        knowledge: Knowledge,
+        starts: StartHistory,
+        knowledge: SupportedVersions,
     ) -> Result<placement::RegisterResponse, Status> {
         let refused = |refusal: String| placement::RegisterResponse {
             refusal,
             members: Vec::new(),
         };
-        if let Some(refusal) = self.object(&record)? {
+        if let Some(refusal) = self.registration_error(&record)? {
             return Ok(refused(refusal));
         }
         let in_force = self.group().state().read().cluster_version();
@@ -130,7 +130,7 @@ impl Service {
         match reply.map_err(|error| unavailable(&error))? {
             Reply::Refused(refusal) => {
                 // It may have been removed meanwhile.
-                self.object(&record)?;
+                self.registration_error(&record)?;
                 tracing::warn!("refused: {refusal}");
                 Ok(refused(refusal.to_string()))
             }
@@ -142,15 +142,15 @@ impl Service {
     }
 
     /// Returns an error message if the member may not participate in the group.
-    fn object(&self, record: &MemberRecord) -> Result<Option<String>, Status> {
+    fn registration_error(&self, record: &MemberRecord) -> Result<Option<String>, Status> {
         let known = self.shared.known_members.incarnation(record.id);
         let group = self.group();
         let region = group.region().unwrap_or_default();
         let checked = check_registration(&group.state().read(), &region, known, record);
         match checked {
             Ok(()) => Ok(None),
-            Err(Objection::Later(why)) => Err(Status::unavailable(why)),
-            Err(Objection::Foreign(refusal)) => Ok(Some(refusal)),
+            Err(RegistrationError::RetryLater(why)) => Err(Status::unavailable(why)),
+            Err(RegistrationError::IdentityMismatch(refusal)) => Ok(Some(refusal)),
         }
     }
 

@@ -11,13 +11,13 @@ use tinykv_raft::PeerId;
 use tinykv_replica::{AdminAction, Outcome, PeerRole};
 use tonic::Status;
 
-use super::{Leader, Service, failure, millis, success, unavailable};
+use super::{Leader, Service, error_header, success_header, to_millis, unavailable};
 use crate::config::check_address;
 use crate::leadership::Leadership;
-use crate::membership::{invited, why_needed};
+use crate::membership::{find_invited, removal_blocker};
 use crate::state::{Command, MemberRecord, State};
 
-fn shown(id: PeerId, name: &str, url: String) -> pdpb::Member {
+fn member_to_proto(id: PeerId, name: &str, url: String) -> pdpb::Member {
     pdpb::Member {
         name: name.to_owned(),
         member_id: id.0,
@@ -34,8 +34,8 @@ impl Service {
     /// a leader in the response.
     pub(super) async fn get_members(&self) -> Result<pdpb::GetMembersResponse, Status> {
         let id = match self.find_leader().await {
-            Some(Leader::Here(_)) => Some(self.leader_loop().member().id),
-            Some(Leader::There(id)) => Some(id),
+            Some(Leader::Local(_)) => Some(self.leader_loop().member().id),
+            Some(Leader::Remote(id)) => Some(id),
             None => None,
         };
         let cluster_id = self.cluster_id()?;
@@ -48,7 +48,7 @@ impl Service {
             return Err(Status::unavailable("the placement group has no leader now"));
         };
         Ok(pdpb::GetMembersResponse {
-            header: Some(success(cluster_id)),
+            header: Some(success_header(cluster_id)),
             members,
             leader: Some(leader.clone()),
             etcd_leader: Some(leader),
@@ -59,32 +59,32 @@ impl Service {
     /// that have joined.
     pub(super) fn members(&self) -> Vec<pdpb::Member> {
         let state = self.group().state().read();
-        let first = self.shared.first.iter();
+        let first = self.shared.initial_members.iter();
         let first = first.filter(|it| !state.has_removed_member(it.id));
         let mut members: BTreeMap<PeerId, pdpb::Member> = first
-            .map(|it| (it.id, shown(it.id, &it.name, it.url())))
+            .map(|it| (it.id, member_to_proto(it.id, &it.name, it.url())))
             .collect();
         let came = state.members().values().filter(|it| !it.is_invited());
-        members.extend(came.map(|it| (it.id, shown(it.id, &it.name, it.url.clone()))));
+        members.extend(came.map(|it| (it.id, member_to_proto(it.id, &it.name, it.url.clone()))));
         members.into_values().collect()
     }
 
     /// Executes the requested membership change, if any, and returns the status of all members.
-    pub(super) async fn steer_members(
+    pub(super) async fn manage_members(
         &self,
         message: placement::ChangeMembersRequest,
     ) -> Result<placement::ChangeMembersResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let mut header = self.operator_header(message.header.as_ref())?;
         let command = match message.change {
             None => None,
-            Some(Change::Add(new)) => Some(self.invitation(&leadership, new).await?),
+            Some(Change::Add(new)) => Some(self.invite_command(&leadership, new).await?),
             Some(Change::TransferTo(id)) => self.transfer_to(PeerId(id)).await.err().map(Err),
             Some(Change::Remove(id)) => {
                 let member = PeerId(id);
-                if let Some(sentence) = self.why_needed(member).await {
+                if let Some(sentence) = self.removal_blocker(member).await {
                     return Ok(placement::ChangeMembersResponse {
-                        header: Some(failure(header, ErrorType::InvalidValue, sentence)),
+                        header: Some(error_header(header, ErrorType::InvalidValue, sentence)),
                         members: Vec::new(),
                     });
                 }
@@ -95,17 +95,17 @@ impl Service {
             None => {}
             Some(Ok(command)) => header = self.change(header, &command).await?,
             Some(Err(sentence)) => {
-                header = failure(header, ErrorType::InvalidValue, sentence);
+                header = error_header(header, ErrorType::InvalidValue, sentence);
             }
         }
         Ok(placement::ChangeMembersResponse {
             header: Some(header),
-            members: self.standings().await,
+            members: self.member_statuses().await,
         })
     }
 
     /// Builds the command that invites a new member, or returns a validation error.
-    async fn invitation(
+    async fn invite_command(
         &self,
         leadership: &Leadership,
         new: placement::NewMember,
@@ -113,14 +113,13 @@ impl Service {
         let address = new.url.strip_prefix("http://").unwrap_or(&new.url);
         if new.name.is_empty() || check_address(address, "the address").is_err() {
             return Ok(Err(format!(
-                "a member is added by a name and an address HOST:PORT, not by `{}` and `{address}`",
+                "a new member needs a name and an address HOST:PORT, not `{}` and `{address}`",
                 new.name
             )));
         }
         if is_unspecified(address) {
             return Ok(Err(format!(
-                "{address} stands for all addresses of a host: name one at which the other members \
-                 reach the new one"
+                "{address} is a wildcard address: give one that the other members can reach"
             )));
         }
         let ids = self.leader_loop().take_ids(leadership, 1).await;
@@ -143,29 +142,29 @@ impl Service {
         }
         match group
             .platform()
-            .admin(
+            .propose_admin(
                 AdminAction::TransferLeader { to: Some(member) },
-                group.now() + super::PATIENCE,
+                group.now() + super::ELECTION_WAIT_MAX,
             )
             .await
         {
             Outcome::DefinitelyNot(_) => Err(format!(
-                "member {member} cannot lead now: it has to vote and be up; see `member list`"
+                "member {member} cannot lead now: it must be a voter and be up; see `member list`"
             )),
             Outcome::Ok(_) | Outcome::Undetermined(_) => Ok(()),
         }
     }
 
     /// Returns an error message if the group would lose its quorum without `member`.
-    async fn why_needed(&self, member: PeerId) -> Option<String> {
+    async fn removal_blocker(&self, member: PeerId) -> Option<String> {
         let group = self.group();
         let region = group.region()?;
         let status = group.platform().status().await?;
-        why_needed(&region, member, &status.silent, &status.pending_peers)
+        removal_blocker(&region, member, &status.silent, &status.pending_peers)
     }
 
     /// Returns the status of all members.
-    pub(super) async fn standings(&self) -> Vec<placement::MemberStatus> {
+    pub(super) async fn member_statuses(&self) -> Vec<placement::MemberStatus> {
         let group = self.group();
         let silent = group.platform().status().await.map(|status| status.silent);
         let silent: BTreeMap<PeerId, Duration> = silent.into_iter().flatten().collect();
@@ -202,7 +201,7 @@ impl Service {
                 url,
                 standing: standing.into(),
                 leads: leader == Some(id),
-                silent_ms: silent.get(&id).copied().map_or(0, millis),
+                silent_ms: silent.get(&id).copied().map_or(0, to_millis),
             }
         };
         members.into_iter().map(status).collect()
@@ -211,7 +210,7 @@ impl Service {
     /// Builds the join response for a process that was added with this name and address.
     pub(super) fn admit(&self, request: &placement::JoinRequest) -> placement::JoinResponse {
         let state = self.group().state().read();
-        match invited(&state, &request.name, &request.url) {
+        match find_invited(&state, &request.name, &request.url) {
             Err(refusal) => placement::JoinResponse {
                 refusal,
                 ..placement::JoinResponse::default()

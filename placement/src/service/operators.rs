@@ -9,12 +9,14 @@ use tinykv_proto::placement;
 use tinykv_raft::GroupId;
 use tonic::Status;
 
-use super::{PATIENCE, Service, failure, millis, unavailable};
+use super::{ELECTION_WAIT_MAX, Service, error_header, to_millis, unavailable};
 use crate::convert::manual_from_proto;
-use crate::coordinator::{CancelRefusal, Found, Which};
+use crate::coordinator::{CancelRefusal, OperatorRef, OperatorSelector};
 use crate::leadership::Leadership;
 use crate::schedule::ClusterModel;
-use crate::schedule::{Ended, Ending, Manual, ManualRefusal, Operator, check_free};
+use crate::schedule::{
+    EndedOperator, ManualRefusal, ManualRequest, Operator, OperatorOutcome, check_available,
+};
 
 impl Service {
     /// Starts an operator, and responds once it is admitted or rejected. Right after a failover,
@@ -24,11 +26,11 @@ impl Service {
         message: placement::AddOperatorRequest,
     ) -> Result<placement::AddOperatorResponse, Status> {
         let asked_at = self.group().now();
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.operator_header(message.header.as_ref())?;
         let refuse = |header, kind, sentence: String| {
             Ok(placement::AddOperatorResponse {
-                header: Some(failure(header, kind, sentence)),
+                header: Some(error_header(header, kind, sentence)),
                 ..placement::AddOperatorResponse::default()
             })
         };
@@ -41,21 +43,24 @@ impl Service {
         let region = match message.region_id {
             0 => {
                 let state = self.group().state().read();
-                state.routes().at(&message.key).map(|region| region.id)
+                state
+                    .routes()
+                    .containing(&message.key)
+                    .map(|region| region.id)
             }
             id => Some(GroupId(id)),
         };
-        if let Manual::Split { keys } = &request
-            && let Some(sentence) = self.parted(keys)
+        if let ManualRequest::Split { keys } = &request
+            && let Some(sentence) = self.kept_prefix_conflict(keys)
         {
             return refuse(header, ErrorType::InvalidValue, sentence);
         }
         let Some(region) = region else {
-            let sentence = "no region is known that contains the key: ask again in a moment";
+            let sentence = "no known region contains the key: try again in a moment";
             return refuse(header, ErrorType::RegionNotFound, sentence.into());
         };
         for region in [Some(region), request.target()].into_iter().flatten() {
-            self.await_free(&leadership, region, asked_at + PATIENCE)
+            self.await_region_ready(&leadership, region, asked_at + ELECTION_WAIT_MAX)
                 .await;
         }
         let ids = self.leader_loop().operator_ids(&leadership).await;
@@ -80,12 +85,12 @@ impl Service {
         &self,
         message: placement::ListOperatorsRequest,
     ) -> Result<placement::ListOperatorsResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.operator_header(message.header.as_ref())?;
         let now = self.group().now();
         let coordinator = leadership.coordinator();
         let view = coordinator.view();
-        let known_for_ms = millis(now.saturating_sub(view.since));
+        let known_for_ms = to_millis(now.saturating_sub(view.since));
         if message.operator_id != 0 {
             let id = message.operator_id;
             return Ok(match coordinator.find(id) {
@@ -97,7 +102,7 @@ impl Service {
                 None => {
                     let sentence = CancelRefusal::UnknownOperator { id }.to_string();
                     placement::ListOperatorsResponse {
-                        header: Some(failure(header, ErrorType::EntryNotFound, sentence)),
+                        header: Some(error_header(header, ErrorType::EntryNotFound, sentence)),
                         operators: Vec::new(),
                         known_for_ms,
                     }
@@ -106,7 +111,7 @@ impl Service {
         }
         let mut operators: Vec<placement::OperatorStatus> = Vec::new();
         if message.with_ended {
-            operators.extend(coordinator.ended().map(show_ended));
+            operators.extend(coordinator.ended_operators().map(show_ended));
         }
         operators.extend(list_running(view, now));
         Ok(placement::ListOperatorsResponse {
@@ -120,11 +125,11 @@ impl Service {
         &self,
         message: placement::CancelOperatorRequest,
     ) -> Result<placement::CancelOperatorResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.operator_header(message.header.as_ref())?;
         let which = match message.operator_id {
-            0 => Which::Region(GroupId(message.region_id)),
-            id => Which::Operator(id),
+            0 => OperatorSelector::Region(GroupId(message.region_id)),
+            id => OperatorSelector::Operator(id),
         };
         Ok(match leadership.cancel(which, self.group().now()) {
             Ok(ended) => placement::CancelOperatorResponse {
@@ -134,7 +139,7 @@ impl Service {
             Err(reason) => {
                 let kind = ErrorType::EntryNotFound;
                 placement::CancelOperatorResponse {
-                    header: Some(failure(header, kind, reason.to_string())),
+                    header: Some(error_header(header, kind, reason.to_string())),
                     operator: None,
                 }
             }
@@ -146,22 +151,22 @@ impl Service {
         &self,
         message: pdpb::GetOperatorRequest,
     ) -> Result<pdpb::GetOperatorResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let region = GroupId(message.region_id);
         let coordinator = leadership.coordinator();
         let running = coordinator.view().operators.get(&region);
         let ended = || {
-            let mut ended = coordinator.ended().rev();
+            let mut ended = coordinator.ended_operators().rev();
             ended.find(|ended| ended.operator.region == region)
         };
         let known = match running {
             Some(operator) => Some((operator, pdpb::OperatorStatus::Running)),
             None => ended().map(|ended| {
                 let status = match ended.ending {
-                    Ending::Success => pdpb::OperatorStatus::Success,
-                    Ending::Timeout => pdpb::OperatorStatus::Timeout,
-                    Ending::Cancelled(_) => pdpb::OperatorStatus::Cancel,
+                    OperatorOutcome::Success => pdpb::OperatorStatus::Success,
+                    OperatorOutcome::Timeout => pdpb::OperatorStatus::Timeout,
+                    OperatorOutcome::Cancelled(_) => pdpb::OperatorStatus::Cancel,
                 };
                 (&ended.operator, status)
             }),
@@ -177,7 +182,7 @@ impl Service {
             None => {
                 let sentence = format!("region {region} has had no operator lately");
                 pdpb::GetOperatorResponse {
-                    header: Some(failure(header, ErrorType::EntryNotFound, sentence)),
+                    header: Some(error_header(header, ErrorType::EntryNotFound, sentence)),
                     ..pdpb::GetOperatorResponse::default()
                 }
             }
@@ -188,11 +193,16 @@ impl Service {
 impl Service {
     /// Waits, at most until `deadline`, for the region to have a known leader and to leave any
     /// joint configuration.
-    async fn await_free(&self, leadership: &Leadership, region: GroupId, deadline: Duration) {
+    async fn await_region_ready(
+        &self,
+        leadership: &Leadership,
+        region: GroupId,
+        deadline: Duration,
+    ) {
         let mut changes = leadership.watch();
         loop {
             changes.mark_unchanged();
-            let checked = check_free(leadership.coordinator().view(), region).map(|_| ());
+            let checked = check_available(leadership.coordinator().view(), region).map(|_| ());
             match checked {
                 Err(ManualRefusal::NoLeader { .. } | ManualRefusal::Joint { .. }) => {}
                 Ok(()) | Err(_) => return,
@@ -226,10 +236,10 @@ pub(super) fn list_running(view: &ClusterModel, now: Duration) -> Vec<placement:
         .collect()
 }
 
-fn show(view: &ClusterModel, found: Found<'_>, now: Duration) -> placement::OperatorStatus {
+fn show(view: &ClusterModel, found: OperatorRef<'_>, now: Duration) -> placement::OperatorStatus {
     match found {
-        Found::Running(operator) => show_running(view, operator, now),
-        Found::Ended(ended) => show_ended(ended),
+        OperatorRef::Running(operator) => show_running(view, operator, now),
+        OperatorRef::Ended(ended) => show_ended(ended),
     }
 }
 
@@ -241,21 +251,21 @@ fn show_running(
     let timeout = view
         .regions
         .get(&operator.region)
-        .map_or(0, |region| millis(operator.time_max(region)));
+        .map_or(0, |region| to_millis(operator.step_timeout(region)));
     placement::OperatorStatus {
-        age_ms: millis(now.saturating_sub(operator.began_at)),
+        age_ms: to_millis(now.saturating_sub(operator.began_at)),
         timeout_ms: timeout,
         state: "running".into(),
         ..describe(operator)
     }
 }
 
-fn show_ended(ended: &Ended) -> placement::OperatorStatus {
+fn show_ended(ended: &EndedOperator) -> placement::OperatorStatus {
     let operator = &ended.operator;
     placement::OperatorStatus {
-        age_ms: millis(ended.ended_at.saturating_sub(operator.began_at)),
+        age_ms: to_millis(ended.ended_at.saturating_sub(operator.began_at)),
         state: ended.ending.to_string(),
-        outcome: ended.outcome(),
+        outcome: ended.failure_message(),
         ..describe(operator)
     }
 }

@@ -10,13 +10,13 @@ use tonic::{Request, Response, Status};
 use super::audit::audited;
 use super::explain::refused_stores;
 use super::operators::list_running;
-use super::{Service, lag_bytes, millis, respond, zones};
+use super::{Service, lag_bytes, respond, to_millis, zones};
 use crate::convert::{
     down_to_proto, feed_stats_to_proto, network_to_proto, pending_to_proto, region_to_proto,
     store_to_proto,
 };
 use crate::monitor::Monitor;
-use crate::readiness::Readiness;
+use crate::readiness::VersionReadiness;
 use crate::schedule::{Cluster, ClusterModel};
 use crate::state::{Settings, State};
 use crate::view::{RegionView, StoreState};
@@ -31,11 +31,11 @@ impl placement::placement_server::Placement for Service {
         request: Request<placement::OverviewRequest>,
     ) -> Result<Response<placement::OverviewResponse>, Status> {
         let request = request.into_inner();
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.operator_header(request.header.as_ref())?;
         let group = self.group();
         let leader_member_id = group.known_leader().leader.map_or(0, |leader| leader.0);
-        let cluster_version_possible = self.possible_version(&leadership).await;
+        let cluster_version_possible = self.newest_common_version(&leadership).await;
         let (members, now) = (self.members(), group.now());
         let now_ms = group.time_ms();
         // Lock order: the state, then the coordinator.
@@ -117,7 +117,7 @@ impl placement::placement_server::Placement for Service {
         &self,
         request: Request<placement::EvictLeadersRequest>,
     ) -> Result<Response<placement::EvictLeadersResponse>, Status> {
-        audited(request, |it| self.keep_from_leading(it)).await
+        audited(request, |it| self.change_eviction(it)).await
     }
 
     async fn scatter(
@@ -138,7 +138,7 @@ impl placement::placement_server::Placement for Service {
         &self,
         request: Request<placement::ChangeMembersRequest>,
     ) -> Result<Response<placement::ChangeMembersResponse>, Status> {
-        audited(request, |it| self.steer_members(it)).await
+        audited(request, |it| self.manage_members(it)).await
     }
 
     async fn keep_prefix(
@@ -216,7 +216,7 @@ fn is_complete(
     };
     let current = region
         .voters()
-        .filter(|peer| region.is_current(peer.id) && !is_lost(peer.store))
+        .filter(|peer| region.is_caught_up(peer.id) && !is_lost(peer.store))
         .count();
     region.leader.is_some()
         && !region.is_joint()
@@ -237,20 +237,20 @@ fn settings(state: &State) -> placement::Settings {
 fn list_stores(
     view: &ClusterModel,
     persisted: &State,
-    readiness: &Readiness,
+    readiness: &VersionReadiness,
     monitor: &Monitor,
     now: Duration,
 ) -> Vec<placement::StoreStatus> {
-    let (counts, settings) = (view.counts(), persisted.settings());
+    let (counts, settings) = (view.store_counts(), persisted.settings());
     let lags = lag_bytes(view);
     view.stores
         .iter()
         .map(|(id, store)| {
-            let unreached = || view.reach.unreached_by(*id, now);
+            let unreached = || view.reachability.reports_about(*id, now);
             let held = counts.get(id).copied().unwrap_or_default();
             let state = view.store_state(*id, settings, now);
             let is_expected = state == StoreState::Joined;
-            let silence = (!is_expected).then(|| millis(store.silence(now)));
+            let silence = (!is_expected).then(|| to_millis(store.silence(now)));
             let is_heard = matches!(state, StoreState::Up | StoreState::Offline);
             // The regions of a silent store get other leaders, which report the same journals.
             let feeds = store.stats.feeds.as_ref().filter(|_| is_heard);
@@ -281,10 +281,10 @@ fn list_stores(
                 lag_bytes: lags[id],
                 is_needed: persisted.is_needed(*id),
                 slow_score: store.stats.slow_score,
-                additions_max: store.allowance.additions_max(settings),
+                additions_max: store.addition_limit.additions_max(settings),
                 is_out_of_space: store.stats.is_out_of_space,
                 stalled_ms: store.stats.stalled_ms,
-                cluster_version_max: readiness.of_store(*id).map_or(0, |it| it.known),
+                cluster_version_max: readiness.store_versions(*id).map_or(0, |it| it.known),
             }
         })
         .collect()
@@ -303,7 +303,7 @@ fn list_regions(
     let now_known = |region| view.regions.get(region);
     state
         .routes()
-        .from(&request.start_key)
+        .iter_from(&request.start_key)
         .take(limit)
         .map(|region| {
             let known = now_known(&region.id);

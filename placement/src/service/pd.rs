@@ -6,7 +6,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::audit::audited;
 use super::regions::Direction;
-use super::{Answers, Service, respond};
+use super::{ResponseStream, Service, respond};
 
 #[tonic::async_trait]
 impl pdpb::pd_server::Pd for Service {
@@ -22,7 +22,7 @@ impl pdpb::pd_server::Pd for Service {
         _request: Request<pdpb::GetClusterInfoRequest>,
     ) -> Result<Response<pdpb::GetClusterInfoResponse>, Status> {
         Ok(Response::new(pdpb::GetClusterInfoResponse {
-            header: Some(super::success(self.cluster_id()?)),
+            header: Some(super::success_header(self.cluster_id()?)),
             service_modes: vec![pdpb::ServiceMode::PdSvcMode.into()],
             tso_urls: Vec::new(),
         }))
@@ -31,7 +31,7 @@ impl pdpb::pd_server::Pd for Service {
     async fn tso(
         &self,
         request: Request<Streaming<pdpb::TsoRequest>>,
-    ) -> Result<Response<Answers<pdpb::TsoResponse>>, Status> {
+    ) -> Result<Response<ResponseStream<pdpb::TsoResponse>>, Status> {
         Ok(Response::new(self.timestamp_stream(request.into_inner())))
     }
 
@@ -73,7 +73,7 @@ impl pdpb::pd_server::Pd for Service {
     async fn query_region(
         &self,
         request: Request<Streaming<pdpb::QueryRegionRequest>>,
-    ) -> Result<Response<Answers<pdpb::QueryRegionResponse>>, Status> {
+    ) -> Result<Response<ResponseStream<pdpb::QueryRegionResponse>>, Status> {
         Ok(self.region_queries(request))
     }
 
@@ -81,7 +81,7 @@ impl pdpb::pd_server::Pd for Service {
         &self,
         request: Request<pdpb::GetStoreRequest>,
     ) -> Result<Response<pdpb::GetStoreResponse>, Status> {
-        respond(self.one_store(request.into_inner())).await
+        respond(self.find_store(request.into_inner())).await
     }
 
     async fn get_all_stores(
@@ -102,7 +102,7 @@ impl pdpb::pd_server::Pd for Service {
         &self,
         request: Request<pdpb::IsBootstrappedRequest>,
     ) -> Result<Response<pdpb::IsBootstrappedResponse>, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let header = self.header(request.get_ref().header.as_ref())?;
         Ok(Response::new(pdpb::IsBootstrappedResponse {
             header: Some(header),
@@ -128,13 +128,13 @@ impl pdpb::pd_server::Pd for Service {
         &self,
         request: Request<pdpb::StoreHeartbeatRequest>,
     ) -> Result<Response<pdpb::StoreHeartbeatResponse>, Status> {
-        respond(self.beat(request.into_inner())).await
+        respond(self.on_store_heartbeat(request.into_inner())).await
     }
 
     async fn region_heartbeat(
         &self,
         request: Request<Streaming<pdpb::RegionHeartbeatRequest>>,
-    ) -> Result<Response<Answers<pdpb::RegionHeartbeatResponse>>, Status> {
+    ) -> Result<Response<ResponseStream<pdpb::RegionHeartbeatResponse>>, Status> {
         respond(self.heartbeat_stream(request.into_inner().boxed())).await
     }
 
@@ -163,7 +163,7 @@ impl pdpb::pd_server::Pd for Service {
         &self,
         request: Request<pdpb::GetClusterConfigRequest>,
     ) -> Result<Response<pdpb::GetClusterConfigResponse>, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let header = self.header(request.get_ref().header.as_ref())?;
         let id = header.cluster_id;
         let replica_count = self.group().state().read().settings().replica_count;
@@ -201,6 +201,6 @@ impl pdpb::pd_server::Pd for Service {
         &self,
         request: Request<pdpb::ReportBatchSplitRequest>,
     ) -> Result<Response<pdpb::ReportBatchSplitResponse>, Status> {
-        respond(self.take_over_split(request.into_inner())).await
+        respond(self.on_split_report(request.into_inner())).await
     }
 }

@@ -14,7 +14,7 @@ use tinykv_replica::{Peer, Region};
 use tonic::{Request, Response, Status};
 
 use super::client_kind::Caller;
-use super::{PATIENCE, Service, failure};
+use super::{ELECTION_WAIT_MAX, Service, error_header};
 use crate::convert::{down_to_proto, pending_to_proto, region_to_proto};
 use crate::leadership::Leadership;
 use crate::state::{Routes, State};
@@ -22,7 +22,7 @@ use crate::view::{RegionView, StoreState};
 
 /// Maximum time that a lookup waits for its region's leader to become known. After a store fails
 /// this takes an election, and the client has no better option than waiting.
-const LEADER_PATIENCE: Duration = Duration::from_secs(1);
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum length of a lookup key. Clients find the last region with a key above all stored keys.
 const KEY_BYTES_MAX: usize = 128 << 10;
@@ -31,14 +31,14 @@ const KEY_BYTES_MAX: usize = 128 << 10;
 const REGIONS_MAX: usize = 10_000;
 
 /// A region with its leader's latest report.
-struct Located {
+struct LocatedRegion {
     region: Region,
     /// The region's leader, if its store is live.
     leader: Option<Peer>,
     view: Option<RegionView>,
 }
 
-impl Located {
+impl LocatedRegion {
     /// Converts the region into a message. `seen` has its bounds in the client's key encoding.
     fn into_proto(self, seen: metapb::Region) -> pdpb::Region {
         let view = self.view.as_ref();
@@ -52,10 +52,10 @@ impl Located {
 }
 
 /// Returns the region that contains `key`, in the client's key encoding.
-fn containing<'a>(routes: &'a Routes, key: &[u8], key_view: KeyView) -> Option<&'a Region> {
+fn region_containing<'a>(routes: &'a Routes, key: &[u8], key_view: KeyView) -> Option<&'a Region> {
     let contains =
         |region: &&Region| Bounds::new(&region.start, &region.end).contains_as(key_view, key);
-    let candidate = routes.at(key);
+    let candidate = routes.containing(key);
     // A raw key that equals an encoded bound sorts before that bound.
     candidate
         .filter(contains)
@@ -64,8 +64,8 @@ fn containing<'a>(routes: &'a Routes, key: &[u8], key_view: KeyView) -> Option<&
 
 /// Returns the region before the one that contains `key`, skipping regions that are empty in the
 /// client's key encoding.
-fn preceding<'a>(routes: &'a Routes, key: &[u8], key_view: KeyView) -> Option<&'a Region> {
-    let mut region = routes.before(&containing(routes, key, key_view)?.start)?;
+fn region_before<'a>(routes: &'a Routes, key: &[u8], key_view: KeyView) -> Option<&'a Region> {
+    let mut region = routes.before(&region_containing(routes, key, key_view)?.start)?;
     while Bounds::new(&region.start, &region.end)
         .seen_by(key_view)
         .is_none()
@@ -86,16 +86,16 @@ fn check_key(key: &[u8]) -> Result<(), Status> {
 }
 
 /// The error message for a member that lost its leadership during a lookup.
-const NEW_LEADER: &str = "the placement group elects a new leader";
+const LEADER_CHANGED_MESSAGE: &str = "the placement group is electing a new leader";
 
 impl Service {
-    fn view_of(
+    fn key_view_of(
         &self,
         caller: Caller,
         header: Option<&pdpb::RequestHeader>,
         key: Option<&[u8]>,
     ) -> KeyView {
-        self.shared.client_kinds.of(caller, header, key)
+        self.shared.client_kinds.key_view(caller, header, key)
     }
 
     pub(super) async fn find_region(
@@ -106,12 +106,12 @@ impl Service {
         let caller = Caller::of(&request);
         let message = request.into_inner();
         let key = message.region_key;
-        let key_view = self.view_of(caller, message.header.as_ref(), Some(&key));
+        let key_view = self.key_view_of(caller, message.header.as_ref(), Some(&key));
         check_key(&key)?;
         let find = |state: &State| {
             let found = match direction {
-                Direction::Here => containing(state.routes(), &key, key_view),
-                Direction::Before => preceding(state.routes(), &key, key_view),
+                Direction::Here => region_containing(state.routes(), &key, key_view),
+                Direction::Before => region_before(state.routes(), &key, key_view),
             };
             found.cloned()
         };
@@ -127,7 +127,7 @@ impl Service {
     ) -> Result<Response<pdpb::GetRegionResponse>, Status> {
         let caller = Caller::of(&request);
         let message = request.into_inner();
-        let key_view = self.view_of(caller, message.header.as_ref(), None);
+        let key_view = self.key_view_of(caller, message.header.as_ref(), None);
         let id = GroupId(message.region_id);
         let find = |state: &State| state.routes().region(id).cloned();
         self.locate(message.header.as_ref(), key_view, find, false)
@@ -144,7 +144,7 @@ impl Service {
         must_exist: bool,
     ) -> Result<Response<pdpb::GetRegionResponse>, Status> {
         let asked_at = self.group().now();
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.header(header)?;
         if !self.group().state().read().is_bootstrapped() {
             return Ok(Response::new(pdpb::GetRegionResponse {
@@ -152,11 +152,11 @@ impl Service {
                 ..pdpb::GetRegionResponse::default()
             }));
         }
-        let deadline = (asked_at + PATIENCE).min(self.group().now() + LEADER_PATIENCE);
+        let deadline = (asked_at + ELECTION_WAIT_MAX).min(self.group().now() + LEADER_WAIT_MAX);
         let mut changes = leadership.watch();
         let located = loop {
             changes.mark_unchanged();
-            let located = self.look(&leadership, &find);
+            let located = self.locate_once(&leadership, &find);
             let known = match &located {
                 Some(located) => located.leader.is_some(),
                 None => !must_exist,
@@ -168,7 +168,7 @@ impl Service {
             tokio::select! {
                 biased;
                 () = leadership.ended.cancelled() => {
-                    return Err(Status::unavailable(NEW_LEADER));
+                    return Err(Status::unavailable(LEADER_CHANGED_MESSAGE));
                 }
                 // The view lives as long as the leadership that is held here.
                 _ = changes.changed() => {}
@@ -177,22 +177,22 @@ impl Service {
         };
         // Another member may have become leader in the meantime and returned a newer region.
         if !self.group().holds_lease(leadership.term) {
-            return Err(Status::unavailable(NEW_LEADER));
+            return Err(Status::unavailable(LEADER_CHANGED_MESSAGE));
         }
-        Ok(Response::new(answer(header, located, key_view)))
+        Ok(Response::new(region_response(header, located, key_view)))
     }
 
-    fn look(
+    fn locate_once(
         &self,
         leadership: &Leadership,
         find: impl Fn(&State) -> Option<Region>,
-    ) -> Option<Located> {
+    ) -> Option<LocatedRegion> {
         let region = find(&self.group().state().read())?;
-        Some(self.complete(leadership, region))
+        Some(self.attach_view(leadership, region))
     }
 
     /// Adds the view's information to a region from the routes.
-    fn complete(&self, leadership: &Leadership, region: Region) -> Located {
+    fn attach_view(&self, leadership: &Leadership, region: Region) -> LocatedRegion {
         let group = self.group();
         let settings = *group.state().read().settings();
         let now = group.now();
@@ -209,7 +209,7 @@ impl Service {
                     StoreState::Up | StoreState::Offline | StoreState::Joined
                 )
             });
-        Located {
+        LocatedRegion {
             region,
             leader,
             view: known,
@@ -217,9 +217,9 @@ impl Service {
     }
 }
 
-fn answer(
+fn region_response(
     header: pdpb::ResponseHeader,
-    located: Option<Located>,
+    located: Option<LocatedRegion>,
     key_view: KeyView,
 ) -> pdpb::GetRegionResponse {
     let seen = located.and_then(|located| {
@@ -246,7 +246,7 @@ pub(super) enum Direction {
 }
 
 fn not_bootstrapped(header: pdpb::ResponseHeader) -> pdpb::ResponseHeader {
-    failure(
+    error_header(
         header,
         pdpb::ErrorType::NotBootstrapped,
         "the cluster is not bootstrapped yet",

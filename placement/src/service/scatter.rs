@@ -5,7 +5,7 @@ use tinykv_raft::GroupId;
 use tonic::Status;
 
 use super::operators::refusal_kind;
-use super::{Service, failure, millis};
+use super::{Service, error_header, to_millis};
 
 /// Maximum number of region ids in one request.
 const REGIONS_MAX: usize = 100_000;
@@ -15,7 +15,7 @@ impl Service {
         &self,
         message: placement::ScatterRequest,
     ) -> Result<placement::ScatterResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let mut header = self.operator_header(message.header.as_ref())?;
         if message.region_ids.len() > REGIONS_MAX {
             return Err(Status::invalid_argument(format!(
@@ -28,18 +28,18 @@ impl Service {
         if message.begin
             && let Err(refused) = leadership.scatter(ids)
         {
-            header = failure(header, refusal_kind(&refused), refused.to_string());
+            header = error_header(header, refusal_kind(&refused), refused.to_string());
         }
         let group = self.group();
         let (settings, now) = (*group.state().read().settings(), group.now());
         let coordinator = leadership.coordinator();
-        let found = coordinator.scattering(ids, &settings, now);
+        let found = coordinator.scatter_progress(ids, &settings, now);
         Ok(placement::ScatterResponse {
             header: Some(header),
             left: found.left,
             moving: found.moving,
             blocked_by: found.blocked_by,
-            known_for_ms: millis(now.saturating_sub(coordinator.view().since)),
+            known_for_ms: to_millis(now.saturating_sub(coordinator.view().since)),
         })
     }
 }

@@ -7,10 +7,10 @@ use tinykv_proto::placement;
 use tinykv_replica::StoreId;
 use tonic::Status;
 
-use super::{Service, failure, versions};
+use super::{Service, error_header, versions};
 use crate::convert::labels_to_proto;
-use crate::schedule::eviction_blocked;
-use crate::state::{Command, StoreLife};
+use crate::schedule::eviction_blockers;
+use crate::state::{Command, StoreLifecycle};
 use crate::view::StoreState;
 
 impl Service {
@@ -18,9 +18,9 @@ impl Service {
         &self,
         message: placement::ConfigureRequest,
     ) -> Result<placement::ConfigureResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let mut header = self.operator_header(message.header.as_ref())?;
-        if message.name == versions::NAME {
+        if message.name == versions::VERSION_SETTING {
             header = self
                 .raise_cluster_version(&leadership, header, &message.value)
                 .await?;
@@ -35,7 +35,7 @@ impl Service {
             let state = self.group().state().read();
             (*state.settings(), state.cluster_version())
         };
-        let version = (versions::NAME, version.to_string());
+        let version = (versions::VERSION_SETTING, version.to_string());
         let shown = settings.list().into_iter().chain([version]);
         Ok(placement::ConfigureResponse {
             header: Some(header),
@@ -48,11 +48,11 @@ impl Service {
         })
     }
 
-    pub(super) async fn keep_from_leading(
+    pub(super) async fn change_eviction(
         &self,
         message: placement::EvictLeadersRequest,
     ) -> Result<placement::EvictLeadersResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let mut header = self.operator_header(message.header.as_ref())?;
         let store = StoreId(message.store_id);
         let command = match message.eviction() {
@@ -67,10 +67,10 @@ impl Service {
         let (settings, now) = (*group.state().read().settings(), group.now());
         let coordinator = leadership.coordinator();
         let view = coordinator.view();
-        let held = view.counts().get(&store).copied().unwrap_or_default();
+        let held = view.store_counts().get(&store).copied().unwrap_or_default();
         let is_evicted = view.evicted.contains(&store);
         let blocked_by = match is_evicted {
-            true => eviction_blocked(view, &settings, store, now),
+            true => eviction_blockers(view, &settings, store, now),
             false => Vec::new(),
         };
         Ok(placement::EvictLeadersResponse {
@@ -85,7 +85,7 @@ impl Service {
         &self,
         message: placement::LabelStoreRequest,
     ) -> Result<placement::LabelStoreResponse, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let mut header = self.operator_header(message.header.as_ref())?;
         let store = StoreId(message.store_id);
         let named = message.labels.len();
@@ -95,7 +95,7 @@ impl Service {
         if labels.len() < named {
             let sentence = "a label is named twice: name each level once";
             return Ok(placement::LabelStoreResponse {
-                header: Some(failure(header, ErrorType::InvalidValue, sentence)),
+                header: Some(error_header(header, ErrorType::InvalidValue, sentence)),
                 labels: Vec::new(),
             });
         }
@@ -114,7 +114,7 @@ impl Service {
         &self,
         message: placement::RemoveTombstonesRequest,
     ) -> Result<placement::RemoveTombstonesResponse, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let mut header = self.operator_header(message.header.as_ref())?;
         let asked: Vec<StoreId> = match message.store_id {
             0 => {
@@ -142,13 +142,13 @@ impl Service {
         &self,
         message: placement::DrainRequest,
     ) -> Result<placement::DrainResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let mut header = self.operator_header(message.header.as_ref())?;
         let id = StoreId(message.store_id);
         let life = match message.leaving() {
             placement::Leaving::Look => None,
-            placement::Leaving::Begin => Some(StoreLife::Leaving),
-            placement::Leaving::End => Some(StoreLife::Serving),
+            placement::Leaving::Begin => Some(StoreLifecycle::Leaving),
+            placement::Leaving::End => Some(StoreLifecycle::Serving),
         };
         let known = |store: StoreId| {
             let state = self.group().state().read();
@@ -156,17 +156,16 @@ impl Service {
         };
         let refused = |header, kind, sentence: String| {
             Ok(placement::DrainResponse {
-                header: Some(failure(header, kind, sentence)),
+                header: Some(error_header(header, kind, sentence)),
                 ..placement::DrainResponse::default()
             })
         };
         match (known(id), life) {
             (None, _) => {
-                let sentence =
-                    format!("store {id} does not exist: list the stores for those that do");
+                let sentence = format!("store {id} does not exist; see `store list`");
                 return refused(header, ErrorType::EntryNotFound, sentence);
             }
-            (Some(StoreLife::Tombstone), Some(_)) => {
+            (Some(StoreLifecycle::Tombstone), Some(_)) => {
                 let sentence = format!(
                     "store {id} has left the cluster permanently: start a new store in its place"
                 );
@@ -180,10 +179,10 @@ impl Service {
         }
         let group = self.group();
         let (settings, now) = (*group.state().read().settings(), group.now());
-        let is_leaving = known(id) != Some(StoreLife::Serving);
+        let is_leaving = known(id) != Some(StoreLifecycle::Serving);
         let coordinator = leadership.coordinator();
         let state = coordinator.view().store_state(id, &settings, now);
-        let (left, pace) = coordinator.drain(id, &settings, now);
+        let (left, pace) = coordinator.drain_status(id, &settings, now);
         let blocked_by = match state {
             StoreState::Tombstone => Vec::new(),
             _ if is_leaving => left.blocked_by,
@@ -197,7 +196,7 @@ impl Service {
             leaders: left.leaders,
             moving: left.moving,
             moved: pace.moved,
-            remaining_ms: pace.remaining.map(super::millis),
+            remaining_ms: pace.remaining.map(super::to_millis),
             blocked_by,
         })
     }

@@ -11,11 +11,11 @@ use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 use tonic::Status;
 
-use super::explain::decision;
-use super::{Service, failure, millis, versions};
+use super::explain::decision_to_proto;
+use super::{Service, error_header, to_millis, versions};
 use crate::convert::manual_from_proto;
-use crate::schedule::{Cluster, Manual, Simulation, Speed, blocked, decide};
-use crate::state::{Command, Reply, State, StoreLife, StoreRecord};
+use crate::schedule::{Cluster, ManualRequest, MoveSpeed, Simulation, blocked_repairs, decide};
+use crate::state::{Command, Reply, State, StoreLifecycle, StoreRecord};
 
 /// Maximum number of decisions, and of blocked regions, listed in a forecast.
 const LISTED_MAX: usize = 20;
@@ -25,11 +25,11 @@ impl Service {
         &self,
         request: SimulateRequest,
     ) -> Result<SimulateResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let mut header = self.operator_header(request.header.as_ref())?;
-        let turn = Arc::clone(&self.shared.simulation_turn).lock_owned().await;
+        let turn = Arc::clone(&self.shared.simulation_lock).lock_owned().await;
         let (state, service) = (self.group().state().read().clone(), self.clone());
-        let speed = Speed::of(leadership.coordinator().ended());
+        let speed = MoveSpeed::of(leadership.coordinator().ended_operators());
         let simulation = Simulation {
             view: leadership.coordinator().view().clone(),
             settings: *state.settings(),
@@ -40,7 +40,7 @@ impl Service {
         };
         let work = tokio::task::spawn_blocking(move || {
             let _turn = turn;
-            service.work_out(
+            service.simulate_change(
                 request.change.ok_or("the request names no change")?,
                 state,
                 simulation,
@@ -50,7 +50,7 @@ impl Service {
             .await
             .map_err(|error| Status::internal(error.to_string()))?;
         if let Err(sentence) = &forecast {
-            header = failure(header, ErrorType::InvalidValue, sentence);
+            header = error_header(header, ErrorType::InvalidValue, sentence);
         }
         Ok(SimulateResponse {
             header: Some(header),
@@ -58,7 +58,7 @@ impl Service {
         })
     }
 
-    fn work_out(
+    fn simulate_change(
         &self,
         change: Change,
         mut state: State,
@@ -67,13 +67,15 @@ impl Service {
         let new = StoreId(state.next_id());
         let commands =
             match change {
-                Change::Operator(request) => return self.one_operator(request, &state, simulation),
+                Change::Operator(request) => {
+                    return self.simulate_operator(request, &state, simulation);
+                }
                 Change::RemoveStore(id) => vec![Command::SetStoreLife {
                     store: StoreId(id),
-                    life: StoreLife::Leaving,
+                    life: StoreLifecycle::Leaving,
                 }],
                 Change::EvictLeaders(id) => vec![Command::EvictLeaders { store: StoreId(id) }],
-                Change::Set(set) if set.name == versions::NAME => return Err(
+                Change::Set(set) if set.name == versions::VERSION_SETTING => return Err(
                     "the cluster version moves no region: `status` says whether it can be raised"
                         .to_owned(),
                 ),
@@ -106,15 +108,15 @@ impl Service {
             }
         }
         simulation.settings = *state.settings();
-        simulation.view.follow_stores(&state, simulation.now);
-        let (before, began) = (simulation.view.counts(), simulation.now);
+        simulation.view.sync_stores(&state, simulation.now);
+        let (before, began) = (simulation.view.store_counts(), simulation.now);
         let is_cut_short = !simulation.run();
         let (view, cluster) = (
             &simulation.view,
             Cluster::new(&simulation.view, &simulation.settings, simulation.now),
         );
         let stores = view
-            .counts()
+            .store_counts()
             .into_iter()
             .filter(|(id, _)| !state.has_left(*id))
             .map(|(id, after)| StoreForecast {
@@ -124,7 +126,7 @@ impl Service {
                 leaders_before: before[&id].leaders,
                 leaders_after: after.leaders,
             });
-        let blocked = blocked(cluster, view.regions.values()).take(LISTED_MAX);
+        let blocked = blocked_repairs(cluster, view.regions.values()).take(LISTED_MAX);
         Ok(Forecast {
             is_cut_short,
             stores: stores.collect(),
@@ -135,21 +137,21 @@ impl Service {
         })
     }
 
-    fn one_operator(
+    fn simulate_operator(
         &self,
         request: AddOperatorRequest,
         state: &State,
         mut simulation: Simulation,
     ) -> Result<Forecast, String> {
         let manual = manual_from_proto(request.action.ok_or("the request names no action")?);
-        if let Manual::Split { keys } = &manual
-            && let Some(sentence) = self.parted(keys)
+        if let ManualRequest::Split { keys } = &manual
+            && let Some(sentence) = self.kept_prefix_conflict(keys)
         {
             return Err(sentence);
         }
         let by_key = state
             .routes()
-            .at(&request.key)
+            .containing(&request.key)
             .filter(|_| request.region_id == 0);
         let region = by_key.map_or(GroupId(request.region_id), |it| it.id);
         let decided = decide(
@@ -167,19 +169,19 @@ impl Service {
 fn totals(simulation: &Simulation, began: std::time::Duration) -> Forecast {
     let (operators, speed) = (&simulation.begun, simulation.speed);
     Forecast {
-        moves: simulation.moves(),
+        moves: simulation.move_count(),
         bytes: operators.iter().map(|it| it.bytes).sum(),
         operators: operators.len() as u64,
         duration_ms: operators
             .iter()
-            .map(|it| millis(speed.end_of(it) - began))
+            .map(|it| to_millis(speed.estimate_end(it) - began))
             .max()
             .unwrap_or(0),
         is_pace_measured: speed.0.is_some(),
         decisions: operators
             .iter()
             .take(LISTED_MAX)
-            .map(|it| decision(it, "planned", began))
+            .map(|it| decision_to_proto(it, "planned", began))
             .collect(),
         ..Forecast::default()
     }
@@ -197,6 +199,6 @@ fn new_store(id: StoreId) -> StoreRecord {
         incarnation: 1,
         start_number: 1,
         process: 0,
-        life: StoreLife::Serving,
+        life: StoreLifecycle::Serving,
     }
 }

@@ -5,7 +5,7 @@ use tinykv_replica::StoreId;
 use tonic::Status;
 
 use super::stores::check_sender;
-use super::{Service, failure, refusal, unavailable};
+use super::{Service, error_header, refusal_header, unavailable};
 use crate::convert::{region_from_proto, split_ids_to_proto};
 use crate::schedule::SPLIT_KEYS_MAX;
 use crate::state::Reply;
@@ -17,7 +17,7 @@ impl Service {
         &self,
         message: pdpb::AskBatchSplitRequest,
     ) -> Result<pdpb::AskBatchSplitResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let refuse = |header| {
             Ok(pdpb::AskBatchSplitResponse {
@@ -31,10 +31,14 @@ impl Service {
             .ok_or_else(|| "the request names no region".to_owned())
             .and_then(region_from_proto)
             .map_err(Status::invalid_argument)?;
-        let keys = match self.split_places(&region, message.split_keys) {
+        let keys = match self.adjust_split_keys(&region, message.split_keys) {
             Ok(keys) => keys,
             Err(sentence) => {
-                return refuse(failure(header, pdpb::ErrorType::InvalidValue, sentence));
+                return refuse(error_header(
+                    header,
+                    pdpb::ErrorType::InvalidValue,
+                    sentence,
+                ));
             }
         };
         let count = match keys.len() {
@@ -44,16 +48,20 @@ impl Service {
         if count == 0 || count as usize > SPLIT_KEYS_MAX {
             let sentence =
                 format!("a split makes 1 to {SPLIT_KEYS_MAX} new regions at once, not {count}");
-            return refuse(failure(header, pdpb::ErrorType::InvalidValue, sentence));
+            return refuse(error_header(
+                header,
+                pdpb::ErrorType::InvalidValue,
+                sentence,
+            ));
         }
         let checked = {
             let state = self.group().state().read();
-            check_party(&state, message.header.as_ref(), &region)
+            check_sender_has_peer(&state, message.header.as_ref(), &region)
                 .map(|()| state.check_split(&region))
         };
         match checked {
-            Err((kind, sentence)) => return refuse(failure(header, kind, sentence)),
-            Ok(Err(reason)) => return refuse(refusal(header, &reason)),
+            Err((kind, sentence)) => return refuse(error_header(header, kind, sentence)),
+            Ok(Err(reason)) => return refuse(refusal_header(header, &reason)),
             Ok(Ok(())) => {}
         }
         let peers = region.peers.len();
@@ -69,11 +77,11 @@ impl Service {
 
     /// Handles the report of an applied split. All parts become routes atomically, or none if one
     /// is stale.
-    pub(super) async fn take_over_split(
+    pub(super) async fn on_split_report(
         &self,
         message: pdpb::ReportBatchSplitRequest,
     ) -> Result<pdpb::ReportBatchSplitResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let answer = |header| {
             Ok(pdpb::ReportBatchSplitResponse {
@@ -92,22 +100,26 @@ impl Service {
                 SPLIT_KEYS_MAX + 1,
                 parts.len()
             );
-            return answer(failure(header, pdpb::ErrorType::InvalidValue, sentence));
+            return answer(error_header(
+                header,
+                pdpb::ErrorType::InvalidValue,
+                sentence,
+            ));
         }
         let checked = {
             let state = self.group().state().read();
             parts
                 .iter()
-                .try_for_each(|part| check_party(&state, message.header.as_ref(), part))
+                .try_for_each(|part| check_sender_has_peer(&state, message.header.as_ref(), part))
         };
         if let Err((kind, sentence)) = checked {
-            return answer(failure(header, kind, sentence));
+            return answer(error_header(header, kind, sentence));
         }
         let removed = match self.update_routes(&parts, leadership.term).await? {
             Reply::Routed { removed } => removed,
             Reply::Refused(reason) => {
                 tracing::debug!("report of a split refused: {reason}");
-                return answer(refusal(header, &reason));
+                return answer(refusal_header(header, &reason));
             }
             other => return Err(Status::internal(format!("unexpected reply {other:?}"))),
         };
@@ -119,7 +131,7 @@ impl Service {
 }
 
 /// Checks that the sender is a registered store with a peer of the region.
-fn check_party(
+fn check_sender_has_peer(
     state: &crate::state::State,
     header: Option<&pdpb::RequestHeader>,
     region: &tinykv_replica::Region,

@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use tinykv_process::identity::Starts;
+use tinykv_process::identity::StartHistory;
 use tinykv_proto::pdpb;
 use tinykv_replica::{Region, StoreId};
 use tonic::Status;
 
 use super::explain::REGISTER;
-use super::{Service, failure, refusal, unavailable};
+use super::{Service, error_header, refusal_header, unavailable};
 use crate::convert::{
-    feed_settings_to_proto, node_state, region_from_proto, remains_from_proto, removed_to_proto,
-    stats_from_proto, stats_to_proto, store_from_proto, store_to_proto,
+    feed_settings_to_proto, node_state, region_from_proto, removed_to_proto, stats_from_proto,
+    stats_to_proto, store_from_proto, store_to_proto, tombstone_report_from_proto,
 };
-use crate::readiness::{Knowledge, Process};
+use crate::readiness::{Process, SupportedVersions};
 use crate::state::{
     Command, IDS_PER_COMMAND_MAX, Refusal, Reply, STORE_HEARTBEAT_INTERVAL_MS, Settings, State,
-    StoreLife, StoreRecord,
+    StoreLifecycle, StoreRecord,
 };
 
 /// Checks that a store's call comes from its registered data directory and process start (D9, M12).
@@ -45,7 +45,7 @@ pub(super) fn check_sender(
     let is_same_start = start == known.start_number && is_same_process;
     if sender == store.0 && incarnation == known.incarnation && !is_same_start && known.process != 0
     {
-        return Err((pdpb::ErrorType::Unknown, known.copied().to_string()));
+        return Err((pdpb::ErrorType::Unknown, known.copy_refusal().to_string()));
     }
     if sender != store.0 || incarnation != known.incarnation || !is_same_start {
         let message = format!(
@@ -63,13 +63,13 @@ impl Service {
         &self,
         message: pdpb::BootstrapRequest,
     ) -> Result<pdpb::BootstrapResponse, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let command = bootstrap_command(&message).map_err(Status::invalid_argument)?;
         let sender = message.header.as_ref().map_or(0, |header| header.sender_id);
-        let knowledge = Knowledge::told(message.cluster_version_max, 0);
+        let knowledge = SupportedVersions::from_proto(message.cluster_version_max, 0);
         if let Some(why) = self.why_outdated(StoreId(sender), knowledge) {
-            let header = failure(header, pdpb::ErrorType::Unknown, why);
+            let header = error_header(header, pdpb::ErrorType::Unknown, why);
             return Ok(pdpb::BootstrapResponse {
                 header: Some(header),
             });
@@ -84,18 +84,18 @@ impl Service {
         &self,
         message: pdpb::PutStoreRequest,
     ) -> Result<pdpb::PutStoreResponse, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
-        let store = registered(message.store.as_ref(), message.header.as_ref())
+        let store = store_from_request(message.store.as_ref(), message.header.as_ref())
             .map_err(Status::invalid_argument)?;
-        let knowledge = Knowledge::told(message.cluster_version_max, 0);
+        let knowledge = SupportedVersions::from_proto(message.cluster_version_max, 0);
         let header = match self.why_outdated(store.id, knowledge) {
             Some(why) => {
-                self.note_refused_store(REGISTER, store.id, why.clone());
-                failure(header, pdpb::ErrorType::Unknown, why)
+                self.record_store_refusal(REGISTER, store.id, why.clone());
+                error_header(header, pdpb::ErrorType::Unknown, why)
             }
             None => {
-                let starts = Starts::from_proto(&message.starts);
+                let starts = StartHistory::from_proto(&message.starts);
                 let command = self.group().state().read().start_store(store, starts);
                 self.change(header, &command).await?
             }
@@ -109,7 +109,7 @@ impl Service {
         &self,
         message: pdpb::PutClusterConfigRequest,
     ) -> Result<pdpb::PutClusterConfigResponse, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let replica_count = message.cluster.map_or(0, |cluster| cluster.max_peer_count);
         let known = *self.group().state().read().settings();
@@ -134,7 +134,7 @@ impl Service {
         let reply = group.propose(command, None).await;
         let reply = reply.map_err(|error| unavailable(&error))?;
         if let Some(leadership) = self.leader_loop().presumed_leadership() {
-            leadership.follow(&group.state().read());
+            leadership.sync_view(&group.state().read());
         }
         Ok(reply)
     }
@@ -147,13 +147,13 @@ impl Service {
     ) -> Result<pdpb::ResponseHeader, Status> {
         Ok(match self.execute(command).await? {
             Reply::Refused(reason) => {
-                self.note_refusal(command, &reason);
+                self.record_refusal(command, &reason);
                 // Losing the bootstrap race is normal for all stores but one.
                 match reason {
                     Refusal::AlreadyBootstrapped => tracing::debug!("refused: {reason}"),
                     _ => tracing::warn!("refused: {reason}"),
                 }
-                refusal(header, &reason)
+                refusal_header(header, &reason)
             }
             _ => header,
         })
@@ -163,7 +163,7 @@ impl Service {
         &self,
         message: pdpb::AllocIdRequest,
     ) -> Result<pdpb::AllocIdResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let count = message.count.max(1);
         if count > IDS_PER_COMMAND_MAX {
@@ -183,17 +183,17 @@ impl Service {
         })
     }
 
-    pub(super) async fn beat(
+    pub(super) async fn on_store_heartbeat(
         &self,
         message: pdpb::StoreHeartbeatRequest,
     ) -> Result<pdpb::StoreHeartbeatResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let id = message.stats.as_ref().map(|stats| stats.store_id);
         let id = id.ok_or_else(|| Status::invalid_argument("the heartbeat has no stats"))?;
         let id = StoreId(id);
         let group = self.group();
-        let knowledge = Knowledge::told(
+        let knowledge = SupportedVersions::from_proto(
             message.cluster_version_max,
             message.cluster_version_required,
         );
@@ -209,7 +209,7 @@ impl Service {
             Ok(known) => known,
             Err((kind, sentence)) => {
                 return Ok(pdpb::StoreHeartbeatResponse {
-                    header: Some(failure(header, kind, sentence)),
+                    header: Some(error_header(header, kind, sentence)),
                     ..pdpb::StoreHeartbeatResponse::default()
                 });
             }
@@ -217,16 +217,17 @@ impl Service {
         let version = group.state().read().cluster_version();
         let version_wanted = {
             let mut readiness = leadership.readiness();
-            readiness.hear(Process::Store(id), knowledge);
+            readiness.on_report(Process::Store(id), knowledge);
             readiness.on_response(id, version);
-            readiness.wanted()
+            readiness.wanted_version()
         };
-        self.hear_time(id, &message);
+        self.on_store_time(id, &message);
         self.on_cleared(message.cleared).await;
         let stats = stats_from_proto(&message);
         let state = leadership.on_store_heartbeat(id, stats, &settings, group.now());
-        let collected = leadership.on_remains(id, &remains_from_proto(&message), group.now());
-        let drawn = self.leader_loop().draw_timestamps(&leadership, 1).await;
+        let collected =
+            leadership.on_tombstone_report(id, &tombstone_report_from_proto(&message), group.now());
+        let drawn = self.leader_loop().allocate_timestamps(&leadership, 1).await;
         let (safe_point, cleared) = {
             let state = group.state().read();
             (state.history().safe_point, state.history().cleared)
@@ -240,7 +241,7 @@ impl Service {
             // The allocation keeps the persisted bound current. The next start checks its clock
             // against that bound.
             time_ms: drawn.map_or(0, |_| group.time_ms()),
-            forgotten: removed_to_proto(&collected.forgotten),
+            forgotten: removed_to_proto(&collected.deletable),
             wants_presence: collected.wants_presence,
             version,
             version_wanted,
@@ -253,7 +254,7 @@ impl Service {
 
     /// Records the time that a store has kept. A member that has just started may not know the time
     /// itself.
-    fn hear_time(&self, store: StoreId, message: &pdpb::StoreHeartbeatRequest) {
+    fn on_store_time(&self, store: StoreId, message: &pdpb::StoreHeartbeatRequest) {
         // Stores of the first version know the time but do not report it.
         if message.cluster_version_max == 0 {
             return;
@@ -263,14 +264,16 @@ impl Service {
         let (wall, now) = (group.wall_clock(), group.now());
         let state = group.state().read();
         let present = state.present_stores();
-        group.clock().hear_store(store, told, present, (wall, now));
+        group
+            .clock()
+            .on_store_time(store, told, present, (wall, now));
     }
 
-    pub(super) async fn one_store(
+    pub(super) async fn find_store(
         &self,
         message: pdpb::GetStoreRequest,
     ) -> Result<pdpb::GetStoreResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let id = StoreId(message.store_id);
         let store = self.group().state().read().stores().get(&id).cloned();
@@ -278,7 +281,11 @@ impl Service {
             // TiKV's Go clients recognize a removed store by this exact wording.
             let sentence = format!("invalid store ID {id}, not found");
             return Ok(pdpb::GetStoreResponse {
-                header: Some(failure(header, pdpb::ErrorType::EntryNotFound, sentence)),
+                header: Some(error_header(
+                    header,
+                    pdpb::ErrorType::EntryNotFound,
+                    sentence,
+                )),
                 ..pdpb::GetStoreResponse::default()
             });
         };
@@ -299,13 +306,15 @@ impl Service {
         &self,
         message: pdpb::GetAllStoresRequest,
     ) -> Result<pdpb::GetAllStoresResponse, Status> {
-        self.lead().await?;
+        self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let state = self.group().state().read();
         let stores = state
             .stores()
             .values()
-            .filter(|store| !message.exclude_tombstone_stores || store.life != StoreLife::Tombstone)
+            .filter(|store| {
+                !message.exclude_tombstone_stores || store.life != StoreLifecycle::Tombstone
+            })
             .map(store_to_proto);
         Ok(pdpb::GetAllStoresResponse {
             header: Some(header),
@@ -315,7 +324,7 @@ impl Service {
 }
 
 fn bootstrap_command(message: &pdpb::BootstrapRequest) -> Result<Command, String> {
-    let store = registered(message.store.as_ref(), message.header.as_ref())?;
+    let store = store_from_request(message.store.as_ref(), message.header.as_ref())?;
     // TiKV's request has one region, and TinyKV's lists all of them.
     let named = match message.regions.is_empty() {
         true => message.region.as_slice(),
@@ -335,7 +344,7 @@ fn bootstrap_command(message: &pdpb::BootstrapRequest) -> Result<Command, String
     Ok(Command::Bootstrap { store, regions })
 }
 
-fn registered(
+fn store_from_request(
     store: Option<&tinykv_proto::metapb::Store>,
     header: Option<&pdpb::RequestHeader>,
 ) -> Result<StoreRecord, String> {

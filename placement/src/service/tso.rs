@@ -4,7 +4,7 @@ use futures::{StreamExt, stream};
 use tinykv_proto::pdpb;
 use tonic::{Status, Streaming};
 
-use super::{Answers, Service, unavailable};
+use super::{ResponseStream, Service, unavailable};
 use crate::convert::timestamp_to_proto;
 use crate::timestamps::BATCH_MAX;
 
@@ -14,12 +14,12 @@ impl Service {
     pub(super) fn timestamp_stream(
         &self,
         requests: Streaming<pdpb::TsoRequest>,
-    ) -> Answers<pdpb::TsoResponse> {
+    ) -> ResponseStream<pdpb::TsoResponse> {
         let service = self.clone();
         let answers = stream::unfold(Some((service, requests)), |state| async {
             let (service, mut requests) = state?;
             let answer = match requests.next().await? {
-                Ok(request) => service.timestamps(&request).await,
+                Ok(request) => service.allocate_timestamps(&request).await,
                 Err(status) => Err(status),
             };
             // An error ends the stream.
@@ -33,11 +33,11 @@ impl Service {
     ///
     /// # Errors
     /// UNAVAILABLE if this member is not the leader. Also fails if the request is invalid.
-    pub async fn timestamps(
+    pub async fn allocate_timestamps(
         &self,
         request: &pdpb::TsoRequest,
     ) -> Result<pdpb::TsoResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.header(request.header.as_ref())?;
         if !(1..=BATCH_MAX).contains(&request.count) {
             return Err(Status::invalid_argument(format!(
@@ -47,10 +47,10 @@ impl Service {
         }
         let last = self
             .leader_loop()
-            .draw_timestamps(&leadership, request.count)
+            .allocate_timestamps(&leadership, request.count)
             .await
             .map_err(|error| unavailable(&error))?;
-        leadership.note_drawn();
+        leadership.on_timestamps_allocated();
         let timestamp = timestamp_to_proto(last)
             .ok_or_else(|| Status::internal("the clock is out of range"))?;
         Ok(pdpb::TsoResponse {

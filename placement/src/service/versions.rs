@@ -8,19 +8,19 @@ use tinykv_proto::pdpb::{self, ErrorType};
 use tinykv_replica::StoreId;
 use tonic::Status;
 
-use super::{Service, failure};
+use super::{Service, error_header};
 use crate::leadership::Leadership;
-use crate::readiness::{Knowledge, Process};
+use crate::readiness::{Process, SupportedVersions};
 use crate::state::Command;
 
 /// The cluster version's name among the settings.
-pub(super) const NAME: &str = "cluster_version";
+pub(super) const VERSION_SETTING: &str = "cluster_version";
 
 /// Timeout for stores to prepare their data directories, and again to adopt the version. A live store
 /// gets the request in one heartbeat and confirms it in the next.
 const STEP_TIME_MAX: Duration = Duration::from_millis(2_500);
 /// Interval between checks of the stores' progress.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Service {
     /// Raises the cluster version once every process supports the new one and none can be
@@ -31,8 +31,13 @@ impl Service {
         header: pdpb::ResponseHeader,
         value: &str,
     ) -> Result<pdpb::ResponseHeader, Status> {
-        let refused =
-            |sentence: String| Ok(failure(header.clone(), ErrorType::InvalidValue, sentence));
+        let refused = |sentence: String| {
+            Ok(error_header(
+                header.clone(),
+                ErrorType::InvalidValue,
+                sentence,
+            ))
+        };
         let in_force = self.group().state().read().cluster_version();
         let version = match value.parse::<u32>() {
             // This may repeat a call that timed out during the adoption.
@@ -54,11 +59,11 @@ impl Service {
                 ));
             }
         };
-        self.ask_members(leadership, 0).await;
+        self.query_member_versions(leadership, 0).await;
         let state = || self.group().state().read();
         let unknown = {
             let state = state();
-            leadership.readiness().why_unknown(&state, version)
+            leadership.readiness().why_unsupported(&state, version)
         };
         if let Some(why) = unknown {
             return refused(format!(
@@ -89,8 +94,8 @@ impl Service {
 
     /// Makes every data directory reject programs that do not support the version.
     async fn prepare(&self, leadership: &Leadership, version: u32) -> Result<(), String> {
-        leadership.readiness().want(Some(version));
-        self.ask_members(leadership, version).await;
+        leadership.readiness().set_wanted(Some(version));
+        self.query_member_versions(leadership, version).await;
         let until = self.group().now() + STEP_TIME_MAX;
         let outcome = loop {
             let missing = {
@@ -100,10 +105,10 @@ impl Service {
             match missing {
                 None => break Ok(()),
                 Some(why) if self.group().now() >= until => break Err(why),
-                Some(_) => self.group().sleep(PAUSE).await,
+                Some(_) => self.group().sleep(POLL_INTERVAL).await,
             }
         };
-        leadership.readiness().want(None);
+        leadership.readiness().set_wanted(None);
         outcome
     }
 
@@ -116,46 +121,50 @@ impl Service {
             leadership.readiness().is_adopted(&state, version)
         };
         while !is_adopted() && self.group().now() < until {
-            self.group().sleep(PAUSE).await;
+            self.group().sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Requests the supported versions from all members. If `wanted` is not 0, they first prepare
     /// for that version.
-    async fn ask_members(&self, leadership: &Leadership, wanted: u32) {
+    async fn query_member_versions(&self, leadership: &Leadership, wanted: u32) {
         let group = self.group();
         let own = Process::Member(self.leader_loop().member().id);
         let knowledge = group.platform().prepare_for(wanted).await;
-        leadership.readiness().hear(own, knowledge);
+        leadership.readiness().on_report(own, knowledge);
         let member_clients = &self.shared.member_clients;
         let asked = member_clients.all_ids().into_iter().map(async |member| {
-            let answer = member_clients.ask_to_prepare(member, wanted).await;
+            let answer = member_clients.request_prepare(member, wanted).await;
             (Process::Member(member), answer)
         });
         let answers = join_all(asked).await;
         let mut readiness = leadership.readiness();
         for (member, answer) in answers {
             match answer {
-                Ok(knowledge) => readiness.hear(member, knowledge),
-                Err(_) => readiness.miss(member),
+                Ok(knowledge) => readiness.on_report(member, knowledge),
+                Err(_) => readiness.discard_report(member),
             }
         }
     }
 
     /// Returns the newest version that all processes support.
-    pub(super) async fn possible_version(&self, leadership: &Leadership) -> u32 {
+    pub(super) async fn newest_common_version(&self, leadership: &Leadership) -> u32 {
         let state = || self.group().state().read();
         let in_force = state().cluster_version();
         if in_force >= CLUSTER_VERSION_MAX {
             return in_force;
         }
-        self.ask_members(leadership, 0).await;
+        self.query_member_versions(leadership, 0).await;
         let state = state();
-        leadership.readiness().possible(&state)
+        leadership.readiness().possible_version(&state)
     }
 
     /// Returns an error message if a store's program does not support the active cluster version.
-    pub(super) fn why_outdated(&self, store: StoreId, knowledge: Knowledge) -> Option<String> {
+    pub(super) fn why_outdated(
+        &self,
+        store: StoreId,
+        knowledge: SupportedVersions,
+    ) -> Option<String> {
         let in_force = self.group().state().read().cluster_version();
         (knowledge.known < in_force).then(|| {
             format!(

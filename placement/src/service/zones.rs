@@ -6,14 +6,14 @@ use tinykv_proto::placement::Zone;
 use tinykv_replica::StoreId;
 
 use crate::schedule::ClusterModel;
-use crate::state::{Settings, StoreLife};
+use crate::state::{Settings, StoreLifecycle};
 
 /// Returns the locations by the broadest label in which stores differ; none if they differ in none.
 pub(crate) fn zones(view: &ClusterModel, settings: &Settings) -> Vec<Zone> {
     let mut levels = settings
         .location_labels
         .iter()
-        .map(|level| by_label(view, level.name()));
+        .map(|level| stores_by_label(view, level.name()));
     let zones = levels.find(|zones| zones.len() > 1).unwrap_or_default();
     let zones = zones.into_iter().map(|(name, stores)| {
         let majorities = view.regions.values().filter(|region| {
@@ -42,13 +42,13 @@ pub(crate) fn lag_bytes(view: &ClusterModel) -> BTreeMap<StoreId, u64> {
     sums
 }
 
-fn by_label(view: &ClusterModel, key: &str) -> BTreeMap<String, Vec<u64>> {
+fn stores_by_label(view: &ClusterModel, key: &str) -> BTreeMap<String, Vec<u64>> {
     let mut zones = BTreeMap::<_, Vec<_>>::new();
     for record in view.stores.values().map(|it| &it.record) {
         if let Some(value) = record
             .labels
             .get(key)
-            .filter(|_| record.life != StoreLife::Tombstone)
+            .filter(|_| record.life != StoreLifecycle::Tombstone)
         {
             zones
                 .entry(format!("{key}={value}"))

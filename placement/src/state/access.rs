@@ -8,9 +8,6 @@ use tinykv_replica::{Decoder, FormatError};
 
 use super::{Refusal, Reply, RowChange, State};
 
-/// The first cluster version that supports the access policy.
-pub const POLICY_FROM: u32 = 4;
-
 impl State {
     /// Returns the policy of users, roles and grants.
     pub fn policy(&self) -> Arc<Policy> {
@@ -36,5 +33,5 @@ pub(super) fn decode_policy(from: &mut Decoder<'_>) -> Result<Arc<Policy>, Forma
     let policy = Policy::decode(&from.bytes()?);
     policy
         .map(Arc::new)
-        .ok_or_else(|| from.error("no policy of this release"))
+        .ok_or_else(|| from.error("not a policy that this release can read"))
 }

@@ -5,9 +5,6 @@ use tinykv_replica::{Decoder, Encoder, FormatError};
 
 use super::{Reply, RowChange, State};
 
-/// The first cluster version that supports backups.
-pub const BACKUPS_FROM: u32 = 4;
-
 /// The backup schedule and the latest backup results.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Backups {

@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_access::Policy;
-use tinykv_process::identity::{Start, Starts};
+use tinykv_process::identity::{Start, StartHistory};
 use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_raft::PeerId;
 use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 
 use super::access::decode_policy;
 use super::backups::Backups;
-use super::records::{MemberRecord, StoreLife, StoreRecord, decode_labels, encode_labels};
+use super::records::{MemberRecord, StoreLifecycle, StoreRecord, decode_labels, encode_labels};
 use super::rows::DecodeError;
 use super::settings::Settings;
 
@@ -27,7 +27,7 @@ const VERSION: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Sets the cluster id. Every leader proposes this, and only the first takes effect.
-    Found {
+    InitCluster {
         /// A random nonzero id.
         cluster_id: u64,
         /// The initial cluster version, which all founding members support.
@@ -84,7 +84,7 @@ pub enum Command {
         /// The store's record.
         store: StoreRecord,
         /// The process starts recorded in its data directory.
-        starts: Starts,
+        starts: StartHistory,
     },
     /// Registers a member like [`Command::RegisterMember`], and detects copies of its data
     /// directory. Used from cluster version 2.
@@ -92,7 +92,7 @@ pub enum Command {
         /// The member's record.
         member: MemberRecord,
         /// The process starts recorded in its data directory.
-        starts: Starts,
+        starts: StartHistory,
     },
     /// Changes a store's lifecycle state: starts a drain, cancels it, or marks the store as a
     /// tombstone.
@@ -100,7 +100,7 @@ pub enum Command {
         /// The store to change.
         store: StoreId,
         /// The new state.
-        life: StoreLife,
+        life: StoreLifecycle,
     },
     /// Deletes the record of a tombstone store. Only its id is kept, so that the store cannot
     /// rejoin.
@@ -188,7 +188,7 @@ impl Command {
         let mut out = Encoder::new(VERSION);
         out.u8(self.tag());
         match self {
-            Command::Found {
+            Command::InitCluster {
                 cluster_id,
                 version,
             } => {
@@ -275,7 +275,7 @@ impl Command {
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
         let mut from = Decoder::new(bytes, VERSION, "command")?;
         let command = match from.u8()? {
-            1 => Command::Found {
+            1 => Command::InitCluster {
                 cluster_id: from.u64()?,
                 version: CLUSTER_VERSION_MIN,
             },
@@ -291,7 +291,7 @@ impl Command {
             6 => Command::PutStore(StoreRecord::decode(&mut from)?),
             7 => Command::SetStoreLife {
                 store: StoreId(from.u64()?),
-                life: StoreLife::decode(&mut from)?,
+                life: StoreLifecycle::decode(&mut from)?,
             },
             8 => Command::UpdateRegions {
                 regions: from.list(Decoder::region)?,
@@ -318,7 +318,7 @@ impl Command {
             16 => Command::RemoveMember {
                 member: PeerId(from.u64()?),
             },
-            17 => Command::Found {
+            17 => Command::InitCluster {
                 cluster_id: from.u64()?,
                 version: from.u32()?,
             },
@@ -366,7 +366,7 @@ impl Command {
 
     fn tag(&self) -> u8 {
         match self {
-            Command::Found {
+            Command::InitCluster {
                 version: CLUSTER_VERSION_MIN,
                 ..
             } => 1,
@@ -385,7 +385,7 @@ impl Command {
             Command::SetLabels { .. } => 14,
             Command::InviteMember(_) => 15,
             Command::RemoveMember { .. } => 16,
-            Command::Found { .. } => 17,
+            Command::InitCluster { .. } => 17,
             Command::RaiseClusterVersion { .. } => 18,
             Command::StartStore { .. } => 19,
             Command::StartMember { .. } => 20,
@@ -401,14 +401,14 @@ impl Command {
     }
 }
 
-fn encode_starts(starts: &Starts, out: &mut Encoder) {
+fn encode_starts(starts: &StartHistory, out: &mut Encoder) {
     out.list(starts.iter(), |out, start| {
         out.u64(start.number);
         out.u64(start.process);
     });
 }
 
-fn decode_starts(from: &mut Decoder<'_>) -> Result<Starts, FormatError> {
+fn decode_starts(from: &mut Decoder<'_>) -> Result<StartHistory, FormatError> {
     from.list(|from| {
         Ok(Start {
             number: from.u64()?,

@@ -12,9 +12,6 @@ use tinykv_replica::{Decoder, Encoder};
 use super::rows::DecodeError;
 use super::{Refusal, Reply, RowChange, State};
 
-/// The first cluster version that supports the safe point and holds.
-pub const HISTORY_FROM: u32 = 4;
-
 /// Maximum number of holds. All of them are stored in one row.
 const HOLDS_MAX: usize = 1_000;
 
@@ -42,7 +39,7 @@ pub(crate) struct Hold {
 
 impl History {
     /// Returns the earliest held timestamp.
-    fn held(&self) -> Option<u64> {
+    fn earliest_hold(&self) -> Option<u64> {
         self.holds.values().map(|hold| hold.at).min()
     }
 
@@ -88,9 +85,11 @@ impl State {
         let before = self.history.clone();
         let history = &mut self.history;
         history.holds.retain(|_, hold| hold.until_ms > now_ms);
-        let wanted = history.held().map_or(wanted, |held| wanted.min(held));
+        let wanted = history
+            .earliest_hold()
+            .map_or(wanted, |held| wanted.min(held));
         history.safe_point = history.safe_point.max(wanted);
-        self.note_history(&before, changes)
+        self.persist_history(&before, changes)
     }
 
     /// Records that all transactions that started before `upto` are resolved.
@@ -98,7 +97,7 @@ impl State {
         let before = self.history.clone();
         let upto = upto.min(self.history.safe_point);
         self.history.cleared = self.history.cleared.max(upto);
-        self.note_history(&before, changes)
+        self.persist_history(&before, changes)
     }
 
     /// Holds the history from timestamp `at`, or releases the hold if `until_ms` has already
@@ -115,10 +114,10 @@ impl State {
         history.holds.retain(|_, hold| hold.until_ms > now_ms);
         if until_ms <= now_ms {
             history.holds.remove(&name);
-            return Ok(self.note_history(&before, changes));
+            return Ok(self.persist_history(&before, changes));
         }
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-            let what = format!("the name of a hold has 1 to {NAME_BYTES_MAX} bytes");
+            let what = format!("the name of a hold must have 1 to {NAME_BYTES_MAX} bytes");
             return Err(Refusal::OutOfRange { what });
         }
         if history.holds.len() >= HOLDS_MAX && !history.holds.contains_key(&name) {
@@ -129,17 +128,21 @@ impl State {
         if at >= history.safe_point {
             history.holds.insert(name, Hold { at, until_ms });
         }
-        Ok(self.note_history(&before, changes))
+        Ok(self.persist_history(&before, changes))
     }
 
-    fn note_history(&self, before: &History, changes: &mut Vec<RowChange>) -> Reply {
+    fn persist_history(&self, before: &History, changes: &mut Vec<RowChange>) -> Reply {
         if self.history != *before {
             changes.push(RowChange::put_history(&self.history));
         }
         let safe_point = self.history.safe_point;
         Reply::History {
             safe_point,
-            readable_from: self.history.held().unwrap_or(safe_point).max(safe_point),
+            readable_from: self
+                .history
+                .earliest_hold()
+                .unwrap_or(safe_point)
+                .max(safe_point),
         }
     }
 }

@@ -73,7 +73,7 @@ impl State {
             return Ok(());
         }
         let domains: BTreeSet<Vec<&String>> = self
-            .serving()
+            .serving_stores()
             .filter_map(|store| {
                 let above = settings.location_labels.iter();
                 let narrowest = above.take_while(|other| *other != level).chain([level]);
@@ -85,8 +85,8 @@ impl State {
         if domains.len() < wanted {
             return Err(Refusal::BadSettings {
                 what: format!(
-                    "isolation_level {level} needs stores in {wanted} of them, but their labels \
-                     name only {}: label them with `store label` first",
+                    "isolation_level {level} needs stores in {wanted} locations at that level, \
+                     but their labels name only {}: label them with `store label` first",
                     domains.len()
                 ),
             });

@@ -47,12 +47,12 @@ impl Level {
 
 impl Levels {
     /// A description of the valid values, for error messages.
-    pub(super) const WANTED: &str = "none, or 1 to 4 different names separated by commas, the \
+    pub(super) const VALID_VALUES: &str = "none, or 1 to 4 different names separated by commas, the \
                                      widest first, such as zone,rack,host; each of at most 16 \
                                      small letters, digits, `-` or `_`";
 
     /// Returns the default levels: zone, rack and host.
-    pub(super) fn usual() -> Levels {
+    pub(super) fn standard() -> Levels {
         Levels::parse("zone,rack,host").expect("three names")
     }
 
@@ -89,8 +89,8 @@ pub(super) fn check_value(value: &str) -> Result<(), String> {
     match value.len() <= VALUE_BYTES_MAX && value.chars().all(fits) {
         true => Ok(()),
         false => Err(format!(
-            "the value of a label has at most {VALUE_BYTES_MAX} bytes and no spaces, commas or \
-             `=`, unlike `{value}`"
+            "the value of a label must have at most {VALUE_BYTES_MAX} bytes and no spaces, commas \
+             or `=`; got `{value}`"
         )),
     }
 }

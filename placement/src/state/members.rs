@@ -6,7 +6,7 @@
 //! afterwards (D9).
 
 use tinykv_mutants::{Mutant, planted};
-use tinykv_process::identity::Starts;
+use tinykv_process::identity::StartHistory;
 use tinykv_raft::PeerId;
 
 use super::records::MemberRecord;
@@ -50,16 +50,16 @@ impl State {
             return Ok(Reply::Done);
         }
         let problem = if self.members.values().any(|it| it.name == member.name) {
-            "a member of this name is there already: choose another name"
+            "a member with this name already exists: choose another name"
         } else if self.members.values().any(|it| it.url == member.url) {
             "another member has this address: choose another one"
         } else if self.members.len() >= MEMBERS_MAX {
-            "there are as many members as there may be: remove one first"
+            "the group has the maximum number of members: remove one first"
         } else {
             ""
         };
         if !problem.is_empty() {
-            return Err(bad(member, problem));
+            return Err(bad_member(member, problem));
         }
         changes.push(RowChange::put_member(&member));
         self.members.insert(member.id, member);
@@ -69,32 +69,32 @@ impl State {
     pub(super) fn register_member(
         &mut self,
         mut member: MemberRecord,
-        starts: &Starts,
+        starts: &StartHistory,
         changes: &mut Vec<RowChange>,
     ) -> Result<Reply, Refusal> {
         if self.has_removed_member(member.id) {
-            return Err(bad(
+            return Err(bad_member(
                 member,
-                "it was removed from the placement group; to come back it must be added again, \
-                 with an empty data directory",
+                "it was removed from the placement group; to rejoin, it must be added again with \
+                 an empty data directory",
             ));
         }
         member.process = starts.last().process;
         if let Some(known) = self.members.get(&member.id) {
-            if known.incarnation == member.incarnation && !starts.follows(known.start()) {
-                return Err(known.copied());
+            if known.incarnation == member.incarnation && !starts.follows(known.last_start()) {
+                return Err(known.copy_refusal());
             }
             let problem = if known.is_invited() {
                 ""
             } else if known.incarnation != member.incarnation {
-                "its data directory is another one than it registered with"
+                "its data directory is not the one it registered with"
             } else if member.start_number < known.start_number {
                 "its data directory is an older copy of the one it registered with"
             } else {
                 ""
             };
             if !problem.is_empty() {
-                return Err(bad(member, problem));
+                return Err(bad_member(member, problem));
             }
         }
         if self.members.get(&member.id) != Some(&member) {
@@ -130,7 +130,7 @@ impl State {
     }
 }
 
-fn bad(member: MemberRecord, what: &str) -> Refusal {
+fn bad_member(member: MemberRecord, what: &str) -> Refusal {
     Refusal::BadMember {
         name: member.name,
         what: what.into(),

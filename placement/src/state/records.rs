@@ -33,12 +33,12 @@ pub struct StoreRecord {
     /// distinguishes two copies of the directory (D9).
     pub process: u64,
     /// The store's lifecycle state.
-    pub life: StoreLife,
+    pub life: StoreLifecycle,
 }
 
 /// A store's intended lifecycle state. Its health is tracked separately, from heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum StoreLife {
+pub enum StoreLifecycle {
     /// The store holds regions.
     Serving,
     /// The store is being drained.
@@ -79,14 +79,14 @@ impl StoreRecord {
             incarnation: 1,
             start_number: 1,
             process: 0,
-            life: StoreLife::Serving,
+            life: StoreLifecycle::Serving,
         }
     }
 }
 
 impl StoreRecord {
     /// Returns the refusal for a process that runs on a copy of this store's data directory.
-    pub fn copied(&self) -> Refusal {
+    pub fn copy_refusal(&self) -> Refusal {
         Refusal::CopiedDirectory {
             who: format!("store {}", self.id),
             address: self.address.clone(),
@@ -94,7 +94,7 @@ impl StoreRecord {
     }
 
     /// Returns the most recently admitted start.
-    pub fn start(&self) -> Start {
+    pub fn last_start(&self) -> Start {
         Start {
             number: self.start_number,
             process: self.process,
@@ -125,26 +125,26 @@ impl StoreRecord {
             incarnation: from.u64()?,
             start_number: from.u64()?,
             process: 0,
-            life: StoreLife::decode(from)?,
+            life: StoreLifecycle::decode(from)?,
         })
     }
 }
 
-impl StoreLife {
+impl StoreLifecycle {
     pub(crate) fn number(self) -> u8 {
         match self {
-            StoreLife::Serving => 0,
-            StoreLife::Leaving => 1,
-            StoreLife::Tombstone => 2,
+            StoreLifecycle::Serving => 0,
+            StoreLifecycle::Leaving => 1,
+            StoreLifecycle::Tombstone => 2,
         }
     }
 
-    pub(crate) fn decode(from: &mut Decoder<'_>) -> Result<StoreLife, FormatError> {
+    pub(crate) fn decode(from: &mut Decoder<'_>) -> Result<StoreLifecycle, FormatError> {
         match from.u8()? {
-            0 => Ok(StoreLife::Serving),
-            1 => Ok(StoreLife::Leaving),
-            2 => Ok(StoreLife::Tombstone),
-            _ => Err(from.error("unknown life of a store")),
+            0 => Ok(StoreLifecycle::Serving),
+            1 => Ok(StoreLifecycle::Leaving),
+            2 => Ok(StoreLifecycle::Tombstone),
+            _ => Err(from.error("unknown store state")),
         }
     }
 }
@@ -156,7 +156,7 @@ impl MemberRecord {
     }
 
     /// Returns the refusal for a process that runs on a copy of this member's data directory.
-    pub fn copied(&self) -> Refusal {
+    pub fn copy_refusal(&self) -> Refusal {
         Refusal::CopiedDirectory {
             who: format!("member {}", self.name),
             address: self.url.trim_start_matches("http://").to_owned(),
@@ -164,7 +164,7 @@ impl MemberRecord {
     }
 
     /// Returns the most recently admitted start.
-    pub fn start(&self) -> Start {
+    pub fn last_start(&self) -> Start {
         Start {
             number: self.start_number,
             process: self.process,

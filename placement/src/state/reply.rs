@@ -3,7 +3,7 @@
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::StoreId;
 
-use super::records::StoreLife;
+use super::records::StoreLifecycle;
 
 /// The outcome of a command, for its proposer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,15 +67,15 @@ pub enum Refusal {
         what: String,
     },
     /// The store does not exist.
-    #[error("store {store} does not exist: list the stores for those that do")]
+    #[error("store {store} does not exist; see `store list`")]
     UnknownStore {
         /// The requested store.
         store: StoreId,
     },
     /// The id belongs to another data directory.
     #[error(
-        "store {store} is another data directory (incarnation {known:016x}, this one is {found:016x}): \
-         start with an empty directory to join as a new store"
+        "store {store} is registered with another data directory (incarnation {known:016x}, this \
+         one is {found:016x}): start with an empty directory to join as a new store"
     )]
     ForeignStore {
         /// The id that both directories claim.
@@ -87,8 +87,8 @@ pub enum Refusal {
     },
     /// The data directory is an old copy.
     #[error(
-        "store {store} came back with an older data directory (start {found}, start {known} was seen \
-         already): it has forgotten what it promised and must join as a new store"
+        "store {store} came back with an older data directory (start {found}, start {known} was \
+         seen already): it may have lost acknowledged writes and must join as a new store"
     )]
     OutdatedStore {
         /// The store's id.
@@ -100,8 +100,8 @@ pub enum Refusal {
     },
     /// Another process was started on a copy of the data directory.
     #[error(
-        "{who} was let in at {address} on another copy of this data directory; this copy lacks what it \
-         promised since, so delete it"
+        "{who} was admitted at {address} with another copy of this data directory; this copy is \
+         outdated, so delete it"
     )]
     CopiedDirectory {
         /// The store or member, for display.
@@ -142,12 +142,12 @@ pub enum Refusal {
         /// The store.
         store: StoreId,
         /// Its present state.
-        from: StoreLife,
+        from: StoreLifecycle,
         /// The requested state.
-        to: StoreLife,
+        to: StoreLifecycle,
     },
     /// Only a tombstone store can be forgotten.
-    #[error("store {store} is no tombstone: drain it first, then it becomes one")]
+    #[error("store {store} is not a tombstone; drain it first")]
     NoTombstone {
         /// The store.
         store: StoreId,

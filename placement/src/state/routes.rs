@@ -27,7 +27,7 @@ pub struct Routes {
 
 /// The result of [`Routes::insert`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Replaced {
+pub struct InsertOutcome {
     /// The regions removed because the new one overlaps them.
     pub removed: Vec<GroupId>,
     /// Whether the new region differs from the known description.
@@ -56,7 +56,7 @@ impl Routes {
     }
 
     /// Returns the region whose stored bounds contain the key.
-    pub fn at(&self, key: &[u8]) -> Option<&Region> {
+    pub fn containing(&self, key: &[u8]) -> Option<&Region> {
         let (_, id) = self
             .by_start
             .range::<[u8], _>((Bound::Unbounded, Bound::Included(key)))
@@ -76,8 +76,8 @@ impl Routes {
 
     /// Returns the regions in key order, starting with the one that contains `key`, or else the
     /// first after it.
-    pub fn from(&self, key: &[u8]) -> impl Iterator<Item = &Region> {
-        let first = self.at(key).map_or_else(
+    pub fn iter_from(&self, key: &[u8]) -> impl Iterator<Item = &Region> {
+        let first = self.containing(key).map_or_else(
             || Bytes::copy_from_slice(key),
             |region| region.start.clone(),
         );
@@ -88,17 +88,17 @@ impl Routes {
 
     /// Checks that `region` is valid and not stale.
     pub fn check(&self, region: &Region) -> Result<(), Refusal> {
-        check_shape(region)?;
+        check_well_formed(region)?;
         if let Some(known) = self.by_id.get(&region.id) {
             let (new, old) = (region.epoch, known.epoch);
             if new.is_behind(old) && !planted(Mutant::StaleHeartbeatTaken) {
-                return Err(stale(
+                return Err(stale_refusal(
                     region,
                     format!("epoch {old} is known, this is {new}"),
                 ));
             }
             if new == old && region != known {
-                return Err(stale(
+                return Err(stale_refusal(
                     region,
                     format!("epoch {old} is known with another range or other peers"),
                 ));
@@ -106,7 +106,7 @@ impl Routes {
         }
         for other in self.overlapping(region) {
             if other.id != region.id && other.epoch.version >= region.epoch.version {
-                return Err(stale(
+                return Err(stale_refusal(
                     region,
                     format!(
                         "region {} holds part of its range at epoch {}, this is {}",
@@ -119,8 +119,8 @@ impl Routes {
     }
 
     /// Inserts a region that passed [`Routes::check`], replacing the regions it overlaps.
-    pub fn insert(&mut self, region: Region) -> Replaced {
-        let mut replaced = Replaced::default();
+    pub fn insert(&mut self, region: Region) -> InsertOutcome {
+        let mut replaced = InsertOutcome::default();
         if self.by_id.get(&region.id) == Some(&region) {
             return replaced;
         }
@@ -146,13 +146,13 @@ impl Routes {
 
     fn overlapping(&self, region: &Region) -> impl Iterator<Item = &Region> {
         let end = region.end.clone();
-        self.from(&region.start)
+        self.iter_from(&region.start)
             .take_while(move |other| end.is_empty() || other.start < end)
     }
 }
 
 /// Checks that a region description from any source is well-formed.
-pub(crate) fn check_shape(region: &Region) -> Result<(), Refusal> {
+pub(crate) fn check_well_formed(region: &Region) -> Result<(), Refusal> {
     let bad = |what: String| Refusal::BadRegion {
         region: region.id,
         what,
@@ -179,7 +179,7 @@ pub(crate) fn check_shape(region: &Region) -> Result<(), Refusal> {
             .any(|other| other.id == peer.id || other.store == peer.store)
         {
             return Err(bad(format!(
-                "peer {} on store {} is there twice",
+                "peer {} on store {} is listed twice",
                 peer.id, peer.store
             )));
         }
@@ -187,7 +187,7 @@ pub(crate) fn check_shape(region: &Region) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn stale(region: &Region, what: String) -> Refusal {
+fn stale_refusal(region: &Region, what: String) -> Refusal {
     Refusal::StaleRegion {
         region: region.id,
         what,

@@ -27,7 +27,7 @@ use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 
 use super::access::decode_policy;
 use super::history::History;
-use super::kept::KeptPrefixes;
+use super::kept_prefixes::KeptPrefixes;
 use super::records::{MemberRecord, StoreRecord};
 use super::settings::Settings;
 use super::{Backups, FIRST_ID, State};
@@ -208,7 +208,7 @@ impl State {
         let mut from = Decoder::new(&row.value, VERSION, "row")?;
         let kind = from.u8()?;
         if row.key.first() != Some(&kind) {
-            return Err(from.error("the key is that of another kind of row").into());
+            return Err(from.error("the key belongs to another kind of row").into());
         }
         match kind {
             CLUSTER => {
@@ -232,12 +232,12 @@ impl State {
             KEPT_PREFIXES => self.kept_prefixes = KeptPrefixes::decode(&mut from)?,
             MEMBER => {
                 let mut member = MemberRecord::decode(&mut from)?;
-                member.process = process(&mut from)?;
+                member.process = decode_process(&mut from)?;
                 self.members.insert(member.id, member);
             }
             REMOVED_MEMBER => {
                 let mut member = MemberRecord::decode(&mut from)?;
-                member.process = process(&mut from)?;
+                member.process = decode_process(&mut from)?;
                 self.removed_members.insert(member.id, member);
             }
             REGION => {
@@ -245,7 +245,7 @@ impl State {
             }
             STORE => {
                 let mut store = StoreRecord::decode(&mut from)?;
-                store.process = process(&mut from)?;
+                store.process = decode_process(&mut from)?;
                 self.stores.insert(store.id, store);
             }
             _ => return Err(from.error("unknown kind of row").into()),
@@ -262,7 +262,7 @@ fn put_process(process: u64, out: &mut Encoder) {
     }
 }
 
-fn process(from: &mut Decoder<'_>) -> Result<u64, FormatError> {
+fn decode_process(from: &mut Decoder<'_>) -> Result<u64, FormatError> {
     match from.is_at_end() {
         true => Ok(0),
         false => from.u64(),

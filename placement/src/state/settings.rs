@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use tinykv_keys::cluster_version::{BANDWIDTH_FROM, FEEDS_FROM};
 use tinykv_replica::{Decoder, Encoder};
 
 use super::levels::{self, Level, Levels};
@@ -10,9 +11,6 @@ use super::rows::DecodeError;
 
 /// The interval between store heartbeats in milliseconds. Every heartbeat response includes it.
 pub const STORE_HEARTBEAT_INTERVAL_MS: u32 = 1_000;
-
-/// The first cluster version with change feeds and their settings.
-pub const FEEDS_FROM: u32 = 6;
 
 /// The settings that administrators can change while the cluster runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +80,7 @@ impl Default for Settings {
             transfers_max: 4,
             additions_per_store_max: 8,
             joint_changes: true,
-            location_labels: Levels::usual(),
+            location_labels: Levels::standard(),
             isolation_level: None,
             merge_limit: 8,
             merges_per_store_max: 4,
@@ -111,11 +109,8 @@ const MIB_MAX: u32 = 1 << 20;
 /// Minimum of `watch_keep_ms` other than 0. A journal is renewed several times in that period.
 const WATCH_KEEP_MS_MIN: u64 = 100;
 
-/// The first cluster version with `move_kib_per_s`.
-const BANDWIDTH_FROM: u32 = 7;
-
 /// A mutable reference to one setting, with its valid range.
-enum Place<'a> {
+enum SettingMut<'a> {
     /// A count.
     Count(&'a mut u32, RangeInclusive<u32>),
     /// A time in milliseconds.
@@ -128,32 +123,34 @@ enum Place<'a> {
     Level(&'a mut Option<Level>),
 }
 
-impl Place<'_> {
+impl SettingMut<'_> {
     /// Describes the valid values.
-    fn wanted(&self) -> String {
+    fn valid_values(&self) -> String {
         match self {
-            Place::Count(_, range) => {
+            SettingMut::Count(_, range) => {
                 format!("a whole number from {} to {}", range.start(), range.end())
             }
-            Place::Millis(_, range) => format!(
+            SettingMut::Millis(_, range) => format!(
                 "a whole number of milliseconds from {} to {}",
                 range.start(),
                 range.end()
             ),
-            Place::Switch(_) => "true or false".into(),
-            Place::Levels(_) => Levels::WANTED.into(),
-            Place::Level(_) => "none or one of the location_labels".into(),
+            SettingMut::Switch(_) => "true or false".into(),
+            SettingMut::Levels(_) => Levels::VALID_VALUES.into(),
+            SettingMut::Level(_) => "none or one of the location_labels".into(),
         }
     }
 
     /// Sets the value from its displayed form. Returns false if it cannot be parsed.
     fn parse(&mut self, value: &str) -> bool {
         match self {
-            Place::Count(count, _) => value.parse().map(|value| **count = value).is_ok(),
-            Place::Millis(millis, _) => value.parse().map(|value| **millis = value).is_ok(),
-            Place::Switch(on) => value.parse().map(|value| **on = value).is_ok(),
-            Place::Levels(levels) => Levels::parse(value).map(|value| **levels = value).is_some(),
-            Place::Level(level) => {
+            SettingMut::Count(count, _) => value.parse().map(|value| **count = value).is_ok(),
+            SettingMut::Millis(millis, _) => value.parse().map(|value| **millis = value).is_ok(),
+            SettingMut::Switch(on) => value.parse().map(|value| **on = value).is_ok(),
+            SettingMut::Levels(levels) => {
+                Levels::parse(value).map(|value| **levels = value).is_some()
+            }
+            SettingMut::Level(level) => {
                 **level = Level::parse(value);
                 level.is_some() || value == levels::NONE
             }
@@ -162,20 +159,20 @@ impl Place<'_> {
 
     fn show(&self) -> String {
         match self {
-            Place::Count(count, _) => count.to_string(),
-            Place::Millis(millis, _) => millis.to_string(),
-            Place::Switch(on) => on.to_string(),
-            Place::Levels(levels) => levels.to_string(),
-            Place::Level(None) => levels::NONE.into(),
-            Place::Level(Some(level)) => level.to_string(),
+            SettingMut::Count(count, _) => count.to_string(),
+            SettingMut::Millis(millis, _) => millis.to_string(),
+            SettingMut::Switch(on) => on.to_string(),
+            SettingMut::Levels(levels) => levels.to_string(),
+            SettingMut::Level(None) => levels::NONE.into(),
+            SettingMut::Level(Some(level)) => level.to_string(),
         }
     }
 
     fn is_in_range(&self) -> bool {
         match self {
-            Place::Count(count, range) => range.contains(&**count),
-            Place::Millis(millis, range) => range.contains(&**millis),
-            Place::Switch(_) | Place::Levels(_) | Place::Level(_) => true,
+            SettingMut::Count(count, range) => range.contains(&**count),
+            SettingMut::Millis(millis, range) => range.contains(&**millis),
+            SettingMut::Switch(_) | SettingMut::Levels(_) | SettingMut::Level(_) => true,
         }
     }
 }
@@ -208,7 +205,7 @@ impl Settings {
 
     /// Number of settings with fixed positions in the encoding. The rest are encoded by name, so
     /// that a release can name a setting that it does not support.
-    const FIXED: usize = 7;
+    const FIXED_COUNT: usize = 7;
 
     /// The settings that are encoded only if they differ from their defaults, so that releases
     /// without them can still read the others.
@@ -219,53 +216,59 @@ impl Settings {
         "move_kib_per_s",
     ];
 
-    fn place(&mut self, name: &str) -> Option<Place<'_>> {
+    fn setting_mut(&mut self, name: &str) -> Option<SettingMut<'_>> {
         let silence = 2 * u64::from(STORE_HEARTBEAT_INTERVAL_MS)..=MILLIS_MAX;
         Some(match name {
-            "replica_count" => Place::Count(&mut self.replica_count, 1..=7),
-            "disconnected_after_ms" => Place::Millis(&mut self.disconnected_after_ms, silence),
-            "down_after_ms" => Place::Millis(&mut self.down_after_ms, silence),
-            "leader_settle_ms" => Place::Millis(&mut self.leader_settle_ms, 0..=MILLIS_MAX),
-            "leader_difference_max" => Place::Count(&mut self.leader_difference_max, 1..=COUNT_MAX),
-            "transfers_max" => Place::Count(&mut self.transfers_max, 1..=COUNT_MAX),
-            "additions_per_store_max" => {
-                Place::Count(&mut self.additions_per_store_max, 1..=COUNT_MAX)
+            "replica_count" => SettingMut::Count(&mut self.replica_count, 1..=7),
+            "disconnected_after_ms" => SettingMut::Millis(&mut self.disconnected_after_ms, silence),
+            "down_after_ms" => SettingMut::Millis(&mut self.down_after_ms, silence),
+            "leader_settle_ms" => SettingMut::Millis(&mut self.leader_settle_ms, 0..=MILLIS_MAX),
+            "leader_difference_max" => {
+                SettingMut::Count(&mut self.leader_difference_max, 1..=COUNT_MAX)
             }
-            "joint_changes" => Place::Switch(&mut self.joint_changes),
-            "location_labels" => Place::Levels(&mut self.location_labels),
-            "isolation_level" => Place::Level(&mut self.isolation_level),
-            "merge_limit" => Place::Count(&mut self.merge_limit, 0..=COUNT_MAX),
-            "merges_per_store_max" => Place::Count(&mut self.merges_per_store_max, 1..=COUNT_MAX),
-            "merge_mib_max" => Place::Count(&mut self.merge_mib_max, 1..=MIB_MAX),
-            "merge_keys_max" => Place::Count(&mut self.merge_keys_max, 1..=u32::MAX),
-            "merged_mib_max" => Place::Count(&mut self.merged_mib_max, 1..=MIB_MAX),
-            "hot_limit" => Place::Count(&mut self.hot_limit, 0..=COUNT_MAX),
-            "gc_life_ms" => Place::Millis(&mut self.gc_life_ms, 1_000..=MILLIS_MAX),
-            "watch_keep_ms" => Place::Millis(&mut self.watch_keep_ms, 0..=MILLIS_MAX),
-            "watch_region_mib_max" => Place::Count(&mut self.watch_region_mib_max, 1..=MIB_MAX),
-            "move_kib_per_s" => Place::Count(&mut self.move_kib_per_s, 256..=u32::MAX),
+            "transfers_max" => SettingMut::Count(&mut self.transfers_max, 1..=COUNT_MAX),
+            "additions_per_store_max" => {
+                SettingMut::Count(&mut self.additions_per_store_max, 1..=COUNT_MAX)
+            }
+            "joint_changes" => SettingMut::Switch(&mut self.joint_changes),
+            "location_labels" => SettingMut::Levels(&mut self.location_labels),
+            "isolation_level" => SettingMut::Level(&mut self.isolation_level),
+            "merge_limit" => SettingMut::Count(&mut self.merge_limit, 0..=COUNT_MAX),
+            "merges_per_store_max" => {
+                SettingMut::Count(&mut self.merges_per_store_max, 1..=COUNT_MAX)
+            }
+            "merge_mib_max" => SettingMut::Count(&mut self.merge_mib_max, 1..=MIB_MAX),
+            "merge_keys_max" => SettingMut::Count(&mut self.merge_keys_max, 1..=u32::MAX),
+            "merged_mib_max" => SettingMut::Count(&mut self.merged_mib_max, 1..=MIB_MAX),
+            "hot_limit" => SettingMut::Count(&mut self.hot_limit, 0..=COUNT_MAX),
+            "gc_life_ms" => SettingMut::Millis(&mut self.gc_life_ms, 1_000..=MILLIS_MAX),
+            "watch_keep_ms" => SettingMut::Millis(&mut self.watch_keep_ms, 0..=MILLIS_MAX),
+            "watch_region_mib_max" => {
+                SettingMut::Count(&mut self.watch_region_mib_max, 1..=MIB_MAX)
+            }
+            "move_kib_per_s" => SettingMut::Count(&mut self.move_kib_per_s, 256..=u32::MAX),
             "split_merge_interval_ms" => {
-                Place::Millis(&mut self.split_merge_interval_ms, 0..=MILLIS_MAX)
+                SettingMut::Millis(&mut self.split_merge_interval_ms, 0..=MILLIS_MAX)
             }
             _ => return None,
         })
     }
 
     /// Calls `look` on each setting in display order, and collects the results.
-    fn each<T>(&self, mut look: impl FnMut(&'static str, Place<'_>) -> T) -> Vec<T> {
+    fn map_settings<T>(&self, mut look: impl FnMut(&'static str, SettingMut<'_>) -> T) -> Vec<T> {
         let mut copy = *self;
-        let mut look = |name| look(name, copy.place(name).expect("each name has a place"));
+        let mut look = |name| look(name, copy.setting_mut(name).expect("each name has a place"));
         Settings::NAMES.into_iter().map(&mut look).collect()
     }
 
     /// Returns the names and displayed values of all settings.
     pub fn list(&self) -> Vec<(&'static str, String)> {
-        self.each(|name, place| (name, place.show()))
+        self.map_settings(|name, place| (name, place.show()))
     }
 
     /// Returns a copy with one setting changed, or an error message that describes the valid
     /// values.
-    pub fn with(&self, name: &str, value: &str) -> Result<Settings, String> {
+    pub fn with_setting(&self, name: &str, value: &str) -> Result<Settings, String> {
         let mut changed = *self;
         changed.set(name, value)?;
         changed.validate()?;
@@ -273,14 +276,17 @@ impl Settings {
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        let Some(mut place) = self.place(name) else {
+        let Some(mut place) = self.setting_mut(name) else {
             let names = Settings::NAMES.join(", ");
             return Err(format!(
-                "there is no setting `{name}`: it is one of {names}"
+                "there is no setting `{name}`: the settings are {names}"
             ));
         };
         if !place.parse(value) {
-            return Err(format!("{name} must be {}, not `{value}`", place.wanted()));
+            return Err(format!(
+                "{name} must be {}, not `{value}`",
+                place.valid_values()
+            ));
         }
         Ok(())
     }
@@ -288,8 +294,14 @@ impl Settings {
     /// Checks that the values are in range and consistent. The error is one sentence that names the
     /// invalid value.
     pub fn validate(&self) -> Result<(), String> {
-        let wrong = self.each(|name, place| {
-            let sentence = || format!("{name} must be {}, not {}", place.wanted(), place.show());
+        let wrong = self.map_settings(|name, place| {
+            let sentence = || {
+                format!(
+                    "{name} must be {}, not {}",
+                    place.valid_values(),
+                    place.show()
+                )
+            };
             (!place.is_in_range()).then(sentence)
         });
         if let Some(sentence) = wrong.into_iter().flatten().next() {
@@ -392,7 +404,7 @@ impl Settings {
         out.u32(self.leader_difference_max);
         out.u32(self.transfers_max);
         out.u32(self.additions_per_store_max);
-        let mut later = self.list().split_off(Settings::FIXED);
+        let mut later = self.list().split_off(Settings::FIXED_COUNT);
         let defaults = Settings::default().list();
         later.retain(|it| !(Settings::OPTIONAL.contains(&it.0) && defaults.contains(it)));
         out.list(later, |out, (name, value)| {

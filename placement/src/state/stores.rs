@@ -3,21 +3,19 @@
 //! A store must match its registration (D9): its incarnation never changes, and its start number
 //! never decreases. A store that has left can never rejoin, even after its record is forgotten.
 
-use tinykv_process::identity::Starts;
+use tinykv_keys::cluster_version::ADDRESS_REUSE_FROM;
+use tinykv_process::identity::StartHistory;
 use tinykv_replica::StoreId;
 
-use super::records::{StoreLife, StoreRecord};
+use super::records::{StoreLifecycle, StoreRecord};
 use super::rows::RowChange;
 use super::{FIRST_ID, Refusal, Reply, State};
-
-/// The first cluster version in which a store may return at the last address of another.
-const ADDRESS_REUSE_FROM: u32 = 7;
 
 impl State {
     pub(super) fn put_store(
         &mut self,
         mut store: StoreRecord,
-        starts: &Starts,
+        starts: &StartHistory,
         changes: &mut Vec<RowChange>,
     ) -> Result<Reply, Refusal> {
         if !self.bootstrapped {
@@ -39,7 +37,11 @@ impl State {
 
     /// Checks a store's record against the registered ids and addresses, and its directory's starts
     /// against the registered start (D9).
-    pub(super) fn check_store(&self, store: &StoreRecord, starts: &Starts) -> Result<(), Refusal> {
+    pub(super) fn check_store(
+        &self,
+        store: &StoreRecord,
+        starts: &StartHistory,
+    ) -> Result<(), Refusal> {
         let bad = |what: &str| Refusal::BadStore {
             store: store.id,
             what: what.into(),
@@ -64,8 +66,8 @@ impl State {
                     found: store.incarnation,
                 });
             }
-            if !starts.follows(known.start()) {
-                return Err(known.copied());
+            if !starts.follows(known.last_start()) {
+                return Err(known.copy_refusal());
             }
             if store.start_number < known.start_number {
                 return Err(Refusal::OutdatedStore {
@@ -81,7 +83,7 @@ impl State {
         }
         let holder = self.stores.values().find(|other| {
             other.id != store.id
-                && other.life != StoreLife::Tombstone
+                && other.life != StoreLifecycle::Tombstone
                 && other.address == store.address
         });
         match holder {
@@ -96,16 +98,16 @@ impl State {
     pub(super) fn set_store_life(
         &mut self,
         id: StoreId,
-        life: StoreLife,
+        life: StoreLifecycle,
         changes: &mut Vec<RowChange>,
     ) -> Result<Reply, Refusal> {
         let held = self.region_on(id).is_some();
         let is_needed = self.is_needed(id);
-        let (serving, wanted) = (self.serving().count(), self.replicas_wanted());
+        let (serving, wanted) = (self.serving_stores().count(), self.replicas_wanted());
         let Some(store) = self.stores.get_mut(&id) else {
             return Err(Refusal::UnknownStore { store: id });
         };
-        if life == StoreLife::Leaving && is_needed {
+        if life == StoreLifecycle::Leaving && is_needed {
             return Err(Refusal::NeededStore {
                 store: id,
                 others: serving - 1,
@@ -114,11 +116,10 @@ impl State {
         }
         let allowed = match (store.life, life) {
             (from, to) if from == to => true,
-            (StoreLife::Serving, StoreLife::Leaving) | (StoreLife::Leaving, StoreLife::Serving) => {
-                true
-            }
+            (StoreLifecycle::Serving, StoreLifecycle::Leaving)
+            | (StoreLifecycle::Leaving, StoreLifecycle::Serving) => true,
             // A store becomes a tombstone only once it has no peers.
-            (StoreLife::Leaving, StoreLife::Tombstone) => !held,
+            (StoreLifecycle::Leaving, StoreLifecycle::Tombstone) => !held,
             _ => false,
         };
         if !allowed {
@@ -170,7 +171,7 @@ impl State {
     ) -> Result<Reply, Refusal> {
         self.check_present(id)?;
         let may_lead = |other: &StoreRecord| other.id != id && !self.evicted.contains(&other.id);
-        if !self.serving().any(may_lead) {
+        if !self.serving_stores().any(may_lead) {
             return Err(Refusal::LastLeader { store: id });
         }
         if self.evicted.insert(id) {
@@ -194,8 +195,8 @@ impl State {
     /// Checks that the store exists and has not left.
     pub(super) fn check_present(&self, id: StoreId) -> Result<(), Refusal> {
         match self.stores.get(&id).map(|store| store.life) {
-            None | Some(StoreLife::Tombstone) => Err(Refusal::UnknownStore { store: id }),
-            Some(StoreLife::Serving | StoreLife::Leaving) => Ok(()),
+            None | Some(StoreLifecycle::Tombstone) => Err(Refusal::UnknownStore { store: id }),
+            Some(StoreLifecycle::Serving | StoreLifecycle::Leaving) => Ok(()),
         }
     }
 }

@@ -22,7 +22,7 @@ fn with_ids() -> State {
     let mut state = State::default();
     apply(
         &mut state,
-        Command::Found {
+        Command::InitCluster {
             cluster_id: 77,
             version: 1,
         },
@@ -67,7 +67,7 @@ fn refused(state: &mut State, command: Command) -> Refusal {
 }
 
 /// Builds a data directory's starts from pairs of start number and process.
-fn starts(seen: &[(u64, u64)]) -> Starts {
+fn starts(seen: &[(u64, u64)]) -> StartHistory {
     let starts = seen.iter();
     let starts = starts.map(|&(number, process)| Start { number, process });
     starts.collect()
@@ -84,7 +84,7 @@ fn store(id: u64) -> StoreRecord {
         incarnation: id * 10,
         start_number: 1,
         process: 0,
-        life: StoreLife::Serving,
+        life: StoreLifecycle::Serving,
     }
 }
 

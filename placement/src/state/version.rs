@@ -1,19 +1,17 @@
 //! The active cluster version (`tinykv_process::version`).
 
-use tinykv_process::identity::Starts;
+use tinykv_keys::cluster_version::STARTS_FROM;
+use tinykv_process::identity::StartHistory;
 use tinykv_raft::PeerId;
 use tinykv_replica::StoreId;
 
 use super::rows::RowChange;
-use super::{Command, MemberRecord, Refusal, Reply, State, StoreLife, StoreRecord};
-
-/// The first version that distinguishes individual starts of stores and members.
-const STARTS_FROM: u32 = 2;
+use super::{Command, MemberRecord, Refusal, Reply, State, StoreLifecycle, StoreRecord};
 
 impl State {
     /// Returns the command that registers a store and, if the version allows, its directory's
     /// starts.
-    pub fn start_store(&self, store: StoreRecord, starts: Starts) -> Command {
+    pub fn start_store(&self, store: StoreRecord, starts: StartHistory) -> Command {
         match self.cluster_version >= STARTS_FROM {
             true => Command::StartStore { store, starts },
             false => Command::PutStore(store),
@@ -22,7 +20,7 @@ impl State {
 
     /// Returns the command that registers a member and, if the version allows, its directory's
     /// starts.
-    pub fn start_member(&self, member: MemberRecord, starts: Starts) -> Command {
+    pub fn start_member(&self, member: MemberRecord, starts: StartHistory) -> Command {
         match self.cluster_version >= STARTS_FROM {
             true => Command::StartMember { member, starts },
             false => Command::RegisterMember(member),
@@ -32,7 +30,7 @@ impl State {
     /// Returns the stores that must support the active cluster version: all except tombstones.
     pub fn present_stores(&self) -> impl Iterator<Item = StoreId> {
         let stores = self.stores.values();
-        let present = stores.filter(|store| store.life != StoreLife::Tombstone);
+        let present = stores.filter(|store| store.life != StoreLifecycle::Tombstone);
         present.map(|store| store.id)
     }
 

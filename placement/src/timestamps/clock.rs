@@ -13,7 +13,7 @@
 //! it is right and the cluster was stopped for a while. Processes that kept running can decide
 //! this: other members, or stores, which report the time they have kept. Until one responds, time
 //! is *undecided*: no key gets a time to live, and none expires. Once all stores report that they
-//! do not know the time, or after `DECISION_TIME_MAX`, the member concludes that no process kept
+//! do not know the time, or after `STORE_REPORTS_TIMEOUT`, the member concludes that no process kept
 //! running and trusts the wall clock.
 //!
 //! # After a machine was paused
@@ -31,8 +31,9 @@ use std::time::Duration;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::StoreId;
 
-/// During a correction, time runs faster or slower than the monotonic clock by one part in `SLEW`.
-const SLEW: u32 = 20;
+/// During a correction, time runs faster or slower than the monotonic clock by one part in
+/// `SLEW_DIVISOR`.
+const SLEW_DIVISOR: u32 = 20;
 
 /// A larger difference between the wall clock and placement's time is reported to administrators.
 const DIFFERENCE_MAX: Duration = Duration::from_secs(2);
@@ -46,7 +47,7 @@ const RESTART_TIME_MAX: Duration = Duration::from_secs(10);
 const BOUND_AHEAD_MAX: Duration = Duration::from_secs(4);
 
 /// Timeout for reports from stores that kept running while placement was down.
-const DECISION_TIME_MAX: Duration = Duration::from_secs(5);
+const STORE_REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One member's copy of placement's time. Times are since the Unix epoch, except `now`, which is
 /// monotonic.
@@ -85,12 +86,12 @@ impl PhysicalClock {
     }
 
     /// Adopts the time reported by the leader.
-    pub fn hear_leader(&mut self, time: Duration, now: Duration) {
+    pub fn on_leader_time(&mut self, time: Duration, now: Duration) {
         self.state = State::Known { time, at: now };
     }
 
     /// Returns whether a new leader should first request the time from other members.
-    pub fn is_doubtful(&self, bound: Duration, wall: Duration) -> bool {
+    pub fn needs_time_from_members(&self, bound: Duration, wall: Duration) -> bool {
         let fits = bound == Duration::ZERO
             || (wall + BOUND_AHEAD_MAX >= bound && wall <= bound + RESTART_TIME_MAX);
         matches!(self.state, State::Unknown) && !fits
@@ -116,7 +117,7 @@ impl PhysicalClock {
 
     /// Initializes the time at the start of a leadership. `bound` is the persisted timestamp bound.
     pub fn begin(&mut self, bound: Duration, wall: Duration, now: Duration) {
-        if self.is_doubtful(bound, wall) {
+        if self.needs_time_from_members(bound, wall) {
             self.state = State::Undecided {
                 since: now,
                 bound,
@@ -131,7 +132,7 @@ impl PhysicalClock {
     }
 
     /// Records the time that a store has kept, or that it knows none. `present` lists all stores.
-    pub fn hear_store(
+    pub fn on_store_time(
         &mut self,
         store: StoreId,
         told: Option<Duration>,
@@ -153,7 +154,7 @@ impl PhysicalClock {
                 if !present.all(|store| ignorant.contains(&store)) {
                     return;
                 }
-                first_time(wall, self.lag, *bound)
+                initial_time(wall, self.lag, *bound)
             }
         };
         self.state = State::Known {
@@ -164,19 +165,19 @@ impl PhysicalClock {
 
     /// Advances the leader's time, correcting it toward the wall clock. Returns `None` while it is
     /// undecided.
-    pub fn follow(&mut self, wall: Duration, now: Duration) -> Option<Duration> {
+    pub fn advance(&mut self, wall: Duration, now: Duration) -> Option<Duration> {
         let corrected = match &self.state {
             State::Unknown => return None,
             State::Undecided { since, bound, .. } => {
-                if now < *since + DECISION_TIME_MAX {
+                if now < *since + STORE_REPORTS_TIMEOUT {
                     return None;
                 }
-                first_time(wall, self.lag, *bound)
+                initial_time(wall, self.lag, *bound)
             }
             State::Known { .. } if planted(Mutant::WallClockAdopted) => wall,
             State::Known { time, at } => {
                 let passed = now.saturating_sub(*at);
-                let (carried, most) = (*time + passed, passed / SLEW);
+                let (carried, most) = (*time + passed, passed / SLEW_DIVISOR);
                 match wall.checked_sub(carried) {
                     Some(behind) => carried + behind.min(most),
                     None => carried - (carried - wall).min(most),
@@ -206,7 +207,7 @@ impl PhysicalClock {
 }
 
 /// Returns the time with which a cluster starts if no process has kept the time.
-fn first_time(wall: Duration, lag: Duration, bound: Duration) -> Duration {
+fn initial_time(wall: Duration, lag: Duration, bound: Duration) -> Duration {
     match wall.saturating_sub(lag) {
         time if time + BOUND_AHEAD_MAX >= bound => time.max(bound),
         // The wall clock was set back since the lag was persisted.

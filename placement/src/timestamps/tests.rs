@@ -7,23 +7,26 @@ use super::*;
 #[test]
 fn only_the_leader_allocates_timestamps() {
     let mut oracle = Oracle::default();
-    assert_eq!(oracle.draw(1, 5), Draw::NotServing);
+    assert_eq!(oracle.allocate(1, 5), Allocation::NotServing);
     oracle.begin(3, 0, 10, Oracle::first_bound(0, 10));
-    assert!(matches!(oracle.draw(1, 10), Draw::Drawn { term: 3, .. }));
+    assert!(matches!(
+        oracle.allocate(1, 10),
+        Allocation::Allocated { term: 3, .. }
+    ));
     oracle.end();
-    assert_eq!(oracle.draw(1, 11), Draw::NotServing);
+    assert_eq!(oracle.allocate(1, 11), Allocation::NotServing);
 }
 
 #[test]
 fn a_batch_fits_one_millisecond_and_returns_its_largest_timestamp() {
     let mut oracle = Oracle::default();
     oracle.begin(1, 0, 100, 3_100);
-    let Draw::Drawn { last, .. } = oracle.draw(64, 100) else {
+    let Allocation::Allocated { last, .. } = oracle.allocate(64, 100) else {
         panic!("drawn");
     };
     assert_eq!((last.physical_ms, last.logical), (100, 64));
-    let full = oracle.draw(BATCH_MAX, 100);
-    let Draw::Drawn { last, .. } = full else {
+    let full = oracle.allocate(BATCH_MAX, 100);
+    let Allocation::Allocated { last, .. } = full else {
         panic!("drawn");
     };
     assert_eq!((last.physical_ms, last.logical), (101, BATCH_MAX - 1));
@@ -33,8 +36,8 @@ fn a_batch_fits_one_millisecond_and_returns_its_largest_timestamp() {
 fn timestamps_ignore_a_backward_clock_jump() {
     let mut oracle = Oracle::default();
     oracle.begin(1, 0, 500, 3_500);
-    oracle.draw(1, 700);
-    let Draw::Drawn { last, .. } = oracle.draw(1, 20) else {
+    oracle.allocate(1, 700);
+    let Allocation::Allocated { last, .. } = oracle.allocate(1, 20) else {
         panic!("drawn");
     };
     assert_eq!((last.physical_ms, last.logical), (700, 2));
@@ -45,16 +48,19 @@ fn timestamps_stay_below_the_persisted_bound() {
     let mut oracle = Oracle::default();
     oracle.begin(7, 0, 100, 1_200);
     assert_eq!(oracle.wanted_bound(1_200), None, "nobody has asked");
-    assert_eq!(oracle.draw(1, 1_200), Draw::BoundReached);
+    assert_eq!(oracle.allocate(1, 1_200), Allocation::BoundReached);
     assert_eq!(oracle.wanted_bound(1_200), Some((7, 4_200)));
     oracle.raise_bound(6, 9_000);
     assert_eq!(
-        oracle.draw(1, 1_200),
-        Draw::BoundReached,
+        oracle.allocate(1, 1_200),
+        Allocation::BoundReached,
         "of an earlier term"
     );
     oracle.raise_bound(7, 4_200);
-    assert!(matches!(oracle.draw(1, 1_200), Draw::Drawn { .. }));
+    assert!(matches!(
+        oracle.allocate(1, 1_200),
+        Allocation::Allocated { .. }
+    ));
     assert_eq!(oracle.wanted_bound(1_200), None);
 }
 
@@ -103,7 +109,7 @@ proptest! {
                     }
                 }
                 Event::Draw { count, clock_ms } => {
-                    if let Draw::Drawn { last, term: of_term } = members[leader].draw(count, clock_ms) {
+                    if let Allocation::Allocated { last, term: of_term } = members[leader].allocate(count, clock_ms) {
                         prop_assert_eq!(of_term, term);
                         prop_assert!(last.physical_ms < bound_ms);
                         let first = last.version() - u64::from(count - 1);

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 /// The interval at which one report weighs as much as all earlier ones.
-const MEMORY: Duration = Duration::from_secs(30);
+const SMOOTHING_WINDOW: Duration = Duration::from_secs(30);
 
 /// Silence up to this duration causes no decay, because idle regions report only every ten seconds.
-const GRACE: Duration = Duration::from_secs(15);
+const DECAY_DELAY: Duration = Duration::from_secs(15);
 
 /// The fixed cost of serving one key, expressed in bytes.
 const KEY_COST: u64 = 256;
@@ -31,7 +31,7 @@ impl Amount {
         self.bytes.saturating_add(keys)
     }
 
-    fn map(self, other: Amount, merge: impl Fn(u64, u64) -> u64) -> Amount {
+    fn combine(self, other: Amount, merge: impl Fn(u64, u64) -> u64) -> Amount {
         Amount {
             bytes: merge(self.bytes, other.bytes),
             keys: merge(self.keys, other.keys),
@@ -41,13 +41,13 @@ impl Amount {
 
 /// The read and write traffic during one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counted {
+pub struct TrafficSample {
     /// The amount read.
     pub read: Amount,
     /// The amount written.
     pub written: Amount,
     /// The length of the interval, which is never zero.
-    pub over: Duration,
+    pub interval: Duration,
 }
 
 /// Read and write rates per second.
@@ -63,31 +63,33 @@ pub struct Flow {
 
 impl Flow {
     /// Adds a report to the moving average.
-    pub fn hear(&mut self, counted: Counted, now: Duration) {
-        let over = counted.over.as_millis().max(1);
+    pub fn record(&mut self, counted: TrafficSample, now: Duration) {
+        let over = counted.interval.as_millis().max(1);
         let weigh = |known: u64, count: u64| {
-            let known = u128::from(known) * MEMORY.as_millis();
+            let known = u128::from(known) * SMOOTHING_WINDOW.as_millis();
             let sum = known + u128::from(count) * 1_000;
-            u64::try_from(sum / (MEMORY.as_millis() + over)).unwrap_or(u64::MAX)
+            u64::try_from(sum / (SMOOTHING_WINDOW.as_millis() + over)).unwrap_or(u64::MAX)
         };
         let before = self.at(now);
         *self = Flow {
-            read: before.read.map(counted.read, weigh),
-            written: before.written.map(counted.written, weigh),
+            read: before.read.combine(counted.read, weigh),
+            written: before.written.combine(counted.written, weigh),
             heard_at: now,
         };
     }
 
     /// Returns the rates at `now`, decayed by the time since the last report.
     pub fn at(self, now: Duration) -> Flow {
-        let silence = now.saturating_sub(self.heard_at).saturating_sub(GRACE);
+        let silence = now
+            .saturating_sub(self.heard_at)
+            .saturating_sub(DECAY_DELAY);
         let fade = |known: u64, _| {
-            let left = u128::from(known) * MEMORY.as_millis();
-            u64::try_from(left / (MEMORY + silence).as_millis()).unwrap_or(u64::MAX)
+            let left = u128::from(known) * SMOOTHING_WINDOW.as_millis();
+            u64::try_from(left / (SMOOTHING_WINDOW + silence).as_millis()).unwrap_or(u64::MAX)
         };
         Flow {
-            read: self.read.map(self.read, fade),
-            written: self.written.map(self.written, fade),
+            read: self.read.combine(self.read, fade),
+            written: self.written.combine(self.written, fade),
             heard_at: self.heard_at,
         }
     }
@@ -104,12 +106,12 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn counted(bytes: u64, seconds: u64) -> Counted {
+    fn counted(bytes: u64, seconds: u64) -> TrafficSample {
         let keys = bytes / 100;
-        Counted {
+        TrafficSample {
             read: Amount { bytes, keys },
             written: Amount::default(),
-            over: SECOND * u32::try_from(seconds).expect("small"),
+            interval: SECOND * u32::try_from(seconds).expect("small"),
         }
     }
 
@@ -119,7 +121,7 @@ mod tests {
         let mut now = SECOND;
         for _ in 0..30 {
             now += 10 * SECOND;
-            flow.hear(counted(100_000, 10), now);
+            flow.record(counted(100_000, 10), now);
         }
         let known = flow.at(now).read;
         assert!((9_900..=10_000).contains(&known.bytes), "{known:?}");
@@ -127,7 +129,7 @@ mod tests {
         assert_eq!(flow.at(now).written, Amount::default());
         for _ in 0..10 {
             now += 10 * SECOND;
-            flow.hear(counted(0, 10), now);
+            flow.record(counted(0, 10), now);
         }
         assert!(flow.at(now).read.bytes < 1_000, "{flow:?}");
     }
@@ -136,7 +138,7 @@ mod tests {
     fn a_report_is_weighted_by_its_interval() {
         let rate = |seconds| {
             let mut flow = Flow::default();
-            flow.hear(counted(seconds * 4_000, seconds), SECOND);
+            flow.record(counted(seconds * 4_000, seconds), SECOND);
             flow.read.bytes
         };
         assert_eq!(
@@ -148,21 +150,21 @@ mod tests {
     #[test]
     fn the_rate_decays_after_a_grace_period_without_reports() {
         let mut flow = Flow::default();
-        flow.hear(counted(60_000, 30), SECOND);
+        flow.record(counted(60_000, 30), SECOND);
         let after = |seconds| flow.at(SECOND + SECOND * seconds).read.bytes;
         assert_eq!(
             [after(0), after(15), after(45), after(105)],
             [1_000, 1_000, 500, 250]
         );
-        let huge = Counted {
+        let huge = TrafficSample {
             read: Amount {
                 bytes: u64::MAX,
                 keys: u64::MAX,
             },
             written: Amount::default(),
-            over: Duration::ZERO,
+            interval: Duration::ZERO,
         };
-        flow.hear(huge, SECOND);
+        flow.record(huge, SECOND);
         assert_eq!(flow.load(), u64::MAX);
     }
 }

@@ -7,7 +7,7 @@ use thiserror::Error;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Peer, PeerRole, Region, StoreId};
 
-use super::flow::{Counted, Flow};
+use super::flow::{Flow, TrafficSample};
 
 /// A region as the placement leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct RegionView {
     /// The time since which `leader` has been the leader.
     pub leader_since: Duration,
     /// The time of the region's creation or last split, if this placement leadership observed it.
-    pub cut_at: Option<Duration>,
+    pub split_at: Option<Duration>,
     /// The time of the last heartbeat, or `None` if this placement leadership has received none.
     pub heard_at: Option<Duration>,
     /// Peers that are not caught up.
@@ -42,16 +42,16 @@ pub struct RegionStats {
     /// Approximate number of keys.
     pub keys: u64,
     /// The recent read and write traffic, if reported.
-    pub counted: Option<Counted>,
+    pub traffic: Option<TrafficSample>,
     /// The reason why the leader has just refused to split the region in the middle, if it has.
-    pub indivisible: Option<Indivisible>,
+    pub indivisible: Option<UnsplittableReason>,
     /// The store of the peer that lacks the most committed log, with the approximate bytes.
     pub lag: Option<(StoreId, u64)>,
 }
 
 /// The reason why a region cannot be split in the middle. `Display` gives one sentence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Indivisible {
+pub enum UnsplittableReason {
     /// No key leaves data on both sides.
     #[error("the region is too small to have a middle; name a key to split there")]
     TooSmall,
@@ -91,13 +91,13 @@ pub struct StaleTerm {
 
 impl RegionView {
     /// Creates the view of a region that is known only from the routes.
-    pub fn unheard(region: Region) -> RegionView {
+    pub fn from_route(region: Region) -> RegionView {
         RegionView {
             region,
             leader: None,
             term: Term(0),
             leader_since: Duration::ZERO,
-            cut_at: None,
+            split_at: None,
             heard_at: None,
             pending: BTreeSet::new(),
             down: BTreeMap::new(),
@@ -126,8 +126,8 @@ impl RegionView {
         self.pending = report.pending;
         self.down = report.down;
         self.stats = report.stats;
-        if let Some(counted) = report.stats.counted {
-            self.flow.hear(counted, now);
+        if let Some(counted) = report.stats.traffic {
+            self.flow.record(counted, now);
         }
         Ok(())
     }
@@ -149,11 +149,11 @@ impl RegionView {
     }
 
     /// Updates the description from the routes, and records the time if the range has shrunk.
-    pub(super) fn follow(&mut self, region: &Region, now: Duration) {
+    pub(super) fn update_region(&mut self, region: &Region, now: Duration) {
         let (new, old) = (region, &self.region);
         let keeps_end = new.end.is_empty() || (!old.end.is_empty() && old.end <= new.end);
         if new.start > old.start || !keeps_end {
-            self.cut_at = Some(now);
+            self.split_at = Some(now);
         }
         self.region = region.clone();
     }
@@ -189,7 +189,7 @@ impl RegionView {
     }
 
     /// Returns whether the leader reports the peer as responsive and caught up.
-    pub fn is_current(&self, peer: PeerId) -> bool {
+    pub fn is_caught_up(&self, peer: PeerId) -> bool {
         !self.pending.contains(&peer) && !self.down.contains_key(&peer)
     }
 }

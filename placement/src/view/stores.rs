@@ -8,9 +8,9 @@ use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::StoreId;
 
 use super::ClusterView;
-use super::allowance::Allowance;
-use super::reach::Unreached;
-use crate::state::{Settings, StoreLife, StoreRecord};
+use super::addition_limit::AdditionLimit;
+use super::reachability::UnreachableReport;
+use crate::state::{Settings, StoreLifecycle, StoreRecord};
 
 /// A store as the leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,13 +36,13 @@ pub struct StoreView {
     /// older report thus never applies to a replacement peer (D6).
     pub damaged: BTreeMap<GroupId, PeerId>,
     /// The store's limit on concurrent peer additions.
-    pub allowance: Allowance,
+    pub addition_limit: AdditionLimit,
     /// The time of the last heartbeat that showed progress of the store's snapshots.
     pub transferred_at: Duration,
 }
 
 /// Maximum time that a new leader waits for stores to report their readers.
-const READERS_TOLD_TIME_MAX: Duration = Duration::from_secs(30);
+const READER_REPORTS_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl ClusterView {
     /// Returns the earliest time, in milliseconds, as of which any store is reading transactional
@@ -51,8 +51,8 @@ impl ClusterView {
     pub fn read_from_ms(&self, now: Duration) -> Option<u64> {
         let may_tell = |store: &&StoreView| {
             let silent = now.saturating_sub(store.known_since);
-            let is_new = store.heard_at.is_none() && silent < READERS_TOLD_TIME_MAX;
-            is_new && store.record.life != StoreLife::Tombstone
+            let is_new = store.heard_at.is_none() && silent < READER_REPORTS_TIMEOUT;
+            is_new && store.record.life != StoreLifecycle::Tombstone
         };
         if self.stores.values().any(|store| may_tell(&store)) {
             return None;
@@ -97,7 +97,7 @@ pub struct StoreStats {
     /// The thresholds at which the store splits regions automatically.
     pub splits: SplitThresholds,
     /// The stores that share regions with this one and are unreachable from it.
-    pub unreached: Vec<Unreached>,
+    pub unreached: Vec<UnreachableReport>,
     /// The change feeds of the regions that the store leads, if there are any.
     pub feeds: Option<FeedStats>,
     /// The bytes of snapshots that the store has sent and received since it started.
@@ -193,7 +193,7 @@ pub enum StoreState {
 }
 
 impl StoreView {
-    pub(crate) fn unheard(record: StoreRecord, now: Duration) -> StoreView {
+    pub(crate) fn from_record(record: StoreRecord, now: Duration) -> StoreView {
         StoreView {
             record,
             known_since: now,
@@ -203,7 +203,7 @@ impl StoreView {
             is_suspect: false,
             stats: StoreStats::default(),
             damaged: BTreeMap::new(),
-            allowance: Allowance::default(),
+            addition_limit: AdditionLimit::default(),
             transferred_at: Duration::ZERO,
         }
     }
@@ -215,9 +215,9 @@ impl StoreView {
         if gap || stats.is_stopping {
             self.steady_since = Some(now);
         }
-        self.on_sign_of_life(now);
+        self.on_message(now);
         self.heard_at = Some(now);
-        self.allowance.hear(stats.slow_score, now);
+        self.addition_limit.on_slow_score(stats.slow_score, now);
         if stats.snapshot_bytes > self.stats.snapshot_bytes {
             self.transferred_at = now;
         }
@@ -225,7 +225,7 @@ impl StoreView {
     }
 
     /// Records that any message was received from the store.
-    pub(super) fn on_sign_of_life(&mut self, now: Duration) {
+    pub(super) fn on_message(&mut self, now: Duration) {
         self.is_suspect = false;
         self.steady_since.get_or_insert(now);
     }
@@ -238,7 +238,7 @@ impl StoreView {
 
     /// Records that a region's leader has had no response from its peer on this store for
     /// `silence`.
-    pub(super) fn on_missed(&mut self, silence: Duration, now: Duration) {
+    pub(super) fn on_peer_down(&mut self, silence: Duration, now: Duration) {
         if self.heard_at.is_none() {
             let before = silence.saturating_sub(now.saturating_sub(self.known_since));
             self.silent_before = self.silent_before.max(before);
@@ -260,7 +260,7 @@ impl StoreView {
         // first heartbeat.
         let is_expected = self.heard_at.is_none()
             && now.saturating_sub(self.known_since) <= settings.disconnected_after();
-        if self.record.life == StoreLife::Tombstone {
+        if self.record.life == StoreLifecycle::Tombstone {
             StoreState::Tombstone
         } else if is_expected {
             StoreState::Joined
@@ -268,7 +268,7 @@ impl StoreView {
             StoreState::Down
         } else if self.is_suspect || silence > settings.disconnected_after() {
             StoreState::Disconnected
-        } else if self.record.life == StoreLife::Leaving {
+        } else if self.record.life == StoreLifecycle::Leaving {
             StoreState::Offline
         } else {
             StoreState::Up

@@ -6,7 +6,7 @@ use tinykv_raft::{PeerId, Term};
 use tinykv_replica::{Peer, RegionEpoch};
 
 use super::*;
-use crate::state::StoreLife;
+use crate::state::StoreLifecycle;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -42,9 +42,9 @@ fn view() -> ClusterView {
         ..ClusterView::default()
     };
     for id in 1..=3 {
-        view.follow_store(&StoreRecord::serving(id), view.since);
+        view.sync_store(&StoreRecord::serving(id), view.since);
     }
-    view.follow_region(&region(), &[], SECOND);
+    view.sync_region(&region(), &[], SECOND);
     view
 }
 
@@ -76,14 +76,14 @@ fn the_store_state_depends_on_the_time_since_the_last_heartbeat() {
     view.on_store_heartbeat(id, StoreStats::default(), &settings, 800 * SECOND);
     assert_eq!(state(&view, 800 * SECOND), StoreState::Up);
     for (life, expected) in [
-        (StoreLife::Leaving, StoreState::Offline),
-        (StoreLife::Tombstone, StoreState::Tombstone),
+        (StoreLifecycle::Leaving, StoreState::Offline),
+        (StoreLifecycle::Tombstone, StoreState::Tombstone),
     ] {
         let record = StoreRecord {
             life,
             ..StoreRecord::serving(1)
         };
-        view.follow_store(&record, 800 * SECOND);
+        view.sync_store(&record, 800 * SECOND);
         assert_eq!(state(&view, 800 * SECOND), expected);
     }
 }
@@ -135,7 +135,7 @@ fn an_older_description_does_not_replace_a_newer_one() {
     let mut newer = region();
     newer.epoch.conf_ver = 4;
     newer.peers.pop();
-    view.follow_region(&newer, &[], SECOND);
+    view.sync_region(&newer, &[], SECOND);
     view.on_region_heartbeat(report(1, 5), SECOND)
         .expect("overtaken, but of the right term");
     assert_eq!(view.regions[&GroupId(1)].region, newer);
@@ -207,12 +207,12 @@ fn a_replaced_region_is_removed_from_the_view() {
     let mut view = view();
     let mut merged = region();
     merged.id = GroupId(2);
-    view.follow_region(&merged, &[GroupId(1)], SECOND);
+    view.sync_region(&merged, &[GroupId(1)], SECOND);
     assert_eq!(
         view.regions.keys().copied().collect::<Vec<_>>(),
         [GroupId(2)]
     );
-    let counts = view.counts();
+    let counts = view.store_counts();
     assert_eq!(
         counts[&StoreId(3)],
         Counts {

@@ -7,9 +7,9 @@ use clap::Parser;
 use tempfile::TempDir;
 use tinykv_placement::config::Args;
 use tinykv_placement::process::Member;
-use tinykv_process::identity::Starts;
+use tinykv_process::identity::StartHistory;
 use tinykv_process::process::Stop;
-use tinykv_process::spawn::Fatal;
+use tinykv_process::spawn::FatalHandler;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::metapb;
 use tinykv_proto::pdpb::pd_client::PdClient;
@@ -39,7 +39,7 @@ impl Placement {
     pub(crate) async fn launch(data: &Path, flags: &[&str]) -> Placement {
         let data = data.to_str().expect("a temporary path is UTF-8");
         let args = Args::parse_from(["test", "--data-dir", data].iter().chain(flags));
-        let fatal = Fatal::new(|failure| panic!("{failure}"));
+        let fatal = FatalHandler::new(|failure| panic!("{failure}"));
         let member = Member::start(&args, fatal).await.expect("a member starts");
         let address = member.address().to_string();
         let stop = Stop::new();
@@ -110,7 +110,7 @@ impl Placement {
             id,
             incarnation: id * 7,
             start: 1,
-            starts: Starts::default(),
+            starts: StartHistory::default(),
             cluster_id: self.cluster_id,
             client: self.client().await,
         }
@@ -153,7 +153,7 @@ pub(crate) struct Store {
     pub(crate) incarnation: u64,
     pub(crate) start: u64,
     /// The starts recorded in the store's data directory. Empty for a store of an old release.
-    pub(crate) starts: Starts,
+    pub(crate) starts: StartHistory,
     pub(crate) cluster_id: u64,
     pub(crate) client: PdClient<Channel>,
 }

@@ -1,7 +1,7 @@
 //! Tests two started copies of one data directory (D9). The copy that placement admits first
 //! continues, and the other is rejected.
 
-use tinykv_process::identity::{Start, Starts};
+use tinykv_process::identity::{Start, StartHistory};
 use tinykv_proto::pdpb::ErrorType;
 
 use super::cluster::{Placement, Store, directory, error, eventually};
@@ -80,7 +80,7 @@ async fn a_store_of_an_old_release_is_admitted_without_a_start_history() {
     assert_eq!(newer.put().await, None);
     let mut older = Store {
         start: newer.start + 1,
-        starts: Starts::default(),
+        starts: StartHistory::default(),
         ..newer.clone()
     };
     assert_eq!(older.put().await, None);

@@ -87,7 +87,7 @@ async fn an_empty_store_is_drained_and_forgotten_and_cannot_rejoin() {
     assert_eq!((begun.regions, begun.moving, begun.leaders), (0, 0, 0));
     let (kind, sentence) = error(hand.forget(gone.id).await.header).expect("not yet");
     assert_eq!(kind, ErrorType::InvalidValue);
-    assert!(sentence.contains("is no tombstone"), "{sentence}");
+    assert!(sentence.contains("is not a tombstone"), "{sentence}");
     eventually("it has left", async || {
         let now = hand.drain(gone.id, Leaving::Look).await;
         (now.state == "tombstone").then_some(now)
@@ -120,7 +120,7 @@ async fn a_drain_reports_its_blockers_and_can_be_cancelled_or_refused() {
     let mut hand = Hand::new(&placement).await;
     let (kind, sentence) = hand.refused_drain(77, Leaving::Begin).await;
     assert_eq!(kind, ErrorType::EntryNotFound, "{sentence}");
-    assert!(sentence.contains("list the stores"), "{sentence}");
+    assert!(sentence.contains("see `store list`"), "{sentence}");
     let (kind, sentence) = hand.refused_drain(first.id, Leaving::Begin).await;
     assert_eq!(kind, ErrorType::InvalidValue, "{sentence}");
     assert!(sentence.contains("add a store first"), "{sentence}");
@@ -158,7 +158,7 @@ async fn a_leader_eviction_lasts_until_it_is_cancelled() {
     assert!(sentence.contains("is the last that may lead"), "{sentence}");
     let unknown = hand.evict(77, Eviction::End).await;
     let (_, sentence) = error(unknown.header).expect("refused");
-    assert!(sentence.contains("list the stores"), "{sentence}");
+    assert!(sentence.contains("see `store list`"), "{sentence}");
     let overview = hand.client.overview(OverviewRequest::default()).await;
     let shown = overview.expect("an answer").into_inner().stores;
     let evicted: Vec<bool> = shown.iter().map(|store| store.is_evicted).collect();

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tinykv_process::identity::Starts;
+use tinykv_process::identity::StartHistory;
 use tinykv_proto::placement::add_operator_request::Action;
 use tinykv_proto::placement::placement_client::PlacementClient;
 use tinykv_proto::placement::{AddOperatorRequest, SplitAtKeys};
@@ -137,7 +137,7 @@ async fn found(group: &Processes, leader: usize) -> (Store, Vec<metapb::Region>)
         id: ids[0],
         incarnation: 77,
         start: 1,
-        starts: Starts::default(),
+        starts: StartHistory::default(),
         cluster_id: group.cluster_id,
         client,
     };

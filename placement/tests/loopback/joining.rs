@@ -297,7 +297,7 @@ async fn invalid_membership_changes_are_refused_with_the_reason() {
     assert!(said.contains("HOST:PORT"), "{said}");
     for everywhere in ["http://0.0.0.0:1", "http://[::]:1"] {
         let said = group.refusal(new("b", everywhere)).await;
-        assert!(said.contains("all addresses of a host"), "{said}");
+        assert!(said.contains("is a wildcard address"), "{said}");
     }
 
     // This member was not invited.

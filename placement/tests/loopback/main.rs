@@ -1,6 +1,5 @@
 //! A placement member over loopback: real port, real disk, real driver.
 
-mod answers;
 mod cluster;
 mod copies;
 mod drains;
@@ -12,6 +11,7 @@ mod labels;
 mod lookups;
 mod members;
 mod merges;
+mod pd_api;
 mod processes;
 mod restart;
 mod scatters;

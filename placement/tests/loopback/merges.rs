@@ -95,7 +95,7 @@ async fn a_manual_merge_permanently_removes_the_source_region() {
     assert_eq!(region(&placement, source.id).await.region, None);
     let (kind, sentence) = hand.refused(source.id, into(&merged)).await;
     assert_eq!(kind, ErrorType::RegionNotFound);
-    assert!(sentence.contains("list the regions"), "{sentence}");
+    assert!(sentence.contains("see `region list`"), "{sentence}");
     placement.stop().await;
 }
 
@@ -113,8 +113,16 @@ async fn invalid_merges_are_refused_with_the_reason() {
         (&parts[0], &parts[1], "a store splits regions of 2999 bytes"),
         (&parts[1], &parts[1], "name a region beside it"),
         (&parts[0], &parts[2], "can be merged into region"),
-        (&parts[2], &beyond, "is the edge of a keyspace, which stays"),
-        (&beyond, &parts[2], "is the edge of a keyspace, which stays"),
+        (
+            &parts[2],
+            &beyond,
+            "is the edge of a keyspace, which a merge cannot cross",
+        ),
+        (
+            &beyond,
+            &parts[2],
+            "is the edge of a keyspace, which a merge cannot cross",
+        ),
     ];
     for (source, target, expected) in cases {
         let (kind, sentence) = hand.refused(source.id, into(target)).await;

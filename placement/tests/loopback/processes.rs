@@ -204,7 +204,7 @@ async fn a_member_that_lost_its_data_is_refused() {
     let empty = directory();
     let (status, said) = ended(group.command(victim, empty.path())).await;
     assert_eq!(status.code(), Some(3), "{said}");
-    assert!(said.contains("may not take part again"), "{said}");
+    assert!(said.contains("cannot rejoin"), "{said}");
 
     // Its log alone is gone.
     let hollow = directory();

@@ -100,7 +100,7 @@ async fn a_directory_in_use_or_foreign_is_refused() {
     use clap::Parser;
     use tinykv_placement::config::Args;
     use tinykv_placement::process::Member;
-    use tinykv_process::spawn::Fatal;
+    use tinykv_process::spawn::FatalHandler;
 
     let data = directory();
     let placement = Placement::start(data.path()).await;
@@ -108,7 +108,7 @@ async fn a_directory_in_use_or_foreign_is_refused() {
         let path = data.path().to_str().expect("UTF-8");
         let args = ["test", "--addr", "127.0.0.1:0", "--data-dir", path];
         let args = Args::parse_from(args.iter().chain(extra));
-        let failed = Member::start(&args, Fatal::new(|_| ())).await.err();
+        let failed = Member::start(&args, FatalHandler::new(|_| ())).await.err();
         failed.expect("refused")
     };
     let in_use = start(&[]).await;

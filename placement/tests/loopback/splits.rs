@@ -285,7 +285,7 @@ async fn a_manual_split_is_executed_and_its_outcome_reported() {
     );
     let (kind, sentence) = hand.cancel(middle.id).await.expect_err("over");
     assert_eq!(kind, ErrorType::EntryNotFound);
-    assert!(sentence.contains("ended already"), "{sentence}");
+    assert!(sentence.contains("already ended"), "{sentence}");
     let (kind, sentence) = hand.list(7).await.expect_err("never begun");
     assert_eq!(kind, ErrorType::EntryNotFound);
     assert!(

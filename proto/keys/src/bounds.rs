@@ -93,8 +93,8 @@ impl<'a> Bounds<'a> {
     /// Returns the bounds in a caller's view, or `None` if the range is empty in that view.
     pub fn seen_by(&self, key_view: KeyView) -> Option<OwnedBounds> {
         let seen = OwnedBounds {
-            start: see(key_view, self.start),
-            end: see(key_view, self.end),
+            start: bound_in_view(key_view, self.start),
+            end: bound_in_view(key_view, self.end),
         };
         // No encoding sorts below that of the empty key, so the emptiness check treats an unbounded
         // start as that encoding.
@@ -169,7 +169,7 @@ impl fmt::Debug for Bounds<'_> {
 }
 
 /// Converts one boundary into a caller's view.
-fn see(key_view: KeyView, boundary: &[u8]) -> Vec<u8> {
+fn bound_in_view(key_view: KeyView, boundary: &[u8]) -> Vec<u8> {
     if boundary.is_empty() {
         return Vec::new();
     }

@@ -131,22 +131,22 @@ impl EngineRange {
 
 /// Returns the engine key of a raw key without a keyspace.
 pub fn raw(key: &[u8]) -> Vec<u8> {
-    tagged(Kind::Raw, key)
+    tagged_key(Kind::Raw, key)
 }
 
 /// Returns the engine key of a raw key's lock.
 pub fn raw_lock(key: &[u8]) -> Vec<u8> {
-    tagged(Kind::RawLock, key)
+    tagged_key(Kind::RawLock, key)
 }
 
 /// Returns the engine key of the transaction record whose primary is this raw key.
 pub fn raw_record(key: &[u8]) -> Vec<u8> {
-    tagged(Kind::RawRecord, key)
+    tagged_key(Kind::RawRecord, key)
 }
 
 /// Returns the engine key of a raw key that includes its keyspace prefix.
 pub fn keyspace_raw(prefixed_key: &[u8]) -> Vec<u8> {
-    tagged(Kind::KeyspaceRaw, prefixed_key)
+    tagged_key(Kind::KeyspaceRaw, prefixed_key)
 }
 
 /// Returns the user key in an engine key, or `None` for metadata and keys that hold it encoded.
@@ -174,7 +174,7 @@ pub enum RegionMeta {
 
 /// Returns the engine key of a region's metadata record. The region ID is never 0.
 pub fn region_meta(region_id: u64, what: RegionMeta) -> [u8; 10] {
-    meta(region_id, what as u8)
+    meta_key(region_id, what as u8)
 }
 
 /// Parses the engine key of a region's metadata record. Returns `None` for any other key.
@@ -193,8 +193,8 @@ pub fn parse_region_meta(engine_key: &[u8]) -> Option<(u64, RegionMeta)> {
 /// Returns the range of all metadata records of a region.
 pub fn region_meta_range(region_id: u64) -> EngineRange {
     EngineRange {
-        start: meta(region_id, 0).to_vec(),
-        end: meta(region_id, u8::MAX).to_vec(),
+        start: meta_key(region_id, 0).to_vec(),
+        end: meta_key(region_id, u8::MAX).to_vec(),
     }
 }
 
@@ -222,10 +222,10 @@ pub fn region_range(kind: Kind, bounds: &Bounds<'_>) -> Option<EngineRange> {
     };
     let end = match seen.end.as_slice() {
         [] => kind.range().end,
-        end => tagged(kind, end),
+        end => tagged_key(kind, end),
     };
     Some(EngineRange {
-        start: tagged(kind, &seen.start),
+        start: tagged_key(kind, &seen.start),
         end,
     })
 }
@@ -256,7 +256,7 @@ pub fn boundary_before(engine_key: &[u8]) -> Option<RoutingKey> {
 }
 
 /// Prefixes a key with its kind.
-fn tagged(kind: Kind, key: &[u8]) -> Vec<u8> {
+fn tagged_key(kind: Kind, key: &[u8]) -> Vec<u8> {
     let mut engine_key = Vec::with_capacity(key.len() + 1);
     engine_key.push(kind as u8);
     engine_key.extend_from_slice(key);
@@ -264,7 +264,7 @@ fn tagged(kind: Kind, key: &[u8]) -> Vec<u8> {
 }
 
 /// Builds a key of [`Kind::Meta`].
-fn meta(id: u64, what: u8) -> [u8; 10] {
+fn meta_key(id: u64, what: u8) -> [u8; 10] {
     let mut engine_key = [0; 10];
     engine_key[0] = Kind::Meta as u8;
     engine_key[1..9].copy_from_slice(&id.to_be_bytes());

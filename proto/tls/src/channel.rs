@@ -19,7 +19,7 @@ use tonic::transport::{self, Endpoint};
 use tower_service::Service;
 
 use crate::Credentials;
-use crate::traffic::{Counted, Traffic};
+use crate::traffic::{CountingStream, Traffic};
 
 /// Time without a response after which a ping is sent.
 const PING_INTERVAL: Duration = Duration::from_secs(3);
@@ -56,7 +56,7 @@ impl Credentials {
     /// Returns a channel to `host:port` that connects on its first request, and detects silence.
     pub fn channel(&self, address: &str) -> Channel {
         let connector = Connector::new(self, address);
-        connector.lazy(&connector.endpoint())
+        connector.lazy_channel(&connector.endpoint())
     }
 
     /// Like [`Credentials::channel`], but connects at once and waits until the server has answered.
@@ -68,7 +68,7 @@ impl Credentials {
         Box::pin(async move {
             let connected = connector.connect(connector.endpoint()).await;
             let mut channel = connected.map_err(|error| root_cause(&error))?;
-            let (began, answered) = (Instant::now(), channel.traffic.first_byte());
+            let (began, answered) = (Instant::now(), channel.traffic.wait_for_first_byte());
             connector
                 .credentials
                 .handshake(&connector.address, answered)
@@ -90,7 +90,7 @@ impl Credentials {
 
     /// Like [`Credentials::connect`], but connects on the first request.
     pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
-        Connector::new(self, &address_of(endpoint)).lazy(endpoint)
+        Connector::new(self, &address_of(endpoint)).lazy_channel(endpoint)
     }
 }
 
@@ -197,7 +197,7 @@ impl Connector {
         )
     }
 
-    fn lazy(&self, endpoint: &Endpoint) -> Channel {
+    fn lazy_channel(&self, endpoint: &Endpoint) -> Channel {
         self.channel(endpoint.connect_with_connector_lazy(self.clone()))
     }
 
@@ -213,7 +213,7 @@ impl Connector {
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<Counted>;
+    type Response = TokioIo<CountingStream>;
     type Error = io::Error;
     type Future = BoxFuture<Self::Response, io::Error>;
 
@@ -233,7 +233,7 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             let (stream, is_relayed) = task.join_next().await.expect("the set has a task")??;
             traffic.is_relayed.store(is_relayed, Ordering::Relaxed);
-            Ok(TokioIo::new(Counted { stream, traffic }))
+            Ok(TokioIo::new(CountingStream { stream, traffic }))
         })
     }
 }

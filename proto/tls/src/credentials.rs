@@ -44,7 +44,8 @@ impl Credentials {
     /// Creates TLS credentials with a user's password.
     pub fn password(tls: Tls, user: &str, password: &str) -> Credentials {
         let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
-        Credentials::authorized(tls, format!("Basic {encoded}")).expect("Base64 fits a header")
+        Credentials::with_authorization(tls, format!("Basic {encoded}"))
+            .expect("Base64 fits a header")
     }
 
     /// Creates TLS credentials with a token, which identifies its user.
@@ -52,10 +53,10 @@ impl Credentials {
     /// # Errors
     /// Fails if the text has characters that are invalid in a token.
     pub fn token(tls: Tls, token: &str) -> Result<Credentials, TlsError> {
-        Credentials::authorized(tls, format!("Bearer {}", token.trim()))
+        Credentials::with_authorization(tls, format!("Bearer {}", token.trim()))
     }
 
-    fn authorized(tls: Tls, header: String) -> Result<Credentials, TlsError> {
+    fn with_authorization(tls: Tls, header: String) -> Result<Credentials, TlsError> {
         let mut header = HeaderValue::try_from(header).map_err(|_| TlsError::Token)?;
         header.set_sensitive(true);
         Ok(Credentials {
@@ -90,7 +91,7 @@ impl Credentials {
     /// # Errors
     /// The look-up fails or times out, and no earlier one has succeeded.
     pub async fn look_up(&self, address: &str) -> io::Result<()> {
-        Host::of(address).refresh(self.timeouts).await
+        Host::get_or_create(address).refresh(self.timeouts).await
     }
 
     /// Returns a copy with the limits of [`Timeouts::for_long_calls`].
@@ -104,7 +105,7 @@ impl Credentials {
     /// # Errors
     /// Fails if the server is unreachable or not trusted.
     pub async fn open(&self, address: &str) -> io::Result<Stream> {
-        self.opening(address, None).await
+        self.open_boxed(address, None).await
     }
 
     /// Runs a protocol's first exchange with `host:port` within the limit for handshakes.
@@ -116,18 +117,18 @@ impl Credentials {
         address: &str,
         exchange: impl Future<Output = io::Result<T>>,
     ) -> io::Result<T> {
-        Host::of(address)
-            .limit(Step::Handshake, self.timeouts, exchange)
+        Host::get_or_create(address)
+            .with_timeout(Step::Handshake, self.timeouts, exchange)
             .await
     }
 
     /// Returns a boxed future, because an `async fn` is compiled in each crate that awaits it.
-    pub(crate) fn opening<'a>(
+    pub(crate) fn open_boxed<'a>(
         &'a self,
         address: &'a str,
         relay: Option<&'a str>,
     ) -> BoxFuture<'a, io::Result<Stream>> {
-        let host = Host::of(address);
+        let host = Host::get_or_create(address);
         Box::pin(async move {
             let dial = || async {
                 match relay {
@@ -140,7 +141,10 @@ impl Credentials {
                 return Ok(Stream::Left(tcp));
             };
             let handshake = tls.connect(host.name(), tcp);
-            match host.limit(Step::Handshake, self.timeouts, handshake).await {
+            match host
+                .with_timeout(Step::Handshake, self.timeouts, handshake)
+                .await
+            {
                 Err(error) if self.falls_back && error.kind() == io::ErrorKind::Unsupported => {
                     dial().await.map(Stream::Left)
                 }

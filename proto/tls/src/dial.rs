@@ -25,10 +25,10 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::Timeouts;
 
 /// Time to wait for a look-up if earlier addresses are known.
-const FRESH_WAIT: Duration = Duration::from_millis(50);
+const REFRESH_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// Delay before the next address is tried beside one that has not answered.
-const STAGGER: Duration = Duration::from_millis(250);
+const STAGGER_DELAY: Duration = Duration::from_millis(250);
 
 /// Interval between look-ups while no address answers.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ const ADDRESSES_MAX: usize = 16;
 const DOUBLINGS_MAX: u32 = 2;
 
 /// Time after the last timeout at which a limit returns to its setting.
-const DOUBLED_FOR: Duration = Duration::from_secs(60);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// Maximum number of remembered hosts. Beyond it, the lowest in sort order is forgotten.
 const HOSTS_MAX: usize = 4_096;
@@ -95,7 +95,7 @@ pub fn limit_unsent(tcp: &TcpStream) {
 
 impl Host {
     /// Returns the process's record of `host:port`.
-    pub(crate) fn of(address: &str) -> Arc<Host> {
+    pub(crate) fn get_or_create(address: &str) -> Arc<Host> {
         let mut hosts = HOSTS.lock();
         if let Some(host) = hosts.get(address) {
             return Arc::clone(host);
@@ -132,14 +132,18 @@ impl Host {
     /// refused.
     pub(crate) async fn dial(self: &Arc<Host>, timeouts: Timeouts) -> io::Result<TcpStream> {
         self.refresh(timeouts).await?;
-        let (mut waiting, mut tried) = (self.in_turn(), Vec::new());
+        let (mut waiting, mut tried) = (self.rotated_addresses(), Vec::new());
         let (mut attempts, mut looked_at) = (FuturesUnordered::new(), Instant::now());
         let mut failure = io::Error::from(ErrorKind::AddrNotAvailable);
         loop {
-            let next = waiting.pop_front().or_else(|| self.untried(&tried));
+            let next = waiting.pop_front().or_else(|| self.untried_address(&tried));
             if let Some(address) = next.filter(|_| tried.len() < ADDRESSES_MAX) {
                 tried.push(address);
-                attempts.push(self.limit(Step::Connect, timeouts, TcpStream::connect(address)));
+                attempts.push(self.with_timeout(
+                    Step::Connect,
+                    timeouts,
+                    TcpStream::connect(address),
+                ));
             }
             tokio::select! {
                 biased;
@@ -153,9 +157,9 @@ impl Host {
                     Some(Err(error)) => failure = error,
                     None => return Err(failure),
                 },
-                () = sleep(STAGGER) => if looked_at.elapsed() >= LOOKUP_INTERVAL {
+                () = sleep(STAGGER_DELAY) => if looked_at.elapsed() >= LOOKUP_INTERVAL {
                     looked_at = Instant::now();
-                    // `untried` finds the result.
+                    // `untried_address` finds the result.
                     drop(self.look_up());
                 },
             }
@@ -163,7 +167,7 @@ impl Host {
     }
 
     /// Runs a step within its limit, and doubles the limit if that is exceeded.
-    pub(crate) async fn limit<T>(
+    pub(crate) async fn with_timeout<T>(
         &self,
         step: Step,
         timeouts: Timeouts,
@@ -175,7 +179,7 @@ impl Host {
             Step::Handshake => ("the handshake", 3),
         };
         let doublings = match self.state.lock().doublings.get(&step) {
-            Some((count, at)) if at.elapsed() < DOUBLED_FOR => *count,
+            Some((count, at)) if at.elapsed() < BACKOFF_RESET_AFTER => *count,
             _ => 0,
         };
         let limit = timeouts.connect.saturating_mul(factor << doublings);
@@ -193,12 +197,12 @@ impl Host {
             return Ok(());
         };
         if !self.state.lock().addresses.is_empty() {
-            let _earlier_addresses_remain = timeout(FRESH_WAIT, lookup).await;
+            let _earlier_addresses_remain = timeout(REFRESH_WAIT_MAX, lookup).await;
             return Ok(());
         }
         let no_thread = |_| Err("cannot start a thread for the name look-up".to_owned());
         let lookup = lookup.map(|it| it.unwrap_or_else(no_thread).map_err(io::Error::other));
-        self.limit(Step::Lookup, timeouts, lookup).await
+        self.with_timeout(Step::Lookup, timeouts, lookup).await
     }
 
     /// Returns the look-up in progress, and starts one if necessary. An IP address needs none.
@@ -226,7 +230,7 @@ impl Host {
     }
 
     /// Returns the known addresses in the order for a new attempt.
-    fn in_turn(&self) -> VecDeque<SocketAddr> {
+    fn rotated_addresses(&self) -> VecDeque<SocketAddr> {
         let mut state = self.state.lock();
         let mut addresses = VecDeque::from(state.addresses.clone());
         addresses.rotate_left(state.attempts % addresses.len().max(1));
@@ -235,7 +239,7 @@ impl Host {
     }
 
     /// Returns an address that a look-up has found since the attempt began.
-    fn untried(&self, tried: &[SocketAddr]) -> Option<SocketAddr> {
+    fn untried_address(&self, tried: &[SocketAddr]) -> Option<SocketAddr> {
         let state = self.state.lock();
         state
             .addresses

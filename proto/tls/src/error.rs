@@ -17,7 +17,8 @@ pub enum TlsError {
     #[error("{path} is open to all users of this machine: run `chmod 600 {path}`")]
     Exposed { path: PathBuf },
     #[error(
-        "the key {key} does not fit the certificate {certificate}: give the key that was issued with it"
+        "the key {key} does not match the certificate {certificate}: give the key that was issued \
+         with it"
     )]
     KeyMismatch { certificate: PathBuf, key: PathBuf },
     #[error(
@@ -30,8 +31,8 @@ pub enum TlsError {
         until: SystemTime,
     },
     #[error(
-        "the certificate {certificate} is not of an authority in {authority}: issue it there, or add its \
-         authority to that file"
+        "the certificate {certificate} was not issued by an authority in {authority}: reissue it \
+         with one of those, or add its authority to that file"
     )]
     OtherAuthority {
         certificate: PathBuf,

@@ -21,7 +21,7 @@ use crate::{Certificate, TlsError};
 /// Maximum number of bytes read from a file. A system's whole CA bundle is a tenth of this size.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-const VERSIONS: &str = "ring supports TLS 1.2 and 1.3";
+const VERSIONS_SUPPORTED: &str = "ring supports TLS 1.2 and 1.3";
 
 /// An authority, and a certificate with its key: their paths, or their contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl Files<PathBuf> {
             kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
             ..ring::default_provider()
         });
-        let (trusted, authorities) = certificates(&self.authority, &contents.authority)?;
+        let (trusted, authorities) = parse_certificates(&self.authority, &contents.authority)?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted);
         let roots = Arc::new(roots);
@@ -72,23 +72,23 @@ impl Files<PathBuf> {
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .allow_unauthenticated()
             .build()
-            .map_err(|_| malformed(&self.authority, "authority"))?;
+            .map_err(|_| malformed_error(&self.authority, "authority"))?;
         let client = ClientConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
-            .expect(VERSIONS)
+            .expect(VERSIONS_SUPPORTED)
             .with_root_certificates(roots);
         let (mut client, server, chain) =
             match self.identity.as_ref().zip(contents.identity.as_ref()) {
                 None => (client.with_no_client_auth(), None, Vec::new()),
                 Some((paths, (certificate, key))) => {
-                    let (encoded, chain) = certificates(&paths.0, certificate)?;
+                    let (encoded, chain) = parse_certificates(&paths.0, certificate)?;
                     self.verify(&paths.0, &encoded, &chain[0], verifier.as_ref())?;
-                    let own = Arc::new(SingleCertAndKey::from(pair(
+                    let own = Arc::new(SingleCertAndKey::from(certified_key(
                         paths, encoded, key, &provider,
                     )?));
                     let mut server = ServerConfig::builder_with_provider(provider)
                         .with_safe_default_protocol_versions()
-                        .expect(VERSIONS)
+                        .expect(VERSIONS_SUPPORTED)
                         .with_client_cert_verifier(verifier)
                         .with_cert_resolver(own.clone());
                     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
@@ -150,7 +150,7 @@ pub fn read_private(path: &Path) -> Result<Vec<u8>, TlsError> {
     #[cfg(unix)]
     {
         use std::os::unix::fs::PermissionsExt;
-        let metadata = path.metadata().map_err(|error| unreadable(path, &error))?;
+        let metadata = path.metadata().map_err(|error| read_error(path, &error))?;
         if metadata.is_file() && metadata.permissions().mode() & 0o006 != 0 {
             return Err(TlsError::Exposed {
                 path: path.to_owned(),
@@ -164,7 +164,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
-        .map_err(|error| unreadable(path, &error))?;
+        .map_err(|error| read_error(path, &error))?;
     // Editors on Windows write a byte-order mark.
     Ok(bytes
         .strip_prefix(b"\xEF\xBB\xBF")
@@ -173,7 +173,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
 }
 
 /// Parses all certificates of a file, which must contain at least one.
-fn certificates(
+fn parse_certificates(
     path: &Path,
     pem: &[u8],
 ) -> Result<(Vec<CertificateDer<'static>>, Vec<Certificate>), TlsError> {
@@ -183,16 +183,16 @@ fn certificates(
     });
     let all: Option<(Vec<_>, Vec<_>)> = parsed.collect();
     all.filter(|all| !all.0.is_empty())
-        .ok_or_else(|| malformed(path, "certificate"))
+        .ok_or_else(|| malformed_error(path, "certificate"))
 }
 
-fn pair(
+fn certified_key(
     (certificate, key): &(PathBuf, PathBuf),
     chain: Vec<CertificateDer<'static>>,
     pem: &[u8],
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, TlsError> {
-    let no_key = || malformed(key, "unencrypted RSA, ECDSA or Ed25519 key");
+    let no_key = || malformed_error(key, "unencrypted RSA, ECDSA or Ed25519 key");
     let der = PrivateKeyDer::from_pem_slice(pem).map_err(|_| no_key())?;
     CertifiedKey::from_der(chain, der, provider).map_err(|error| match error {
         Error::InconsistentKeys(_) => TlsError::KeyMismatch {
@@ -203,14 +203,14 @@ fn pair(
     })
 }
 
-fn malformed(path: &Path, wanted: &'static str) -> TlsError {
+fn malformed_error(path: &Path, wanted: &'static str) -> TlsError {
     TlsError::Malformed {
         path: path.to_owned(),
         wanted,
     }
 }
 
-fn unreadable(path: &Path, error: &io::Error) -> TlsError {
+fn read_error(path: &Path, error: &io::Error) -> TlsError {
     TlsError::Unreadable {
         path: path.to_owned(),
         cause: error.to_string(),

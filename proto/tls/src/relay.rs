@@ -34,7 +34,7 @@ const RELAY_AFTER: Duration = Duration::from_millis(500);
 const HEAD_START: Duration = Duration::from_millis(50);
 
 /// Time for which an address is reported as relayed. A connection in use is replaced sooner.
-const REPORTED_FOR: Duration = Duration::from_secs(15);
+const REPORT_TTL: Duration = Duration::from_secs(15);
 
 /// Maximum number of relays that one attempt asks.
 const RELAYS_MAX: usize = 3;
@@ -126,7 +126,7 @@ impl Credentials {
         let Some(mut state) = self.relays.as_ref().map(|it| it.0.lock()) else {
             return Vec::new();
         };
-        state.relayed.retain(|_, at| at.elapsed() < REPORTED_FOR);
+        state.relayed.retain(|_, at| at.elapsed() < REPORT_TTL);
         state.relayed.keys().cloned().collect()
     }
 
@@ -143,7 +143,7 @@ impl Credentials {
         };
         let mut relayed = pin!(async {
             sleep_until(due.max(Instant::now() + HEAD_START)).await;
-            let attempts = relays.iter().map(|it| self.opening(address, Some(it)));
+            let attempts = relays.iter().map(|it| self.open_boxed(address, Some(it)));
             let first = select_ok(attempts)
                 .await
                 .inspect_err(|_| known.reset(address));
@@ -202,7 +202,7 @@ pub async fn serve_relay(
     if !is_allowed(&address) {
         return Err(io::ErrorKind::HostUnreachable.into());
     }
-    let mut target = Host::of(&address).dial(timeouts).await?;
+    let mut target = Host::get_or_create(&address).dial(timeouts).await?;
     caller.write_u8(RELAY_MARK).await?;
     caller.flush().await?;
     let mut caller = without_tls(caller);

@@ -16,16 +16,16 @@ use crate::material::{Files, Material};
 use crate::{Certificate, TlsError};
 
 /// Minimum interval between checks of the files. A check happens when the certificates are used.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const RELOAD_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time before a certificate's expiry at which warnings begin.
-const NOTICE: Duration = Duration::from_hours(30 * 24);
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_hours(30 * 24);
 
 /// A connection without or with TLS.
 pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
 /// Validates this process's certificate, and returns the reason if it is rejected.
-type Requirement = Arc<dyn Fn(&Certificate) -> Result<(), String> + Send + Sync>;
+type CertificateCheck = Arc<dyn Fn(&Certificate) -> Result<(), String> + Send + Sync>;
 
 /// A trusted certificate authority, and optionally a certificate to present. Cheap to clone.
 ///
@@ -34,12 +34,12 @@ type Requirement = Arc<dyn Fn(&Certificate) -> Result<(), String> + Send + Sync>
 pub struct Tls {
     paths: Arc<Files<PathBuf>>,
     state: Arc<Mutex<State>>,
-    requirement: Option<Requirement>,
+    requirement: Option<CertificateCheck>,
 }
 
 struct State {
     material: Arc<Material>,
-    looked_at: Instant,
+    checked_at: Instant,
     /// The reason the current files are not in use.
     problem: Option<TlsError>,
 }
@@ -76,7 +76,7 @@ impl Tls {
         let material = Arc::new(paths.check(paths.read()?)?);
         let state = State {
             material,
-            looked_at: Instant::now(),
+            checked_at: Instant::now(),
             problem: None,
         };
         Ok(Tls {
@@ -126,7 +126,7 @@ impl Tls {
     pub fn warnings(&self) -> Vec<String> {
         let certificates = self.certificates().into_iter();
         let expiring = certificates
-            .filter(|it| it.not_after < SystemTime::now() + NOTICE)
+            .filter(|it| it.not_after < SystemTime::now() + EXPIRY_WARNING_PERIOD)
             .map(|it| {
                 let end = humantime::format_rfc3339_seconds(it.not_after);
                 format!(
@@ -172,7 +172,8 @@ impl Tls {
                 Some(Error::InvalidCertificate(
                     CertificateError::UnknownIssuer | CertificateError::BadSignature,
                 )) => io::Error::other(format!(
-                    "its certificate is not of an authority in {}: give the cluster's authority",
+                    "its certificate was not issued by an authority in {}: give the cluster's \
+                     authority",
                     self.paths.authority.display()
                 )),
                 Some(Error::InvalidCertificate(cause)) => io::Error::other(format!(
@@ -186,10 +187,10 @@ impl Tls {
     fn material(&self) -> Arc<Material> {
         let known = {
             let mut state = self.state.lock();
-            if state.looked_at.elapsed() < LOOK_INTERVAL {
+            if state.checked_at.elapsed() < RELOAD_INTERVAL {
                 return state.material.clone();
             }
-            state.looked_at = Instant::now();
+            state.checked_at = Instant::now();
             state.material.clone()
         };
         let loaded = self.paths.read().and_then(|contents| {

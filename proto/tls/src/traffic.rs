@@ -24,7 +24,7 @@ pub struct Traffic {
 }
 
 /// A stream that records its traffic.
-pub(crate) struct Counted {
+pub(crate) struct CountingStream {
     pub(crate) stream: Stream,
     pub(crate) traffic: Arc<Traffic>,
 }
@@ -51,7 +51,7 @@ impl Traffic {
     }
 
     /// Waits for the server's first byte. A frozen process accepts connections, but sends nothing.
-    pub(crate) async fn first_byte(&self) -> io::Result<()> {
+    pub(crate) async fn wait_for_first_byte(&self) -> io::Result<()> {
         self.started.notified().await;
         match self.end.get() {
             Some(reason) if self.received() == 0 => Err(io::Error::other(reason.clone())),
@@ -60,14 +60,14 @@ impl Traffic {
     }
 }
 
-impl Counted {
+impl CountingStream {
     fn on_written(&self, count: usize) -> usize {
         self.traffic.sent.fetch_add(count as u64, Ordering::Relaxed);
         count
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountingStream {
     fn drop(&mut self) {
         self.traffic
             .end
@@ -76,7 +76,7 @@ impl Drop for Counted {
     }
 }
 
-impl AsyncRead for Counted {
+impl AsyncRead for CountingStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -94,7 +94,7 @@ impl AsyncRead for Counted {
     }
 }
 
-impl AsyncWrite for Counted {
+impl AsyncWrite for CountingStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -215,7 +215,7 @@ impl Engine {
 
     /// Requests a flush up to the current applied indexes of `groups`, unless an earlier request is
     /// still pending.
-    pub(crate) fn ask_for_flush(&self, groups: &[GroupId]) -> Result<bool, EngineError> {
+    pub(crate) fn request_flush(&self, groups: &[GroupId]) -> Result<bool, EngineError> {
         let mut awaited = self.shared.flush_awaited.lock();
         // The tree forgets a destroyed group, so no flush would ever reach that group's index.
         awaited.retain(|(group, index)| {
@@ -275,7 +275,7 @@ mod tests {
             Engine::open(env.shared(), Path::new("engine"), options).expect("open");
         let mut wal = recovery.writer;
         live(&engine, &mut wal, 3);
-        let asked = |id: u64| engine.ask_for_flush(&[GroupId(id)]).expect("asked");
+        let asked = |id: u64| engine.request_flush(&[GroupId(id)]).expect("asked");
         assert!(asked(3));
         assert!(!asked(3), "it is under way");
         let mut death = WriteBatch::new();

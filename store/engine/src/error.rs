@@ -56,7 +56,7 @@ pub enum EngineError {
     #[error("the engine is closed")]
     Closed,
     /// The tree rejected a batch that is already in the log.
-    #[error("the tree refused what the log holds: {0}")]
+    #[error("cannot apply the log to the tree: {0}")]
     Diverged(#[source] LsmError),
     /// An I/O operation failed on one of the engine's own files or directories.
     #[error("{0}")]

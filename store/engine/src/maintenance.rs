@@ -68,7 +68,7 @@ impl Engine {
             log.append(&batch)?;
             maintenance.recycled += log.maintain()?.recycled;
         }
-        maintenance.asked_for_flush = self.ask_for_flush(&waiting)?;
+        maintenance.asked_for_flush = self.request_flush(&waiting)?;
         Ok(maintenance)
     }
 }

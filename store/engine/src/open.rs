@@ -63,11 +63,14 @@ pub(crate) fn open(
     let tree = Lsm::look(&env, &lsm_dir)?;
     let tree_is_used = tree.as_ref().is_some_and(|applied| !applied.is_empty());
     if tree_is_used && !Wal::exists(&*env, &wal_dir)? {
-        return Err(missing(wal_dir, "the tree holds data from the log"));
+        return Err(missing_dir_error(
+            wal_dir,
+            "the tree holds data from the log",
+        ));
     }
     let (mut writer, recovered) = Wal::open(env.clone(), &wal_dir, options.wal)?;
     if tree.is_none() && !(recovered.groups.is_empty() && recovered.tombstones.is_empty()) {
-        return Err(missing(lsm_dir, "the log contains groups"));
+        return Err(missing_dir_error(lsm_dir, "the log contains groups"));
     }
     let lsm = Lsm::open(env, &lsm_dir, options.lsm)?;
     let engine = Engine::new(dir, lock, lsm, writer.reader());
@@ -89,7 +92,7 @@ pub(crate) fn open(
                 .or_insert(GroupRecovery { log, applied });
         }
     }
-    let found = contradictions(&engine, &mut groups);
+    let found = mark_inconsistent_groups(&engine, &mut groups);
     if !found.is_empty() {
         let hit: Vec<GroupId> = groups
             .iter()
@@ -109,7 +112,7 @@ pub(crate) fn open(
 }
 
 /// Returns the error for a missing log or tree directory.
-fn missing(path: PathBuf, though: &str) -> EngineError {
+fn missing_dir_error(path: PathBuf, though: &str) -> EngineError {
     EngineError::Damaged {
         path,
         what: format!("it is missing, though {though}"),
@@ -121,7 +124,10 @@ fn missing(path: PathBuf, though: &str) -> EngineError {
 ///
 /// This also detects two losses that the watermark cannot: the log's last frames, if the tree has
 /// flushed their contents, and groups that are missing from the log entirely.
-fn contradictions(engine: &Engine, groups: &mut BTreeMap<GroupId, GroupRecovery>) -> Vec<Damage> {
+fn mark_inconsistent_groups(
+    engine: &Engine,
+    groups: &mut BTreeMap<GroupId, GroupRecovery>,
+) -> Vec<Damage> {
     let mut damage = Vec::new();
     for found in groups.values_mut() {
         let (log, applied) = (&mut found.log, found.applied);

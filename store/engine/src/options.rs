@@ -46,7 +46,7 @@ pub struct StandaloneOptions {
 }
 
 /// Once a day, which is rare enough that rewriting the whole store has no noticeable cost.
-const REVISIT_EVERY: Duration = Duration::from_hours(24);
+const FILTER_PASS_INTERVAL: Duration = Duration::from_hours(24);
 
 impl Default for StandaloneOptions {
     fn default() -> StandaloneOptions {
@@ -55,7 +55,7 @@ impl Default for StandaloneOptions {
             batch_bytes_max: 8 << 20,
             group_bytes_max: 4 << 20,
             background_threads: 2,
-            revisit_every: REVISIT_EVERY,
+            revisit_every: FILTER_PASS_INTERVAL,
         }
     }
 }
@@ -86,7 +86,7 @@ impl StandaloneOptions {
             batch_bytes_max: 512 << 10,
             group_bytes_max: 512 << 10,
             background_threads: 1,
-            revisit_every: REVISIT_EVERY,
+            revisit_every: FILTER_PASS_INTERVAL,
         }
     }
 

@@ -32,7 +32,7 @@ pub use scan::{Direction, Scan};
 use write::Write;
 
 /// The only group in a standalone store's log.
-const LOCAL: GroupId = GroupId(1);
+const LOCAL_GROUP: GroupId = GroupId(1);
 /// The only term, since there are no elections.
 const TERM: Term = Term(1);
 
@@ -65,7 +65,7 @@ struct Inner {
     committer: Committer,
     /// The time at which the last compaction filter pass was scheduled; initially the time of
     /// opening.
-    revisited: Mutex<Duration>,
+    last_filter_pass: Mutex<Duration>,
 }
 
 /// A point-in-time view of the store. It remains readable regardless of later changes to the store.
@@ -96,9 +96,9 @@ impl Standalone {
     ) -> Result<Standalone, EngineError> {
         options.validate()?;
         let (engine, recovery) = Engine::open(env.clone(), dir, options.engine.clone())?;
-        let log = adopt(&engine, recovery)?;
+        let log = init_log(&engine, recovery)?;
         let inner = Arc::new(Inner {
-            revisited: Mutex::new(env.now()),
+            last_filter_pass: Mutex::new(env.now()),
             env,
             engine,
             committer: Committer::new(log, &options),
@@ -161,7 +161,7 @@ impl Standalone {
 
     /// Returns a snapshot of the store's current state.
     pub fn snapshot(&self) -> Result<StandaloneSnapshot, EngineError> {
-        self.inner.committer.open()?;
+        self.inner.committer.check_open()?;
         Ok(StandaloneSnapshot {
             snapshot: self.inner.engine.lsm().snapshot(),
         })
@@ -246,14 +246,14 @@ impl StandaloneSnapshot {
 
 /// Takes over the recovered log, creating the local group if it does not exist. Fails if the local
 /// group is damaged or the log contains other groups.
-fn adopt(engine: &Engine, mut recovery: Recovery) -> Result<Log, EngineError> {
-    if let Some(group) = recovery.groups.keys().find(|group| **group != LOCAL) {
+fn init_log(engine: &Engine, mut recovery: Recovery) -> Result<Log, EngineError> {
+    if let Some(group) = recovery.groups.keys().find(|group| **group != LOCAL_GROUP) {
         return Err(EngineError::NotStandalone {
             dir: engine.dir().to_owned(),
             group: *group,
         });
     }
-    let last = match recovery.groups.remove(&LOCAL) {
+    let last = match recovery.groups.remove(&LOCAL_GROUP) {
         Some(found) if found.log.damaged => {
             let first = recovery.damaged.first();
             return Err(EngineError::Damaged {
@@ -265,7 +265,7 @@ fn adopt(engine: &Engine, mut recovery: Recovery) -> Result<Log, EngineError> {
         }
         Some(found) => found.log.last.index,
         None => {
-            let birth = born_at(LogIndex(0));
+            let birth = birth_record(LogIndex(0));
             recovery.writer.append(&Batch::from(vec![birth]))?;
             recovery.writer.sync()?;
             LogIndex(0)
@@ -274,14 +274,14 @@ fn adopt(engine: &Engine, mut recovery: Recovery) -> Result<Log, EngineError> {
     Ok(Log {
         wal: recovery.writer,
         last,
-        applying: WriteBatch::new(),
+        apply_batch: WriteBatch::new(),
     })
 }
 
 /// Returns the `Birth` record of a local group whose tree holds everything up to `index`.
-fn born_at(index: LogIndex) -> Record {
+fn birth_record(index: LogIndex) -> Record {
     Record::Birth {
-        group: LOCAL,
+        group: LOCAL_GROUP,
         birth: Bytes::new(),
         hard_state: HardState {
             term: TERM,

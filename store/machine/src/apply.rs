@@ -36,7 +36,7 @@ use crate::space;
 
 pub use percolator::is_garbage;
 pub use state::MachineState;
-pub use steps::{take_steps, wrong_type};
+pub use steps::{execute_steps, find_wrong_type};
 
 /// Applies commands on raw and transactional keys. It is stateless: all state is in the LSM tree
 /// and in the region's state.
@@ -63,7 +63,7 @@ impl StateMachine for StoreMachine {
 
     fn check(region: &Arc<Region>, command: &Command) -> Result<(), Refusal> {
         let outside = |key: &Bytes| Refusal::KeyNotInRegion {
-            key: space::shown(key),
+            key: space::display_key(key),
             region: Arc::clone(region),
         };
         let inside = |key: &Bytes| match space::contains(region, key) {
@@ -109,7 +109,7 @@ impl StateMachine for StoreMachine {
             }
             Operation::DropBodies(keys) => keys
                 .iter()
-                .try_for_each(|key| percolator::inside(region, key)),
+                .try_for_each(|key| percolator::check_in_region(region, key)),
             Operation::DeleteRange { start, end } => match start < end {
                 false => Err(Refusal::Malformed {
                     problem: "the range must end after its start",
@@ -120,7 +120,7 @@ impl StateMachine for StoreMachine {
         }
     }
 
-    fn wanted(command: &Command) -> Vec<Bytes> {
+    fn keys_to_read(command: &Command) -> Vec<Bytes> {
         match &command.operation {
             Operation::CompareAndSwap { key, .. } => vec![key.clone()],
             Operation::Shorthand(update) => update.keys().to_vec(),
@@ -128,14 +128,14 @@ impl StateMachine for StoreMachine {
                 let keys: BTreeSet<Bytes> = list.keys().cloned().collect();
                 keys.into_iter().collect()
             }
-            Operation::Percolator(command) => Slot::wanted(command),
+            Operation::Percolator(command) => Slot::keys_to_read(command),
             Operation::DropBodies(keys) => keys.clone(),
-            Operation::Effects(effects) => effects::wanted(effects),
+            Operation::Effects(effects) => effects::keys_to_read(effects),
             _ => Vec::new(),
         }
     }
 
-    fn may_join(border: &[u8]) -> bool {
+    fn may_merge_at(border: &[u8]) -> bool {
         !tinykv_keys::is_bootstrap_edge(border)
     }
 
@@ -146,7 +146,7 @@ impl StateMachine for StoreMachine {
 
     /// Combines both states so that no decision of either region is undone. An undecodable state is
     /// kept, so that the corruption is detected later.
-    fn join(target: &Bytes, source: &Bytes) -> Bytes {
+    fn merge_data(target: &Bytes, source: &Bytes) -> Bytes {
         match (MachineState::decode(target), MachineState::decode(source)) {
             (Ok(of_target), Ok(of_source)) => match of_target.join(of_source) {
                 joined if joined == of_target => target.clone(),
@@ -172,7 +172,7 @@ impl StateMachine for StoreMachine {
         command: Command,
         context: &mut ApplyContext<'_>,
     ) -> Result<Reply, NeedsKeys> {
-        let state = state(context);
+        let state = load_state(context);
         if !state.has_journal() {
             return execute(region, entry, command, &state, context);
         }
@@ -183,7 +183,7 @@ impl StateMachine for StoreMachine {
         let time = if was_locked {
             PlacementTime(0)
         } else {
-            reached(context)
+            region_time(context)
         };
         journal::record(region, entry, time, &events, context);
         Ok(reply)
@@ -212,7 +212,7 @@ fn execute(
             };
         }
         Operation::AdvanceTime => {
-            advance(now, context);
+            advance_time(now, context);
         }
         Operation::Put(write) => put(write, now, context),
         Operation::Delete { key } => context.delete(key),
@@ -229,7 +229,7 @@ fn execute(
         }
         Operation::DeleteRange { start, end } => {
             let range = KeyRange { start, end };
-            if may_have_locks && let Some(locks) = space::raw_locks(&range) {
+            if may_have_locks && let Some(locks) = space::raw_lock_range(&range) {
                 context.delete_range(locks);
             }
             context.delete_range(range);
@@ -248,10 +248,10 @@ fn execute(
         Operation::Ingest(tables) => return ingest::execute(tables, now, context),
         Operation::IngestNew(tables) => return ingest::execute_if_new(tables, now, context),
         Operation::Destroy { start, end } => {
-            for range in space::transactional(region, &start, &end) {
+            for range in space::transactional_ranges(region, &start, &end) {
                 context.delete_range(range);
             }
-            return Ok(Reply::Destroyed(space::behind(region, &end)));
+            return Ok(Reply::Destroyed(space::resume_key(region, &end)));
         }
         Operation::Effects(effects) => return effects::apply(*effects, now, context),
         Operation::DropPages(garbage) => effects::drop_pages(garbage, context),
@@ -274,8 +274,8 @@ pub fn is_obsolete(key: &[u8], value: &[u8], state: impl Fn() -> Option<MachineS
 
 /// Advances the region's time to the command's time and returns the result. Called when a decision
 /// depends on the time.
-fn advance(now: PlacementTime, context: &mut ApplyContext<'_>) -> PlacementTime {
-    let state = state(context);
+fn advance_time(now: PlacementTime, context: &mut ApplyContext<'_>) -> PlacementTime {
+    let state = load_state(context);
     if state.time < now {
         context.set_machine(MachineState { time: now, ..state }.encode());
     }
@@ -283,7 +283,7 @@ fn advance(now: PlacementTime, context: &mut ApplyContext<'_>) -> PlacementTime 
 }
 
 fn raise_safe_point(safe_point: Timestamp, context: &mut ApplyContext<'_>) {
-    let state = state(context);
+    let state = load_state(context);
     if state.safe_point < safe_point {
         let raised = MachineState {
             safe_point,
@@ -294,11 +294,11 @@ fn raise_safe_point(safe_point: Timestamp, context: &mut ApplyContext<'_>) {
 }
 
 /// Returns the region's time.
-fn reached(context: &ApplyContext<'_>) -> PlacementTime {
-    state(context).time
+fn region_time(context: &ApplyContext<'_>) -> PlacementTime {
+    load_state(context).time
 }
 
-fn state(context: &ApplyContext<'_>) -> MachineState {
+fn load_state(context: &ApplyContext<'_>) -> MachineState {
     MachineState::decode(context.machine()).expect("restored and written by us")
 }
 
@@ -306,7 +306,7 @@ fn put(write: Write, now: PlacementTime, context: &mut ApplyContext<'_>) {
     let stored = match write.ttl_ms {
         0 => write.stored,
         ttl_ms => {
-            let expires_at = advance(now, context).plus_ms(ttl_ms);
+            let expires_at = advance_time(now, context).plus_ms(ttl_ms);
             let payload = write.stored.slice(StoredValue::PLAIN_HEADER_LEN..);
             StoredValue {
                 collection: None,
@@ -327,7 +327,7 @@ fn compare_and_swap(
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
     let stored = context.get(&key)?;
-    let previous = match live(stored, now, context) {
+    let previous = match decode_live(stored, now, context) {
         Ok(Some(value)) if let Some(head) = value.collection => {
             return Ok(Reply::WrongType(head.kind));
         }
@@ -355,7 +355,7 @@ fn compare_and_swap(
 }
 
 /// Decodes a stored value, returning `None` if it has expired.
-fn live(
+fn decode_live(
     stored: Option<Bytes>,
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
@@ -369,10 +369,10 @@ fn live(
     }
     // An already expired value must not affect the result, because other replicas may have
     // compacted it away.
-    if value.expired_at(reached(context)) {
+    if value.expired_at(region_time(context)) {
         return Ok(None);
     }
-    let time = advance(now, context);
+    let time = advance_time(now, context);
     Ok((!value.expired_at(time)).then_some(value))
 }
 

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use tinykv_lsm::Sequence;
 
 use crate::limits::ANSWER_BYTES_MAX;
-use crate::raw::read::{Depth, Unanswered, View};
+use crate::raw::read::{ReadTier, View, ViewError};
 
-/// Maximum number of keys read at [`Depth::Memory`]. Each may need blocks to be verified and
+/// Maximum number of keys read at [`ReadTier::Memory`]. Each may need blocks to be verified and
 /// uncompressed, so more would delay the other tasks of the calling thread.
 const MEMORY_KEYS_MAX: usize = 256;
 
@@ -45,14 +45,14 @@ impl<T> Progress<T> {
         &self,
         view: &View<'_>,
         keys: &'a [Bytes],
-        mut read: impl FnMut(&[u8]) -> Result<T, Unanswered>,
+        mut read: impl FnMut(&[u8]) -> Result<T, ViewError>,
         size: impl Fn(&[u8], &T) -> usize,
-    ) -> Result<impl Iterator<Item = (&'a Bytes, T)>, Unanswered> {
+    ) -> Result<impl Iterator<Item = (&'a Bytes, T)>, ViewError> {
         let sequence = view.snapshot.sequence();
         let earlier = self.0.take();
-        let earlier = earlier.filter(|it| view.depth == Depth::Disk && it.sequence == sequence);
-        if view.depth == Depth::Memory && keys.len() > MEMORY_KEYS_MAX {
-            return Err(Unanswered::NotCached);
+        let earlier = earlier.filter(|it| view.depth == ReadTier::Disk && it.sequence == sequence);
+        if view.depth == ReadTier::Memory && keys.len() > MEMORY_KEYS_MAX {
+            return Err(ViewError::NotCached);
         }
         let mut results = earlier.map_or_else(Vec::new, |it| it.results);
         results.resize_with(keys.len(), || None);
@@ -60,18 +60,18 @@ impl<T> Progress<T> {
         for (key, result) in keys.iter().zip(&mut results) {
             if result.is_none() {
                 *result = match read(key) {
-                    Err(Unanswered::NotCached) => None,
+                    Err(ViewError::NotCached) => None,
                     other => Some(other?),
                 };
             }
             bytes += result.as_ref().map_or(0, |result| size(key, result));
             if bytes > ANSWER_BYTES_MAX {
-                return Err(Unanswered::TooLong);
+                return Err(ViewError::TooLong);
             }
         }
         if results.iter().any(Option::is_none) {
             self.0.replace(Some(Partial { sequence, results }));
-            return Err(Unanswered::NotCached);
+            return Err(ViewError::NotCached);
         }
         Ok(keys.iter().zip(results.into_iter().flatten()))
     }

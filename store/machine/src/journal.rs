@@ -10,6 +10,7 @@
 pub mod current;
 pub mod page;
 pub mod retention;
+pub mod signal;
 
 use bytes::Bytes;
 use tinykv_command::journal::{Change, ChangeKind, Family, JournalId, Mark, Record, Span};
@@ -21,7 +22,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{KeyRange, ReadError, Region};
 use tinykv_transaction::record::{self, Value, Version};
 
-use crate::raw::read::Unanswered;
+use crate::raw::read::ViewError;
 use crate::space;
 
 /// The first byte of a record's engine key.
@@ -36,7 +37,7 @@ impl Records {
         snapshot: &Snapshot,
         journal: &JournalId,
         mark: Mark,
-    ) -> Result<Option<Records>, Unanswered> {
+    ) -> Result<Option<Records>, ViewError> {
         let (first, end) = (record_key(journal, mark), range(journal).end);
         let mut iter = snapshot.iter(&first, &end)?;
         let is_present = iter.next()? && iter.key() == first;
@@ -49,7 +50,7 @@ impl Records {
     }
 
     /// Returns the next mark with its stored record, or `None` at the journal's end.
-    pub fn advance(&mut self) -> Result<Option<(Mark, Bytes)>, Unanswered> {
+    pub fn advance(&mut self) -> Result<Option<(Mark, Bytes)>, ViewError> {
         match self.0.next()? {
             true => Ok(Some((mark_of(self.0.key())?, self.0.value()))),
             false => Ok(None),
@@ -64,7 +65,7 @@ pub fn decode(stored: Bytes) -> Result<Record, ReadError> {
 }
 
 /// Returns the mark of a journal's newest record, or `None` if it has none.
-pub fn newest(snapshot: &Snapshot, journal: &JournalId) -> Result<Option<Mark>, Unanswered> {
+pub fn newest_mark(snapshot: &Snapshot, journal: &JournalId) -> Result<Option<Mark>, ViewError> {
     let range = range(journal);
     let mut iter = snapshot.iter(&range.start, &range.end)?;
     Ok(iter.last()?.then(|| mark_of(iter.key())).transpose()?)
@@ -139,7 +140,7 @@ pub(crate) fn raw_put(key: Bytes, stored: &Bytes) -> Result<Change, ValueError> 
 }
 
 /// Returns the change that commits a version.
-pub(crate) fn committed(
+pub(crate) fn committed_change(
     key: Bytes,
     Version {
         commit,

@@ -28,7 +28,7 @@ pub const RANGES_MAX: usize = 4096;
 
 /// The reason a request is refused regardless of the store's state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum RequestError {
     /// A key or value has an invalid length.
     #[error(transparent)]
     Limit(#[from] LimitError),
@@ -57,8 +57,8 @@ pub enum Refused {
     #[error("a time to live of {0} milliseconds is too long; {TTL_MS_MAX} are allowed")]
     TtlMsTooLong(u64),
     /// The request gives a time to live and also asks to keep the current expiry.
-    #[error("a time to live of {0} milliseconds makes no sense when the expiry is to be kept")]
-    TtlAndKept(u64),
+    #[error("a time to live of {0} milliseconds cannot be combined with keeping the expiry")]
+    TtlWithKeepTtl(u64),
     /// The put condition is unknown, probably from a newer client.
     #[error("condition {0} of the put is unknown; 0 always, 1 if absent, 2 if present")]
     Condition(i32),
@@ -125,8 +125,8 @@ pub enum Refused {
     TooManyLocks(usize),
     /// The request uses an unsupported part of TiKV's transaction protocol.
     #[error("TinyKV does not serve {0}")]
-    NotServed(&'static str),
-    /// See [`crate::raw::read::Unanswered::BelowSafePoint`].
+    Unsupported(&'static str),
+    /// See [`crate::raw::read::ViewError::BelowSafePoint`].
     #[error("the version is older than the garbage collection safe point")]
     BelowSafePoint,
     /// The range was destroyed only up to this key, because the next region's leader did not
@@ -135,17 +135,17 @@ pub enum Refused {
     NotDestroyed(Bytes),
     /// Placement has not yet allocated this timestamp.
     #[error("timestamp {0} is from the future")]
-    FromTheFuture(Timestamp),
+    FutureTimestamp(Timestamp),
     /// The API version is neither V1 nor V2.
     #[error("API version {0} is not supported; raw calls know V1 and V2")]
     ApiVersion(i32),
 }
 
 /// Checks that `name` is one of the two names of the only column family.
-pub fn check_column_family(name: &str) -> Result<(), Refused> {
+pub fn check_column_family(name: &str) -> Result<(), RequestError> {
     match name {
         "" | "default" => Ok(()),
-        other => Err(Refused::ColumnFamily(other.to_owned())),
+        other => Err(RequestError::ColumnFamily(other.to_owned())),
     }
 }
 
@@ -155,48 +155,48 @@ pub fn scan_keys_max(limit: u32) -> usize {
 }
 
 /// Refuses the result of a scan that [`scan_keys_max`] may have cut short.
-pub fn check_scan(limit: u32, found: usize) -> Result<(), Refused> {
+pub fn check_scan(limit: u32, found: usize) -> Result<(), RequestError> {
     match found.min(limit as usize) > SCAN_KEYS_MAX {
-        true => Err(Refused::ScanTooLong),
+        true => Err(RequestError::ScanTooLong),
         false => Ok(()),
     }
 }
 
 /// Checks the length of a user key, given without a prefix.
-pub fn check_key(key: &[u8]) -> Result<(), Refused> {
+pub fn check_key(key: &[u8]) -> Result<(), RequestError> {
     Ok(tinykv_keys::check_key(key)?)
 }
 
 /// Checks the length of a user value.
-pub fn check_value(value: &[u8]) -> Result<(), Refused> {
+pub fn check_value(value: &[u8]) -> Result<(), RequestError> {
     Ok(tinykv_keys::check_value(value)?)
 }
 
 /// Converts a request's time to live from seconds to milliseconds. Zero still means no expiry.
-pub fn ttl_ms(seconds: u64) -> Result<u64, Refused> {
+pub fn ttl_ms(seconds: u64) -> Result<u64, RequestError> {
     seconds
         .checked_mul(1000)
         .filter(|ms| *ms <= TTL_MS_MAX)
-        .ok_or(Refused::TtlTooLong(seconds))
+        .ok_or(RequestError::TtlTooLong(seconds))
 }
 
 /// Refuses a time to live in milliseconds that is too long.
-pub fn check_ttl_ms(ms: u64) -> Result<u64, Refused> {
+pub fn check_ttl_ms(ms: u64) -> Result<u64, RequestError> {
     match ms {
         0..=TTL_MS_MAX => Ok(ms),
-        _ => Err(Refused::TtlMsTooLong(ms)),
+        _ => Err(RequestError::TtlMsTooLong(ms)),
     }
 }
 
 /// Returns one time to live per pair of a batch, in milliseconds. `ttls` is empty, or holds one
 /// entry for all pairs, or one per pair. `legacy` is the older field for all pairs, used when
 /// `ttls` is empty.
-pub fn batch_ttls_ms(ttls: &[u64], legacy: u64, pairs: usize) -> Result<Vec<u64>, Refused> {
+pub fn batch_ttls_ms(ttls: &[u64], legacy: u64, pairs: usize) -> Result<Vec<u64>, RequestError> {
     match ttls {
         [] => Ok(vec![ttl_ms(legacy)?; pairs]),
         [one] => Ok(vec![ttl_ms(*one)?; pairs]),
         each if each.len() == pairs => each.iter().map(|&seconds| ttl_ms(seconds)).collect(),
-        _ => Err(Refused::TtlCount {
+        _ => Err(RequestError::TtlCount {
             ttls: ttls.len(),
             pairs,
         }),
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn errors_for_oversized_keys_and_values_state_the_length() {
-        let sentence = |result: Result<(), Refused>| result.expect_err("refused").to_string();
+        let sentence = |result: Result<(), RequestError>| result.expect_err("refused").to_string();
         assert_eq!(sentence(check_key(b"")), "the key is empty");
         assert_eq!(
             sentence(check_key(&vec![0; (64 << 10) + 1])),
@@ -253,11 +253,11 @@ mod tests {
         assert_eq!(batch_ttls_ms(&[4, 0], 3, 2), Ok(vec![4000, 0]));
         assert_eq!(
             batch_ttls_ms(&[1, 2, 3], 0, 2),
-            Err(Refused::TtlCount { ttls: 3, pairs: 2 })
+            Err(RequestError::TtlCount { ttls: 3, pairs: 2 })
         );
         assert_eq!(
             batch_ttls_ms(&[u64::MAX], 0, 1),
-            Err(Refused::TtlTooLong(u64::MAX))
+            Err(RequestError::TtlTooLong(u64::MAX))
         );
     }
 }

@@ -11,16 +11,16 @@ use tinykv_lsm::Iter;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_transaction::answer::{Answer, Refusal};
 use tinykv_transaction::record::{Lock, Newest, Past, Value};
-use tinykv_transaction::{Command, Reader, Seen, Slot, Timestamp, decide, past_range};
+use tinykv_transaction::{Command, ReadResult, Reader, Slot, Timestamp, decide, past_range};
 
 use crate::apply::is_garbage;
 use crate::limits::ANSWER_BYTES_MAX;
-use crate::raw::read::{Depth, Order, Unanswered, View};
+use crate::raw::read::{Order, ReadTier, View, ViewError};
 use crate::space;
 
 /// The result of reading a transactional key.
 #[derive(Clone, Debug)]
-pub enum Shown {
+pub enum KeyRead {
     /// A value, with its commit timestamp if known.
     Value(Bytes, Option<Timestamp>),
     /// No value.
@@ -48,15 +48,15 @@ impl KeyRange {
 
 impl View<'_> {
     /// Refuses a version below the safe point, whose data may have been collected.
-    pub fn check_version(&self, version: Timestamp) -> Result<(), Unanswered> {
+    pub fn check_version(&self, version: Timestamp) -> Result<(), ViewError> {
         match version < self.machine_state()?.safe_point {
-            true => Err(Unanswered::BelowSafePoint),
+            true => Err(ViewError::BelowSafePoint),
             false => Ok(()),
         }
     }
 
     /// Returns the lock on a key, if any.
-    pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, Unanswered> {
+    pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, ViewError> {
         let lock = self.lookup(&engine::lock(key))?;
         Ok(lock
             .as_ref()
@@ -66,80 +66,80 @@ impl View<'_> {
     }
 
     /// Reads one key at the reader's timestamp.
-    pub fn see(&self, reader: &Reader, key: &[u8]) -> Result<Shown, Unanswered> {
+    pub fn read_key(&self, reader: &Reader, key: &[u8]) -> Result<KeyRead, ViewError> {
         let lock = self.lookup(&engine::lock(key))?;
         let newest = self.lookup(&engine::newest(key))?;
-        self.show(reader, key, lock, newest)
+        self.read_visible(reader, key, lock, newest)
     }
 
     /// Returns what a reader sees of a key, given the key's encoded lock and newest version.
-    pub fn show(
+    pub fn read_visible(
         &self,
         reader: &Reader,
         key: &[u8],
         lock: Option<Bytes>,
         newest: Option<Bytes>,
-    ) -> Result<Shown, Unanswered> {
+    ) -> Result<KeyRead, ViewError> {
         let lock = lock.as_ref().map(Lock::decode).transpose();
         let newest = newest.as_ref().map(Newest::decode).transpose();
         let newest = newest.map_err(ValueError::from)?.unwrap_or_default();
         let lock = lock.map_err(ValueError::from)?;
-        let seen = match reader.see(key, lock.as_ref(), &newest) {
-            Seen::Replaced => self.see_past(reader, key)?,
+        let seen = match reader.read(key, lock.as_ref(), &newest) {
+            ReadResult::Replaced => self.read_past(reader, key)?,
             seen => seen,
         };
         Ok(match seen {
-            Seen::Nothing | Seen::Replaced => Shown::Nothing,
-            Seen::Locked(lock) => Shown::Locked(Box::new(lock)),
-            Seen::Value {
+            ReadResult::Nothing | ReadResult::Replaced => KeyRead::Nothing,
+            ReadResult::Locked(lock) => KeyRead::Locked(Box::new(lock)),
+            ReadResult::Value {
                 value: Value::Inline(value),
                 commit,
                 ..
-            } => Shown::Value(value, commit),
-            Seen::Value { start, commit, .. } => {
+            } => KeyRead::Value(value, commit),
+            ReadResult::Value { start, commit, .. } => {
                 let body = self.lookup(&engine::body(key, start.0))?;
-                let missing = Unanswered::Value(ValueError::CutShort(0));
-                Shown::Value(body.ok_or(missing)?, commit)
+                let missing = ViewError::Value(ValueError::CutShort(0));
+                KeyRead::Value(body.ok_or(missing)?, commit)
             }
         })
     }
 
     /// Finds the version of a key that was the newest at the reader's timestamp.
-    fn see_past(&self, reader: &Reader, key: &[u8]) -> Result<Seen, Unanswered> {
-        if self.depth == Depth::Memory {
-            return Err(Unanswered::NotCached);
+    fn read_past(&self, reader: &Reader, key: &[u8]) -> Result<ReadResult, ViewError> {
+        if self.depth == ReadTier::Memory {
+            return Err(ViewError::NotCached);
         }
         let range = past_range(key, reader.version);
         let mut iter = self.snapshot.iter(&range.start, &range.end)?;
         while iter.next()? {
             let past = Past::decode(&iter.value()).map_err(ValueError::from)?;
             let start = engine::user_key_and_start(iter.key()).map(|(_, start)| Timestamp(start));
-            let seen = start.and_then(|start| reader.see_past(start, &past));
+            let seen = start.and_then(|start| reader.read_past(start, &past));
             if let Some(seen) =
-                seen.or(planted(Mutant::PastReadStopsEarly).then_some(Seen::Nothing))
+                seen.or(planted(Mutant::PastReadStopsEarly).then_some(ReadResult::Nothing))
             {
                 crate::probe::hit(match &seen {
-                    Seen::Value {
+                    ReadResult::Value {
                         value: Value::Inline(_),
                         ..
                     }
-                    | Seen::Nothing => "replaced_version_read",
+                    | ReadResult::Nothing => "replaced_version_read",
                     _ => "replaced_body_read",
                 });
                 return Ok(seen);
             }
         }
-        Ok(Seen::Nothing)
+        Ok(ReadResult::Nothing)
     }
 
     /// Returns the visible values and blocking locks in a range, clamped to the region.
-    pub fn see_range(
+    pub fn read_range(
         &self,
         reader: &Reader,
         range: &KeyRange,
         order: Order,
         keys_max: usize,
-    ) -> Result<Vec<(Bytes, Shown)>, Unanswered> {
+    ) -> Result<Vec<(Bytes, KeyRead)>, ViewError> {
         let mut newest = self.records(Kind::Newest, range, order)?;
         let safe_point = self.machine_state()?.safe_point;
         // Scan locks too, since a key without a version may be locked. Stop where the keys stop,
@@ -153,20 +153,20 @@ impl View<'_> {
                 Order::Reverse => heads.max(),
             };
             let Some(key) = next.cloned() else { break };
-            let shown = self.show(reader, &key, locks.record(&key), newest.record(&key))?;
-            if matches!(shown, Shown::Nothing) {
+            let shown = self.read_visible(reader, &key, locks.record(&key), newest.record(&key))?;
+            if matches!(shown, KeyRead::Nothing) {
                 newest.mark_if_garbage(&key, safe_point);
             }
             locks.take(&key)?;
             newest.take(&key)?;
             bytes += key.len();
             match &shown {
-                Shown::Nothing => continue,
-                Shown::Value(value, _) => bytes += value.len(),
-                Shown::Locked(_) => {}
+                KeyRead::Nothing => continue,
+                KeyRead::Value(value, _) => bytes += value.len(),
+                KeyRead::Locked(_) => {}
             }
             if bytes > ANSWER_BYTES_MAX {
-                return Err(Unanswered::TooLong);
+                return Err(ViewError::TooLong);
             }
             found.push((key, shown));
         }
@@ -180,7 +180,7 @@ impl View<'_> {
         range: &KeyRange,
         locks_max: usize,
         wanted: impl Fn(&Lock) -> bool,
-    ) -> Result<(Vec<(Bytes, Lock)>, Bytes), Unanswered> {
+    ) -> Result<(Vec<(Bytes, Lock)>, Bytes), ViewError> {
         let mut records = self.records(Kind::Lock, range, Order::Forward)?;
         let (mut found, mut bytes) = (Vec::new(), 0);
         while found.len() < locks_max {
@@ -196,23 +196,23 @@ impl View<'_> {
             }
             bytes += key.len() + record.len();
             if bytes > ANSWER_BYTES_MAX {
-                return Err(Unanswered::TooLong);
+                return Err(ViewError::TooLong);
             }
             found.push((key, lock));
         }
         let rest = match records.key() {
             Some(key) => key.clone(),
-            None => space::behind(self.region, &range.upper),
+            None => space::resume_key(self.region, &range.upper),
         };
         Ok((found, rest))
     }
 
     /// Evaluates a command against the snapshot and returns its outcome if it would change nothing.
     /// Returns `None` if it must be proposed.
-    pub fn outcome(
+    pub fn read_only_outcome(
         &self,
         command: &Command,
-    ) -> Result<Option<Result<Answer, Vec<Refusal>>>, Unanswered> {
+    ) -> Result<Option<Result<Answer, Vec<Refusal>>>, ViewError> {
         let mut unanswered = None;
         let slots = Slot::load(command, self.machine_state()?.safe_point, |keys| {
             keys.map(|key| {
@@ -230,9 +230,9 @@ impl View<'_> {
         })
     }
 
-    fn records(&self, kind: Kind, range: &KeyRange, order: Order) -> Result<Records, Unanswered> {
-        if self.depth == Depth::Memory {
-            return Err(Unanswered::NotCached);
+    fn records(&self, kind: Kind, range: &KeyRange, order: Order) -> Result<Records, ViewError> {
+        if self.depth == ReadTier::Memory {
+            return Err(ViewError::NotCached);
         }
         let all = engine::region_range(kind, &space::bounds(self.region));
         let mut records = Records {
@@ -290,7 +290,7 @@ impl Records {
     }
 
     /// Consumes and returns the next record, if it belongs to `key`.
-    fn take(&mut self, key: &Bytes) -> Result<Option<Bytes>, Unanswered> {
+    fn take(&mut self, key: &Bytes) -> Result<Option<Bytes>, ViewError> {
         if self.key() != Some(key) {
             return Ok(None);
         }
@@ -299,7 +299,7 @@ impl Records {
         Ok(record)
     }
 
-    fn advance(&mut self) -> Result<(), Unanswered> {
+    fn advance(&mut self) -> Result<(), ViewError> {
         let Some(iter) = &mut self.iter else {
             return Ok(());
         };

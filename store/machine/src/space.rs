@@ -12,7 +12,7 @@ use tinykv_raft::GroupId;
 use tinykv_replica::{KeyRange, Region};
 
 use crate::journal;
-use crate::limits::{self, BOUND_BYTES_MAX, Refused};
+use crate::limits::{self, BOUND_BYTES_MAX, RequestError};
 
 /// Length of a keyspace prefix: `r` and three bytes of keyspace id.
 const PREFIX_LEN: usize = 4;
@@ -43,7 +43,7 @@ impl Space {
     }
 
     /// Refuses a key that is empty, is too long, or lacks its required prefix.
-    pub fn check_key(self, key: &[u8]) -> Result<(), Refused> {
+    pub fn check_key(self, key: &[u8]) -> Result<(), RequestError> {
         match self {
             Space::Plain => limits::check_key(key),
             Space::Keyspace => {
@@ -55,18 +55,18 @@ impl Space {
 
     /// Refuses a range bound that is too long or lacks its required prefix. In the plain space an
     /// empty bound means unbounded; a range in a keyspace always has both bounds.
-    pub fn check_bound(self, bound: &[u8]) -> Result<(), Refused> {
+    pub fn check_bound(self, bound: &[u8]) -> Result<(), RequestError> {
         let prefix_len = match self {
             Space::Plain => 0,
             // The end of the last keyspace is `s` and zeros.
             Space::Keyspace if bound.len() >= PREFIX_LEN && matches!(bound[0], b'r' | b's') => {
                 PREFIX_LEN
             }
-            Space::Keyspace => return Err(Refused::KeyspacePrefix),
+            Space::Keyspace => return Err(RequestError::KeyspacePrefix),
         };
         match bound.len() - prefix_len {
             0..=BOUND_BYTES_MAX => Ok(()),
-            len => Err(Refused::BoundTooLong(len)),
+            len => Err(RequestError::BoundTooLong(len)),
         }
     }
 
@@ -124,7 +124,7 @@ pub fn bounds(region: &Region) -> Bounds<'_> {
 
 /// Returns the engine ranges of all records for a range of transactional keys, clamped to a region.
 /// Empty bounds mean unbounded.
-pub fn transactional(region: &Region, lower: &[u8], upper: &[u8]) -> Vec<KeyRange> {
+pub fn transactional_ranges(region: &Region, lower: &[u8], upper: &[u8]) -> Vec<KeyRange> {
     const KINDS: [Kind; 5] = [Kind::Body, Kind::Gone, Kind::Lock, Kind::Newest, Kind::Past];
     if !upper.is_empty() && lower >= upper {
         return Vec::new();
@@ -148,7 +148,7 @@ pub fn transactional(region: &Region, lower: &[u8], upper: &[u8]) -> Vec<KeyRang
 
 /// Returns the key at which a transactional range up to `upper` continues after the region, or an
 /// empty key if it ends within the region.
-pub fn behind(region: &Region, upper: &[u8]) -> Bytes {
+pub fn resume_key(region: &Region, upper: &[u8]) -> Bytes {
     let locks = engine::region_range(Kind::Lock, &bounds(region)).map(|range| range.end);
     match locks.filter(|end| *end != Kind::Lock.range().end) {
         Some(end) if upper.is_empty() || &end[1..] < upper => Bytes::from(end).slice(1..),
@@ -202,7 +202,7 @@ pub fn encloses(region: &Region, start: &[u8], end: &[u8]) -> bool {
 
 /// Returns the engine range of the locks on a range of raw data, or `None` if that data cannot be
 /// locked.
-pub fn raw_locks(data: &KeyRange) -> Option<KeyRange> {
+pub fn raw_lock_range(data: &KeyRange) -> Option<KeyRange> {
     let bound =
         |bound: &[u8]| (Kind::of(bound) == Some(Kind::Raw)).then(|| engine::raw_lock(&bound[1..]));
     Some(key_range(EngineRange {
@@ -212,7 +212,7 @@ pub fn raw_locks(data: &KeyRange) -> Option<KeyRange> {
 }
 
 /// Converts an engine key of raw data to its user key, and returns any other key unchanged.
-pub fn shown(engine_key: &Bytes) -> Bytes {
+pub fn display_key(engine_key: &Bytes) -> Bytes {
     match engine::user_key(engine_key) {
         Some(key) => engine_key.slice_ref(key),
         None => engine_key.clone(),
@@ -225,7 +225,7 @@ pub fn region_state_key(region: GroupId) -> [u8; 10] {
 }
 
 /// Returns the engine range of all region state records. It also contains other region metadata.
-pub fn region_states() -> KeyRange {
+pub fn region_state_range() -> KeyRange {
     key_range(EngineRange {
         start: engine::region_meta_range(1).start,
         end: engine::region_meta_range(u64::MAX).end,
@@ -309,7 +309,7 @@ mod tests {
             ..region(b"", b"")
         };
         let locks = |lower: &[u8], upper: &[u8]| {
-            let mut ranges = transactional(&region, lower, upper).into_iter();
+            let mut ranges = transactional_ranges(&region, lower, upper).into_iter();
             let of_locks = ranges.find(|range| Kind::of(&range.start) == Some(Kind::Lock));
             of_locks.map(|range| (range.start, range.end))
         };
@@ -319,23 +319,23 @@ mod tests {
         assert_eq!(locks(b"c", b"x"), range("lc", "ld"));
         assert_eq!(locks(b"d", b""), None);
         assert_eq!(locks(b"c", b"b"), None);
-        assert_eq!(transactional(&region, b"", b"").len(), 5);
-        let goes_on = |upper: &[u8]| behind(&region, upper);
+        assert_eq!(transactional_ranges(&region, b"", b"").len(), 5);
+        let goes_on = |upper: &[u8]| resume_key(&region, upper);
         assert_eq!([goes_on(b""), goes_on(b"e"), goes_on(b"d")], ["d", "d", ""]);
-        assert_eq!(behind(&Region::default(), b""), "");
+        assert_eq!(resume_key(&Region::default(), b""), "");
     }
 
     #[test]
     fn keys_of_keyspaces_need_their_prefix() {
         let check = |key: &[u8]| Space::Keyspace.check_key(key);
         assert_eq!(check(b"r\0\0\x01k"), Ok(()));
-        assert!(matches!(check(b"r\0\0\x01"), Err(Refused::Limit(_))));
-        assert_eq!(check(b"r\0\0"), Err(Refused::KeyspacePrefix));
-        assert_eq!(check(b"x\0\0\0k"), Err(Refused::KeyspacePrefix));
+        assert!(matches!(check(b"r\0\0\x01"), Err(RequestError::Limit(_))));
+        assert_eq!(check(b"r\0\0"), Err(RequestError::KeyspacePrefix));
+        assert_eq!(check(b"x\0\0\0k"), Err(RequestError::KeyspacePrefix));
         assert_eq!(Space::Keyspace.check_bound(b"s\0\0\0"), Ok(()));
         assert_eq!(
             Space::Keyspace.check_bound(b""),
-            Err(Refused::KeyspacePrefix)
+            Err(RequestError::KeyspacePrefix)
         );
         assert_eq!(Space::Plain.check_bound(b""), Ok(()));
     }

@@ -24,14 +24,14 @@ impl<S: StateMachine> Process for NodeHandle<S> {
             Status::invalid_argument("a log level is error, warn, info, debug or trace")
         })?;
         if let Some(session) = wanted.and(request.extensions().get::<Session>()) {
-            session.changed(&format!("set the log level to {name}"), None);
+            session.record_change(&format!("set the log level to {name}"), None);
         }
         let open_files_max = descriptors::limit()?.rlim_cur;
         let open_files =
             tokio::task::spawn_blocking(|| std::fs::read_dir("/proc/self/fd").map(Iterator::count));
         Ok(Response::new(Vitals {
             version: VERSION.to_owned(),
-            log_level: logging::level(wanted)
+            log_level: logging::update_level(wanted)
                 .map(|it| format!("{it:?}").to_lowercase())
                 .unwrap_or_default(),
             sync_p99_us: self.latencies().sync_p99().as_micros() as u64,
@@ -53,7 +53,7 @@ impl<S: StateMachine> Process for NodeHandle<S> {
         let (events, now) = (
             self.directory()
                 .timeline()
-                .of(GroupId(request.get_ref().region_id)),
+                .events_for(GroupId(request.get_ref().region_id)),
             self.now(),
         );
         let events = events.into_iter().map(|event| Event {

@@ -11,8 +11,9 @@ use tinykv_lsm::Lsm;
 use tinykv_process::identity::Identity;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{
-    AdminAction, AdminRequest, Birth, BusyReason, Command, Doubt, Event, GroupStatus, Outcome,
-    Presence, Proposal, ReadRequest, Refusal, RegionEpoch, Shard, StateMachine, StoreId, WaiterId,
+    AdminAction, AdminRequest, BirthParams, BusyReason, Command, Event, GroupStatus, Outcome,
+    PeerDigest, Proposal, ReadRequest, Refusal, RegionEpoch, Shard, StateMachine, StoreId,
+    UndeterminedReason, WaiterId,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -22,19 +23,19 @@ use crate::pool::Pool;
 use crate::readiness::Readiness;
 use crate::regions::checksum::Checksums;
 use crate::regions::directory::Directory;
-use crate::threads::inbox::Refused;
+use crate::threads::inbox::InboxError;
 use crate::threads::shards::Shards;
-use crate::threads::throttle::{Throttle, Verdict};
+use crate::threads::throttle::{Admission, Throttle};
 use crate::transport::{Transport, Unreachable};
 
 /// The retry delay suggested to a caller when a shard has too many requests.
-const INBOX_WAIT: Duration = Duration::from_millis(20);
+const INBOX_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Maximum size of an entry's log record in addition to its command, in bytes.
 const RECORD_OVERHEAD: usize = 64;
 
 /// The destination and deadlines of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct RequestTarget {
     /// The Raft group that handles the request.
     pub group: GroupId,
     /// The peer that the caller addresses, if it names one.
@@ -49,7 +50,7 @@ pub struct Target {
 
 /// A node's statistics, for metrics and heartbeats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct NodeFigures {
+pub struct NodeStats {
     /// Bytes queued for the log thread.
     pub log_queue_bytes: usize,
     /// Raft messages dropped because a shard's inbox was full.
@@ -154,8 +155,8 @@ impl<S: StateMachine> NodeHandle<S> {
     /// Returns whether the lack of space has lasted long enough for other processes to take over
     /// the leaderships they can. Until then, a write rejected here may succeed elsewhere a moment
     /// later.
-    pub fn shortage_lasts(&self) -> bool {
-        self.inner.throttle.shortage_lasts()
+    pub fn is_shortage_lasting(&self) -> bool {
+        self.inner.throttle.is_shortage_lasting()
     }
 
     /// Returns the maximum command size ([`Command::len`]) that the log can hold, in bytes.
@@ -165,16 +166,16 @@ impl<S: StateMachine> NodeHandle<S> {
 
     /// Proposes a command and waits for its outcome. Dropping the future does not cancel the
     /// command.
-    pub async fn propose(&self, target: Target, command: Command) -> Outcome<S::Reply> {
+    pub async fn propose(&self, target: RequestTarget, command: Command) -> Outcome<S::Reply> {
         if command.len() > self.command_bytes_max() {
             return Outcome::DefinitelyNot(Refusal::Malformed {
                 problem: "the command is larger than the log can hold",
             });
         }
-        match self.inner.throttle.command() {
-            Verdict::After(Duration::ZERO) => {}
-            Verdict::After(delay) => tokio::time::sleep(delay).await,
-            Verdict::Busy { reason, wait } => {
+        match self.inner.throttle.admit_command() {
+            Admission::After(Duration::ZERO) => {}
+            Admission::After(delay) => tokio::time::sleep(delay).await,
+            Admission::Busy { reason, wait } => {
                 return Outcome::DefinitelyNot(Refusal::Busy { reason, wait });
             }
         }
@@ -190,7 +191,7 @@ impl<S: StateMachine> NodeHandle<S> {
                 waiter,
             })
         };
-        let outcome = self.ask(target.group, request).await;
+        let outcome = self.send_request(target.group, request).await;
         if matches!(outcome, Outcome::Ok(_)) {
             let taken = self.now().saturating_sub(begun);
             self.inner.metrics.latencies.on_command(taken);
@@ -201,7 +202,11 @@ impl<S: StateMachine> NodeHandle<S> {
     /// Waits until a read may be served without a lease (ReadIndex). On success, the caller must
     /// take a snapshot of [`NodeHandle::lsm`], then check the epoch and range against the
     /// directory.
-    pub async fn read(&self, target: Target, epoch: Option<RegionEpoch>) -> Outcome<S::Reply> {
+    pub async fn read(
+        &self,
+        target: RequestTarget,
+        epoch: Option<RegionEpoch>,
+    ) -> Outcome<S::Reply> {
         let request = |waiter| {
             Event::Read(ReadRequest {
                 group: target.group,
@@ -211,7 +216,7 @@ impl<S: StateMachine> NodeHandle<S> {
                 waiter,
             })
         };
-        self.ask(target.group, request).await
+        self.send_request(target.group, request).await
     }
 
     /// Submits a membership change, a leadership transfer or a command of the driver to a group's
@@ -230,12 +235,12 @@ impl<S: StateMachine> NodeHandle<S> {
                 waiter: Some(waiter),
             })
         };
-        self.ask(group, request).await
+        self.send_request(group, request).await
     }
 
     /// Creates the local peer of a new group (bootstrap). It appears in the directory once its
     /// shard has created it.
-    pub fn create(&self, birth: Birth) {
+    pub fn create(&self, birth: BirthParams) {
         self.inner.shards.post(Event::Create(birth));
     }
 
@@ -284,9 +289,9 @@ impl<S: StateMachine> NodeHandle<S> {
     }
 
     /// Returns a digest of the local peers and their epochs, or `None` after the node has stopped.
-    pub async fn presence(&self) -> Option<Presence> {
-        let mut all = Presence::default();
-        for answer in self.inner.shards.query_all(Shard::presence) {
+    pub async fn peer_digest(&self) -> Option<PeerDigest> {
+        let mut all = PeerDigest::default();
+        for answer in self.inner.shards.query_all(Shard::peer_digest) {
             let here = answer.await.ok()?;
             all.0 = all.0.wrapping_add(here.0);
         }
@@ -300,8 +305,8 @@ impl<S: StateMachine> NodeHandle<S> {
     }
 
     /// Returns the stores that local peers have messages for but cannot reach.
-    pub fn unreachable(&self) -> Vec<Unreachable> {
-        self.inner.transport.unreachable()
+    pub fn unreachable_stores(&self) -> Vec<Unreachable> {
+        self.inner.transport.unreachable_stores()
     }
 
     /// Limits the bandwidth of all snapshots in each direction.
@@ -320,7 +325,7 @@ impl<S: StateMachine> NodeHandle<S> {
     }
 
     /// Subscribes to the number of hibernating groups, which need neither ticks nor messages.
-    pub fn hibernating(&self) -> watch::Receiver<usize> {
+    pub fn watch_hibernating_count(&self) -> watch::Receiver<usize> {
         self.inner.hibernating.subscribe()
     }
 
@@ -369,13 +374,13 @@ impl<S: StateMachine> NodeHandle<S> {
     }
 
     /// Returns the node's statistics.
-    pub fn figures(&self) -> NodeFigures {
+    pub fn stats(&self) -> NodeStats {
         let inboxes = self.inner.shards.inboxes();
-        NodeFigures {
+        NodeStats {
             log_queue_bytes: self.inner.throttle.log_queue_bytes(),
-            inbox_dropped: inboxes.iter().map(|inbox| inbox.dropped()).sum(),
-            transport_dropped: self.inner.transport.dropped(),
-            transport_sent: self.inner.transport.sent(),
+            inbox_dropped: inboxes.iter().map(|inbox| inbox.dropped_count()).sum(),
+            transport_dropped: self.inner.transport.dropped_count(),
+            transport_sent: self.inner.transport.sent_count(),
             snapshot_bytes: self.inner.transport.snapshot_bytes(),
             elections: self.inner.metrics.elections.get(),
             hibernating: *self.inner.hibernating.borrow(),
@@ -387,7 +392,7 @@ impl<S: StateMachine> NodeHandle<S> {
     }
 
     /// Sends a request to the group's shard and waits for the outcome. Every request gets one.
-    async fn ask(
+    async fn send_request(
         &self,
         group: GroupId,
         request: impl FnOnce(WaiterId) -> Event,
@@ -401,12 +406,12 @@ impl<S: StateMachine> NodeHandle<S> {
         match pushed {
             Ok(()) => outcome
                 .await
-                .unwrap_or(Outcome::Undetermined(Doubt::ShuttingDown)),
-            Err(Refused::Full) => Outcome::DefinitelyNot(Refusal::Busy {
+                .unwrap_or(Outcome::Undetermined(UndeterminedReason::ShuttingDown)),
+            Err(InboxError::Full) => Outcome::DefinitelyNot(Refusal::Busy {
                 reason: BusyReason::Inbox,
-                wait: INBOX_WAIT,
+                wait: INBOX_RETRY_DELAY,
             }),
-            Err(Refused::Closed) => Outcome::DefinitelyNot(Refusal::ShuttingDown),
+            Err(InboxError::Closed) => Outcome::DefinitelyNot(Refusal::ShuttingDown),
         }
     }
 }

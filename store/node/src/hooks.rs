@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::{Observed, RegionChange};
+use tinykv_replica::{ObservedEntry, RegionChange};
 
 /// Callbacks for a node's events. They run on a shard's thread and must not block.
 pub trait Hooks: Send + Sync + 'static {
     /// Called when a local region is created, changed or removed, or gets a new leader. The
     /// directory already reflects the change.
-    fn region_changed(&self, _change: &RegionChange) {}
+    fn on_region_changed(&self, _change: &RegionChange) {}
 
     /// Called with the effects of an applied entry, if observation is enabled on the shards.
-    fn observed(&self, _observed: &Observed) {}
+    fn on_observed(&self, _observed: &ObservedEntry) {}
 
-    /// Returns whether [`Hooks::observed`] should currently receive all writes.
+    /// Returns whether [`Hooks::on_observed`] should currently receive all writes.
     fn wants_writes(&self) -> bool {
         false
     }
@@ -31,10 +31,10 @@ pub trait Hooks: Send + Sync + 'static {
     }
 
     /// Called with the [`Hooks::time_ms`] in another process's heartbeat.
-    fn heard_time(&self, _time_ms: u64, _now: Duration) {}
+    fn on_peer_time(&self, _time_ms: u64, _now: Duration) {}
 
     /// Called when a replica is found to be damaged and stops participating in its group.
-    fn damaged(&self, _group: GroupId, _peer: PeerId) {}
+    fn on_damaged(&self, _group: GroupId, _peer: PeerId) {}
 }
 
 /// Hooks that ignore all events.

@@ -1,6 +1,6 @@
 //! The counters and histograms that a node's threads update. [`crate::scrape`] exports them.
 
-pub(crate) mod moment;
+pub(crate) mod atomic_time;
 pub mod slowness;
 
 use std::sync::Arc;
@@ -26,13 +26,13 @@ pub struct NodeMetrics {
     /// Replicas that are damaged and have yet to be replaced (D6).
     pub(crate) damaged_regions: Gauge,
     /// Messages that a shard did not process, by reason.
-    pub(crate) unprocessed: Labelled,
+    pub(crate) unprocessed: LabelledCounters,
     /// Streams, frames and messages that the transport rejected, by reason.
-    pub(crate) refused: Labelled,
+    pub(crate) refused: LabelledCounters,
     /// Heartbeats between processes, by direction.
-    pub(crate) heartbeats: Labelled,
+    pub(crate) heartbeats: LabelledCounters,
     /// Connections that were opened to other processes, by protocol.
-    pub(crate) connections: Labelled,
+    pub(crate) connections: LabelledCounters,
     /// Connections that were relayed for other processes.
     pub(crate) relayed: Counter,
     /// Campaigns of local replicas whose leader was missing.
@@ -40,7 +40,7 @@ pub struct NodeMetrics {
 }
 
 /// A family of counters with one label.
-type Labelled = Family<[(&'static str, &'static str); 1], Counter>;
+type LabelledCounters = Family<[(&'static str, &'static str); 1], Counter>;
 
 impl Default for NodeMetrics {
     fn default() -> NodeMetrics {
@@ -62,24 +62,24 @@ impl Default for NodeMetrics {
 
 impl NodeMetrics {
     /// Returns the counter of messages that a shard did not process for `reason`.
-    pub(crate) fn unprocessed(&self, reason: &'static str) -> Counter {
+    pub(crate) fn unprocessed_counter(&self, reason: &'static str) -> Counter {
         self.unprocessed.get_or_create_owned(&[("reason", reason)])
     }
 
     /// Returns the counter of heartbeats between processes that were `sent` or `received`.
-    pub(crate) fn heartbeats(&self, direction: &'static str) -> Counter {
+    pub(crate) fn heartbeat_counter(&self, direction: &'static str) -> Counter {
         self.heartbeats
             .get_or_create_owned(&[("direction", direction)])
     }
 
     /// Returns the counter of connections to other processes that are `direct` or use `grpc`.
-    pub(crate) fn connections(&self, protocol: &'static str) -> Counter {
+    pub(crate) fn connection_counter(&self, protocol: &'static str) -> Counter {
         self.connections
             .get_or_create_owned(&[("protocol", protocol)])
     }
 
     /// Returns the counter of input that the transport rejected for `reason`.
-    pub(crate) fn refused(&self, reason: &'static str) -> Counter {
+    pub(crate) fn rejection_counter(&self, reason: &'static str) -> Counter {
         self.refused.get_or_create_owned(&[("reason", reason)])
     }
 }

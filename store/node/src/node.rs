@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use tinykv_env::Env;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity};
-use tinykv_process::spawn::{Fatal, Tasks, Threads};
+use tinykv_process::spawn::{FatalHandler, Tasks, Threads};
 use tinykv_raft::GroupId;
 use tinykv_replica::{
-    CatchUp, Event, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId,
+    CatchUpCounts, Event, LsmReader, RangeOwners, Shard, ShardConfig, StateMachine, StoreId,
     divide_recovered,
 };
 use tokio::runtime::Handle;
@@ -24,13 +24,13 @@ use crate::handle::{Inner, NodeHandle};
 use crate::hooks::Hooks;
 use crate::metrics::NodeMetrics;
 use crate::options::NodeOptions;
-use crate::pool::{Pool, PoolWatch};
+use crate::pool::{Pool, PoolWatchdog};
 use crate::readiness::Readiness;
 use crate::regions::checksum::Checksums;
 use crate::regions::directory::Directory;
 use crate::storage::fatal_errors::{FatalErrors, wait_for_shortage};
 use crate::storage::spare_segment::SpareSegment;
-use crate::storage::{Found, Storage};
+use crate::storage::{RecoveredState, Storage};
 use crate::threads::balancer::Balancer;
 use crate::threads::inbox::Inbox;
 use crate::threads::jobs::Jobs;
@@ -43,10 +43,10 @@ use crate::threads::waiters::Waiters;
 use crate::threads::wal_queue::WalQueue;
 use crate::threads::wal_thread::WalThread;
 use crate::transport::snapshot::{SnapshotFiles, SnapshotReceiver, SnapshotSender};
-use crate::transport::{Listening, PeerService, Resolver, Transport};
+use crate::transport::{IncomingConnections, PeerService, Resolver, Transport};
 
 /// Maximum time to wait for the transport's tasks to exit.
-const TASKS_TIME_MAX: Duration = Duration::from_secs(2);
+const TASK_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval at which leadership transfers are requested during shutdown.
 const EVICT_INTERVAL: Duration = Duration::from_millis(100);
@@ -70,7 +70,7 @@ pub struct NodeParts<S: StateMachine> {
     /// The runtime on which the transport's tasks run.
     pub runtime: Handle,
     /// The handler for fatal failures.
-    pub fatal: Fatal,
+    pub fatal: FatalHandler,
 }
 
 /// A running node. Stop it with [`Node::shutdown`] or [`Node::halt`]; dropping it leaves its
@@ -92,7 +92,7 @@ pub struct Node<S: StateMachine> {
 }
 
 /// The state shared by a node's threads.
-struct Common<S: StateMachine> {
+struct SharedState<S: StateMachine> {
     env: Arc<dyn Env>,
     identity: Identity,
     throttle: Arc<Throttle>,
@@ -121,7 +121,7 @@ impl<S: StateMachine> Node<S> {
         parts.options.validate()?;
         let other_threads = Threads::new(parts.fatal.clone());
         let (sockets, inboxes) = open_inboxes(parts.options.shards)?;
-        let common = Common::new(&parts, inboxes, &other_threads)?;
+        let common = SharedState::new(&parts, inboxes, &other_threads)?;
         let found = parts.storage.recover::<S>(&parts.dir)?;
         let files = found.files.clone();
         let snapshots = SnapshotSender::new(&common.transport, common.pool.clone());
@@ -197,13 +197,13 @@ impl<S: StateMachine> Node<S> {
             wal.close();
             wal_threads.join();
         });
-        report(joined.await);
+        log_join_failure(joined.await);
         self.transport.stop();
-        self.tasks.join(TASKS_TIME_MAX).await;
+        self.tasks.join(TASK_EXIT_TIMEOUT).await;
         self.maintenance.stop();
         self.pool.close();
         let other_threads = self.other_threads;
-        report(runtime.spawn_blocking(move || other_threads.join()).await);
+        log_join_failure(runtime.spawn_blocking(move || other_threads.join()).await);
         self.handle.inner.lsm.close();
     }
 
@@ -212,12 +212,12 @@ impl<S: StateMachine> Node<S> {
         let inner = &self.handle.inner;
         let time_max = self.options.evict_time_max;
         let deadline = inner.env.now() + time_max;
-        let mut changes = inner.directory.changes();
+        let mut changes = inner.directory.subscribe_changes();
         // Repeat the request. A single one would miss regions whose other peers are briefly
         // unreachable, and regions that elect the local peer later.
         let mut asks = tokio::time::interval(EVICT_INTERVAL);
         let gone = async {
-            while self.leads_groups_of_several() {
+            while self.leads_multi_voter_group() {
                 tokio::select! {
                     _ = asks.tick() => inner.shards.post( Event::EvictLeaders { deadline }),
                     changed = changes.changed() => changed.expect("the directory is there"),
@@ -231,7 +231,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns whether this node leads a group that has another voter. Other groups keep their
     /// leader.
-    fn leads_groups_of_several(&self) -> bool {
+    fn leads_multi_voter_group(&self) -> bool {
         self.handle.directory().all().iter().any(|entry| {
             let view = entry.view();
             let voters = view.state.as_ref().map_or(0, |state| {
@@ -243,12 +243,12 @@ impl<S: StateMachine> Node<S> {
     }
 }
 
-impl<S: StateMachine> Common<S> {
+impl<S: StateMachine> SharedState<S> {
     fn new(
         parts: &NodeParts<S>,
         inboxes: Vec<Inbox<S>>,
         threads: &Threads,
-    ) -> Result<Common<S>, Failure> {
+    ) -> Result<SharedState<S>, Failure> {
         let identity = parts
             .dir
             .identity()
@@ -270,7 +270,7 @@ impl<S: StateMachine> Common<S> {
             metrics.clone(),
             Arc::clone(&env),
         );
-        Ok(Common {
+        Ok(SharedState {
             fatal_errors: FatalErrors::new(
                 Arc::clone(&env),
                 parts.dir.path().to_owned(),
@@ -300,7 +300,7 @@ impl<S: StateMachine> Common<S> {
     fn start_shards(
         &self,
         parts: &NodeParts<S>,
-        (found, sockets): (Found, Vec<Listening>),
+        (found, sockets): (RecoveredState, Vec<IncomingConnections>),
         snapshots: &SnapshotSender,
         threads: &Threads,
     ) -> Result<(), Failure> {
@@ -349,9 +349,9 @@ impl<S: StateMachine> Common<S> {
                 number,
                 shard,
                 balancer,
-                listening,
+                connections: listening,
                 shards: Arc::clone(&self.shards),
-                waiters: Waiters::new(Replies::start(&tasks).map_err(no_sockets)?),
+                waiters: Waiters::new(Replies::start(&tasks).map_err(socket_failure)?),
                 engine: engine.clone(),
                 env: Arc::clone(&self.env),
                 tick,
@@ -372,7 +372,7 @@ impl<S: StateMachine> Common<S> {
                 },
                 fatal_errors: self.fatal_errors.clone(),
                 metrics: self.metrics.clone(),
-                pool_watch: PoolWatch::default(),
+                pool_watchdog: PoolWatchdog::default(),
                 hibernating: HibernationCount::new(&self.hibernating),
                 damaged: BTreeSet::new(),
             };
@@ -414,7 +414,7 @@ impl<S: StateMachine> Common<S> {
             fatal_errors: self.fatal_errors.clone(),
             metrics: self.metrics.clone(),
             postponed: None,
-            notify: Box::new(move |notice| shards.hear(notice)),
+            notify: Box::new(move |notice| shards.on_log_notice(notice)),
         };
         threads.spawn("log", move || thread.run())
     }
@@ -432,7 +432,7 @@ impl<S: StateMachine> Common<S> {
                 shards: Arc::clone(&self.shards),
                 transport: self.transport.clone(),
                 record_bytes_max: storage.wal.record_bytes_max(),
-                readiness: Mutex::new(Readiness::Starting(CatchUp::default())),
+                readiness: Mutex::new(Readiness::Starting(CatchUpCounts::default())),
                 last_waiter: AtomicU64::new(0),
                 metrics: self.metrics.clone(),
                 hibernating: Arc::clone(&self.hibernating),
@@ -444,21 +444,22 @@ impl<S: StateMachine> Common<S> {
 /// Creates each shard's set of sockets, and an inbox that interrupts the wait for them.
 fn open_inboxes<S: StateMachine>(
     shards: usize,
-) -> Result<(Vec<Listening>, Vec<Inbox<S>>), Failure> {
-    let open = |_| Listening::new().map(|(listening, wake)| (listening, Inbox::new(wake)));
+) -> Result<(Vec<IncomingConnections>, Vec<Inbox<S>>), Failure> {
+    let open =
+        |_| IncomingConnections::new().map(|(listening, wake)| (listening, Inbox::new(wake)));
     (0..shards)
         .map(open)
         .collect::<Result<_, _>>()
-        .map_err(no_sockets)
+        .map_err(socket_failure)
 }
 
-fn no_sockets(error: std::io::Error) -> Failure {
+fn socket_failure(error: std::io::Error) -> Failure {
     Failure::other(format!("cannot create the sockets of a shard: {error}"))
 }
 
 /// Logs a failed join. A thread that panicked has reported that itself, and the join cannot
 /// otherwise fail.
-fn report(joined: Result<(), tokio::task::JoinError>) {
+fn log_join_failure(joined: Result<(), tokio::task::JoinError>) {
     if let Err(error) = joined {
         tracing::error!("waiting for the threads failed: {error}");
     }

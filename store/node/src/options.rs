@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn every_memory_budget_yields_valid_options() {
         for mib in [96, 100, 128, 200, 512, 1000, 5000, 100_000, 1 << 23] {
-            let shares = Shares::of(mib << 20);
+            let shares = Shares::from_budget(mib << 20);
             let mut options = EngineOptions::default();
             limit_engine(&shares, &mut options);
             options.validate().expect("valid");

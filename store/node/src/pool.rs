@@ -13,20 +13,20 @@ use tokio::sync::{Semaphore, oneshot};
 
 /// Maximum number of queued or running jobs from callers other than shards. Further callers wait
 /// without occupying a thread.
-const ASKED_MAX: usize = 1024;
+const CALLER_JOBS_MAX: usize = 1024;
 
 /// Queue length at which optional jobs are dropped.
-const HINTS_MAX: usize = 64;
+const OPTIONAL_JOBS_MAX: usize = 64;
 
 /// The pool counts as stuck if jobs are queued and none has started for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 
 type Job = Box<dyn FnOnce() + Send>;
-type PatientJob = Box<dyn FnMut() -> Turn + Send>;
+type ResumableJob = Box<dyn FnMut() -> JobProgress + Send>;
 
 /// The result of one turn of a resumable job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum JobProgress {
     /// The job has finished.
     Done,
     /// The job needs another turn later. It holds no thread until then.
@@ -42,7 +42,7 @@ pub struct Pool {
 struct Shared {
     queue: Mutex<Queue>,
     wake: Condvar,
-    asked: Semaphore,
+    caller_slots: Semaphore,
     /// Notified when a job requests another turn.
     changes: Changes,
 }
@@ -51,9 +51,9 @@ struct Shared {
 struct Queue {
     jobs: VecDeque<Job>,
     /// Jobs waiting for their next turn. A group has one such job at a time.
-    patient: Vec<PatientJob>,
+    suspended: Vec<ResumableJob>,
     /// Number of jobs that have started.
-    begun: u64,
+    jobs_started: u64,
     closed: bool,
 }
 
@@ -63,17 +63,20 @@ pub struct PoolClosed;
 
 /// A watchdog that detects when all threads of a pool hang.
 #[derive(Debug, Default)]
-pub(crate) struct PoolWatch {
+pub(crate) struct PoolWatchdog {
     /// The time since which the queue has made no progress, and the number of started jobs then.
     waiting: Option<(Duration, u64)>,
 }
 
-impl PoolWatch {
+impl PoolWatchdog {
     /// Samples the pool's progress and returns whether the pool is stuck.
     pub(crate) fn is_stuck(&mut self, pool: &Pool, now: Duration) -> bool {
         let queue = pool.shared.queue.lock();
-        let unchanged = self.waiting.filter(|(_, begun)| *begun == queue.begun);
-        self.waiting = (!queue.jobs.is_empty()).then(|| unchanged.unwrap_or((now, queue.begun)));
+        let unchanged = self
+            .waiting
+            .filter(|(_, begun)| *begun == queue.jobs_started);
+        self.waiting =
+            (!queue.jobs.is_empty()).then(|| unchanged.unwrap_or((now, queue.jobs_started)));
         self.waiting
             .is_some_and(|(since, _)| now >= since + STUCK_AFTER)
     }
@@ -90,13 +93,13 @@ impl Pool {
             shared: Arc::new(Shared {
                 queue: Mutex::default(),
                 wake: Condvar::new(),
-                asked: Semaphore::new(ASKED_MAX),
+                caller_slots: Semaphore::new(CALLER_JOBS_MAX),
                 changes,
             }),
         };
         for number in 0..count.max(1) {
             let pool = pool.clone();
-            threads.spawn(format!("pool-{number}"), move || pool.work())?;
+            threads.spawn(format!("pool-{number}"), move || pool.run_worker())?;
         }
         Ok(pool)
     }
@@ -109,7 +112,12 @@ impl Pool {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PoolClosed> {
-        let permit = self.shared.asked.acquire().await.map_err(|_| PoolClosed)?;
+        let permit = self
+            .shared
+            .caller_slots
+            .acquire()
+            .await
+            .map_err(|_| PoolClosed)?;
         let (answer, receiver) = oneshot::channel();
         self.push(Box::new(move || {
             // The caller may have stopped waiting for the result.
@@ -132,64 +140,64 @@ impl Pool {
         self.shared.wake.notify_one();
     }
 
-    /// Queues a job that may need several turns; see [`Pool::again`].
-    pub(crate) fn push_patient(&self, mut job: PatientJob) {
+    /// Queues a job that may need several turns; see [`Pool::resume_all`].
+    pub(crate) fn push_resumable(&self, mut job: ResumableJob) {
         let pool = self.clone();
         self.push(Box::new(move || match job() {
-            Turn::Done => {}
-            Turn::Again => pool.set_aside(job),
+            JobProgress::Done => {}
+            JobProgress::Again => pool.suspend(job),
         }));
     }
 
     /// Requeues every job that requested another turn. Must be called periodically.
-    pub(crate) fn again(&self) {
-        let patient = std::mem::take(&mut self.shared.queue.lock().patient);
+    pub(crate) fn resume_all(&self) {
+        let patient = std::mem::take(&mut self.shared.queue.lock().suspended);
         for job in patient {
-            self.push_patient(job);
+            self.push_resumable(job);
         }
     }
 
-    fn set_aside(&self, job: PatientJob) {
+    fn suspend(&self, job: ResumableJob) {
         let mut queue = self.shared.queue.lock();
         if !queue.closed {
-            queue.patient.push(job);
+            queue.suspended.push(job);
         }
         drop(queue);
         self.shared.changes.note();
     }
 
     /// Returns whether any job is waiting for another turn.
-    pub(crate) fn has_patient_jobs(&self) -> bool {
-        !self.shared.queue.lock().patient.is_empty()
+    pub(crate) fn has_suspended_jobs(&self) -> bool {
+        !self.shared.queue.lock().suspended.is_empty()
     }
 
     /// Queues an optional job, or drops it if the queue is long.
-    pub(crate) fn push_hint(&self, job: Job) {
-        if self.shared.queue.lock().jobs.len() < HINTS_MAX {
+    pub(crate) fn push_optional(&self, job: Job) {
+        if self.shared.queue.lock().jobs.len() < OPTIONAL_JOBS_MAX {
             self.push(job);
         }
     }
 
     /// Closes the pool and drops the queued jobs. Each thread exits after its current job.
     pub(crate) fn close(&self) {
-        self.shared.asked.close();
+        self.shared.caller_slots.close();
         let mut queue = self.shared.queue.lock();
         queue.closed = true;
         let dropped = (
             std::mem::take(&mut queue.jobs),
-            std::mem::take(&mut queue.patient),
+            std::mem::take(&mut queue.suspended),
         );
         drop(queue);
         self.shared.wake.notify_all();
         drop(dropped);
     }
 
-    fn work(&self) {
+    fn run_worker(&self) {
         loop {
             let mut queue = self.shared.queue.lock();
             let job = loop {
                 if let Some(job) = queue.jobs.pop_front() {
-                    queue.begun += 1;
+                    queue.jobs_started += 1;
                     break job;
                 }
                 if queue.closed {
@@ -208,10 +216,10 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use tinykv_process::spawn::Fatal;
+    use tinykv_process::spawn::FatalHandler;
 
     fn pool(count: usize) -> (Threads, Pool) {
-        let fatal = Fatal::new(|failure| panic!("{failure}"));
+        let fatal = FatalHandler::new(|failure| panic!("{failure}"));
         let threads = Threads::new(fatal);
         let pool = Pool::start(&threads, count, Changes::default()).expect("threads");
         (threads, pool)
@@ -233,19 +241,19 @@ mod tests {
         let (threads, pool) = pool(1);
         let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
         let mut turns = 0;
-        pool.push_patient(Box::new(move || {
+        pool.push_resumable(Box::new(move || {
             turns += 1;
             tell.send(turns).expect("the test listens");
             match turns {
-                1 | 2 => Turn::Again,
-                _ => Turn::Done,
+                1 | 2 => JobProgress::Again,
+                _ => JobProgress::Done,
             }
         }));
         for turn in 1..=3 {
             // The only thread is free again after each turn.
             assert_eq!(pool.run(|| "free").await, Ok("free"));
             assert_eq!(told.try_recv(), Ok(turn));
-            pool.again();
+            pool.resume_all();
         }
         assert_eq!(pool.run(|| "free").await, Ok("free"));
         assert_eq!(told.recv().await, None, "it was done");

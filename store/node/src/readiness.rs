@@ -7,13 +7,13 @@
 
 use std::fmt;
 
-use tinykv_replica::{CatchUp, PeerRole, Region, StoreId};
+use tinykv_replica::{CatchUpCounts, PeerRole, Region, StoreId};
 
 /// Whether a node is ready, or else why not. `Display` gives a phrase for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Readiness {
     /// The node has not been ready since it started.
-    Starting(CatchUp),
+    Starting(CatchUpCounts),
     /// The node cannot reach these processes, and so no majority of most of its regions.
     CutOff(Vec<StoreId>),
     /// The node was cut off, and this many replicas have yet to catch up.
@@ -27,9 +27,9 @@ impl Readiness {
     ///
     /// Two counts in a row must find nothing: the regions that split off in the node's absence appear
     /// only after their parent has caught up, with their leaders' next heartbeats.
-    pub(crate) fn after(&self, counts: CatchUp) -> Readiness {
+    pub(crate) fn next_state(&self, counts: CatchUpCounts) -> Readiness {
         match self {
-            Readiness::Starting(last) if [*last, counts] == [CatchUp::default(); 2] => {
+            Readiness::Starting(last) if [*last, counts] == [CatchUpCounts::default(); 2] => {
                 Readiness::Ready
             }
             Readiness::Starting(_) => Readiness::Starting(counts),
@@ -65,7 +65,7 @@ pub(crate) fn is_cut_off<'a>(
 impl fmt::Display for Readiness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Readiness::Starting(CatchUp { behind, leaderless }) => {
+            Readiness::Starting(CatchUpCounts { behind, leaderless }) => {
                 write!(
                     f,
                     "catching up after its start (replicas behind: {behind}, without a leader: {leaderless})"
@@ -94,14 +94,14 @@ mod tests {
     fn is_ready_after(first: Readiness, counts: &[(usize, usize)]) -> bool {
         let counts = counts
             .iter()
-            .map(|&(behind, leaderless)| CatchUp { behind, leaderless });
-        counts.fold(first, |state, counts| state.after(counts)) == Readiness::Ready
+            .map(|&(behind, leaderless)| CatchUpCounts { behind, leaderless });
+        counts.fold(first, |state, counts| state.next_state(counts)) == Readiness::Ready
     }
 
     #[test]
     fn a_starting_node_waits_for_every_replica() {
         let starting = || {
-            Readiness::Starting(CatchUp {
+            Readiness::Starting(CatchUpCounts {
                 behind: 0,
                 leaderless: 6,
             })

@@ -17,7 +17,7 @@ use prometheus_client::registry::Registry;
 use tinykv_process::logging;
 use tinykv_replica::{StateMachine, StoreId};
 
-use crate::handle::{NodeFigures, NodeHandle};
+use crate::handle::{NodeHandle, NodeStats};
 use crate::readiness::Readiness;
 
 /// Registers all metrics of a node.
@@ -85,7 +85,7 @@ impl<S: StateMachine> fmt::Debug for NodeCollector<S> {
 
 impl<S: StateMachine> Collector for NodeCollector<S> {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let figures = self.node.figures();
+        let figures = self.node.stats();
         let directory = self.node.directory();
         let gauges = [
             (
@@ -98,7 +98,11 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
                 "Replicas that live here",
                 directory.all().len() as u64,
             ),
-            ("leaders", "Replicas that lead", directory.leaders() as u64),
+            (
+                "leaders",
+                "Replicas that lead",
+                directory.leader_count() as u64,
+            ),
             (
                 "hibernating_regions",
                 "Replicas that sleep: no ticks, no messages",
@@ -126,11 +130,11 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
             ),
         ];
         for (name, help, value) in gauges {
-            gauge(&mut encoder, name, help, value)?;
+            encode_gauge(&mut encoder, name, help, value)?;
         }
         let seconds = |(peer, time): (StoreId, Duration)| (peer.to_string(), time.as_secs_f64());
         let round_trips = self.node.round_trips().into_iter().map(seconds);
-        labelled_gauge(
+        encode_labelled_gauge(
             &mut encoder,
             (
                 "tinykv_peer_round_trip_seconds",
@@ -141,10 +145,10 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
         )?;
         let outages = self
             .node
-            .unreachable()
+            .unreachable_stores()
             .into_iter()
-            .map(|it| seconds((it.store, it.lasting)));
-        labelled_gauge(
+            .map(|it| seconds((it.store, it.duration)));
+        encode_labelled_gauge(
             &mut encoder,
             (
                 "tinykv_peer_unreachable_seconds",
@@ -160,7 +164,7 @@ impl<S: StateMachine> Collector for NodeCollector<S> {
 
 fn encode_counters(
     encoder: &mut DescriptorEncoder<'_>,
-    figures: &NodeFigures,
+    figures: &NodeStats,
 ) -> Result<(), fmt::Error> {
     let counters = [
         (
@@ -195,7 +199,7 @@ fn encode_counters(
         ),
     ];
     for (name, help, value) in counters {
-        counter(encoder, name, help, value)?;
+        encode_counter(encoder, name, help, value)?;
     }
     Ok(())
 }
@@ -204,7 +208,7 @@ fn encode_counters(
 ///
 /// # Errors
 /// Fails if the encoder does.
-pub fn labelled_gauge(
+pub fn encode_labelled_gauge(
     encoder: &mut DescriptorEncoder<'_>,
     (name, help): (&str, &str),
     label: &str,
@@ -217,7 +221,7 @@ pub fn labelled_gauge(
     Ok(())
 }
 
-fn gauge(
+fn encode_gauge(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
@@ -228,7 +232,7 @@ fn gauge(
     ConstGauge::new(value).encode(family)
 }
 
-fn counter(
+fn encode_counter(
     encoder: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,

@@ -36,7 +36,7 @@ pub struct Storage {
 }
 
 /// The replicas, tombstones and snapshot files found by recovery.
-pub(crate) struct Found {
+pub(crate) struct RecoveredState {
     pub(crate) groups: Vec<RecoveredReplica>,
     pub(crate) tombstones: Vec<RecoveredTombstone>,
     pub(crate) files: SnapshotFiles,
@@ -52,8 +52,8 @@ impl Storage {
     /// options contradict each other.
     pub fn open(dir: &DataDir, options: EngineOptions) -> Result<Storage, Failure> {
         let env = Arc::clone(dir.env());
-        let (engine, recovery) =
-            Engine::open(env, &dir.engine_dir(), options).map_err(|error| failure(&error))?;
+        let (engine, recovery) = Engine::open(env, &dir.engine_dir(), options)
+            .map_err(|error| to_process_failure(&error))?;
         let Recovery {
             writer: mut wal,
             mut groups,
@@ -77,7 +77,7 @@ impl Storage {
             );
             let hit: Vec<GroupId> = groups.keys().copied().collect();
             wal.mark_damaged(&hit)
-                .map_err(|error| failure(&EngineError::from(error)))?;
+                .map_err(|error| to_process_failure(&EngineError::from(error)))?;
             for found in groups.values_mut() {
                 found.log.damaged = true;
             }
@@ -111,8 +111,11 @@ impl Storage {
 
     /// Completes snapshot installations interrupted by a crash, and collects the shards' initial
     /// state.
-    pub(crate) fn recover<S: StateMachine>(&mut self, dir: &DataDir) -> Result<Found, Failure> {
-        let installing = self.unfinished()?;
+    pub(crate) fn recover<S: StateMachine>(
+        &mut self,
+        dir: &DataDir,
+    ) -> Result<RecoveredState, Failure> {
+        let installing = self.unfinished_installs()?;
         let keep: BTreeSet<_> = installing.values().map(|record| record.handle).collect();
         let files = SnapshotFiles::open(
             Arc::clone(dir.env()),
@@ -122,20 +125,20 @@ impl Storage {
         )
         .map_err(Failure::storage)?;
         for (group, record) in &installing {
-            self.redo::<S>(*group, record, &files)?;
+            self.redo_install::<S>(*group, record, &files)?;
         }
         let reader = self.engine.log_reader();
         let found = self.groups.iter().map(|(group, found)| RecoveredReplica {
             group: *group,
             log: found.log.clone(),
-            tail: tail(&reader, *group, &found.log),
+            tail: read_log_tail(&reader, *group, &found.log),
             applied: self.engine.applied(*group),
         });
         let tombstone = |(group, payload): (&GroupId, &bytes::Bytes)| RecoveredTombstone {
             group: *group,
             payload: payload.clone(),
         };
-        Ok(Found {
+        Ok(RecoveredState {
             groups: found.collect(),
             tombstones: self.tombstones.iter().map(tombstone).collect(),
             files,
@@ -144,7 +147,7 @@ impl Storage {
 
     /// Repeats a snapshot installation that a crash interrupted, and records its completion in the
     /// log. The result is the same as if the crash had happened just after the installation.
-    fn redo<S: StateMachine>(
+    fn redo_install<S: StateMachine>(
         &mut self,
         group: GroupId,
         record: &InstallRecord,
@@ -155,7 +158,7 @@ impl Storage {
         let Some((snapshot, payload)) = log.installing.take() else {
             return Ok(());
         };
-        let drop: Vec<_> = record.dropped().flat_map(S::ranges).collect();
+        let drop: Vec<_> = record.dropped_regions().flat_map(S::ranges).collect();
         let ingestion = Ingestion {
             group,
             snapshot,
@@ -174,7 +177,7 @@ impl Storage {
                 log.damaged = true;
                 return Ok(());
             }
-            Err(error) => return Err(failure(&error)),
+            Err(error) => return Err(to_process_failure(&error)),
         }
         let installed = Record::Installed {
             group,
@@ -184,14 +187,14 @@ impl Storage {
         let appended = self.wal.append(&Batch::from(vec![installed]));
         appended
             .and_then(|_| self.wal.sync())
-            .map_err(|error| failure(&EngineError::from(error)))?;
+            .map_err(|error| to_process_failure(&EngineError::from(error)))?;
         log.installed = Some((snapshot, payload));
         files.discard(record.handle).map_err(Failure::storage)?;
         tracing::info!(%group, %snapshot, "finished the installation of a snapshot");
         Ok(())
     }
 
-    fn unfinished(&self) -> Result<BTreeMap<GroupId, InstallRecord>, Failure> {
+    fn unfinished_installs(&self) -> Result<BTreeMap<GroupId, InstallRecord>, Failure> {
         let mut unfinished = BTreeMap::new();
         for (group, found) in &self.groups {
             if let Some((_, payload)) = &found.log.installing {
@@ -206,7 +209,7 @@ impl Storage {
 
 /// Reads the newest entries of a group's log, up to the in-memory limits. After a read error they
 /// are read on demand instead, and the error is handled then.
-fn tail(reader: &WalReader, group: GroupId, log: &RecoveredGroup) -> Vec<Entry> {
+fn read_log_tail(reader: &WalReader, group: GroupId, log: &RecoveredGroup) -> Vec<Entry> {
     let (truncated, last) = (log.truncated.index, log.last.index);
     let mut count = (last.0 - truncated.0).min(TAIL_ENTRIES);
     while count > 0 {
@@ -226,7 +229,7 @@ fn tail(reader: &WalReader, group: GroupId, log: &RecoveredGroup) -> Vec<Entry> 
 }
 
 /// Converts an engine error into the failure with which the process exits.
-pub(crate) fn failure(error: &EngineError) -> Failure {
+pub(crate) fn to_process_failure(error: &EngineError) -> Failure {
     match error.kind() {
         ErrorKind::Refused => Failure::configuration(error),
         ErrorKind::Failed => Failure::FailedSync(error.to_string()),

@@ -28,7 +28,7 @@ mod frames;
 mod incoming;
 mod outgoing;
 mod queue;
-mod reach;
+mod reachability;
 mod refusal;
 mod roster;
 mod service;
@@ -46,7 +46,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_env::Env;
-use tinykv_process::identity::{Identity, Starts};
+use tinykv_process::identity::{Identity, StartHistory};
 use tinykv_process::spawn::Tasks;
 use tinykv_raft::{EntryId, GroupId, MessageBody, VoteKind};
 use tinykv_replica::{
@@ -59,22 +59,22 @@ use tonic::{Code, Status, Streaming};
 use crate::hooks::Hooks;
 use crate::metrics::NodeMetrics;
 use queue::PeerQueue;
-use snapshot::Pace;
+use snapshot::RateLimiter;
 
-pub use backlog::{is_backlog, overtake};
+pub use backlog::{is_backlog, split_for_control_lane};
 pub use codec::{
     SnapshotHeader, decode_messages, decode_snapshot_header, encode_messages,
     encode_snapshot_header,
 };
-pub use connection::seal;
-pub use reach::{Reach, Unreachable};
-pub use refusal::Refused;
-pub use roster::{Admitted, Guest, Roster, destination_of};
-pub use service::{PeerService, check, may_come};
+pub use connection::frame_payload;
+pub use reachability::{Reachability, Unreachable};
+pub use refusal::Rejection;
+pub use roster::{AdmittedStore, HelloOutcome, StoreRegistry, destination_of};
+pub use service::{PeerService, check, check_stream_message};
 pub use watch::{heartbeat_from_proto, heartbeat_to_proto};
 
-pub(crate) use codec::size as message_size;
-pub(crate) use incoming::{Incoming, Listening};
+pub(crate) use codec::accounted_bytes as message_size;
+pub(crate) use incoming::{IncomingConnection, IncomingConnections};
 
 /// The version of the wire format of frames and snapshots. A hello with another version is
 /// rejected.
@@ -127,7 +127,7 @@ pub trait Resolver: Send + Sync + 'static {
 
     /// Called when a store has passed the hello checks, and has announced an address to which it is
     /// not resolved.
-    fn introduced(&self, _store: StoreId, _destination: Destination) {}
+    fn on_address_announced(&self, _store: StoreId, _destination: Destination) {}
 }
 
 /// The receiver of incoming messages and connection events, implemented by the shards.
@@ -136,24 +136,24 @@ pub(crate) trait Sink: Send + Sync + 'static {
     fn deliver(&self, messages: Drain<'_, PeerMessage>);
 
     /// Takes over the reading of a direct connection.
-    fn listen(&self, lane: u8, incoming: Incoming);
+    fn listen(&self, lane: u8, incoming: IncomingConnection);
     /// Reports that the connection to a store broke, so messages may have been lost.
-    fn unreachable(&self, store: StoreId);
+    fn on_store_unreachable(&self, store: StoreId);
     /// Reports that a store's process has exited or restarted.
-    fn dead(&self, store: StoreId);
+    fn on_store_dead(&self, store: StoreId);
     /// Reports that a watched store is alive, according to its heartbeats.
-    fn fresh(&self, store: StoreId);
+    fn on_store_fresh(&self, store: StoreId);
     /// Reports that a store that was alive has gone silent or restarted.
-    fn lost(&self, store: StoreId);
+    fn on_store_lost(&self, store: StoreId);
 
     /// Extends the leases that rely on a store's support.
-    fn renew(&self, _renewal: SupportRenewal) {}
+    fn renew_support(&self, _renewal: SupportRenewal) {}
 
     /// Reports a change of the support between this store and another.
-    fn support(&self, _store: StoreId, _change: SupportChange) {}
+    fn on_support_change(&self, _store: StoreId, _change: SupportChange) {}
 
     /// Reports entries that another store's leaders have committed.
-    fn committed(&self, _commits: Vec<(GroupId, EntryId)>) {}
+    fn on_committed(&self, _commits: Vec<(GroupId, EntryId)>) {}
     /// Returns whether a shard has stopped processing its input.
     fn is_stuck(&self, _now: Duration) -> bool {
         false
@@ -169,11 +169,11 @@ pub(crate) struct Transport {
 struct Shared {
     identity: Identity,
     /// The data directory's start history, sent in each hello.
-    starts: Starts,
+    starts: StartHistory,
     resolver: Arc<dyn Resolver>,
     sink: Arc<dyn Sink>,
     hooks: Arc<dyn Hooks>,
-    roster: Roster,
+    roster: StoreRegistry,
     tasks: Tasks,
     stop: CancellationToken,
     /// The number of lanes to each store.
@@ -182,15 +182,15 @@ struct Shared {
     metrics: NodeMetrics,
     env: Arc<dyn Env>,
     liveness: Mutex<StoreLiveness>,
-    reach: Mutex<Reach>,
-    snapshots_out: Pace,
-    snapshots_in: Pace,
+    reachability: Mutex<Reachability>,
+    snapshots_out: RateLimiter,
+    snapshots_in: RateLimiter,
 }
 
 impl Shared {
     /// Counts and logs a rejection, and returns the status for the sender.
-    fn refuse(&self, refused: Refused) -> Status {
-        self.metrics.refused(refused.reason()).inc();
+    fn refuse(&self, refused: Rejection) -> Status {
+        self.metrics.rejection_counter(refused.reason()).inc();
         tracing::warn!("rejected a peer's message: {refused}");
         refused.status()
     }
@@ -202,7 +202,7 @@ impl Shared {
             .await
             .map_err(|status| match status.code() {
                 // The decoder returns this code after reading only the length.
-                Code::OutOfRange => self.refuse(Refused::TooLarge),
+                Code::OutOfRange => self.refuse(Rejection::TooLarge),
                 _ => status,
             })
     }
@@ -210,7 +210,7 @@ impl Shared {
 
 impl Transport {
     pub(crate) fn new(
-        (identity, starts): (Identity, Starts),
+        (identity, starts): (Identity, StartHistory),
         (resolver, hooks): (Arc<dyn Resolver>, Arc<dyn Hooks>),
         (sink, shards): (Arc<dyn Sink>, usize),
         tasks: Tasks,
@@ -226,7 +226,7 @@ impl Transport {
                 resolver,
                 sink,
                 hooks,
-                roster: Roster::default(),
+                roster: StoreRegistry::default(),
                 tasks,
                 stop: CancellationToken::new(),
                 lanes: shards.min(LANES_MAX),
@@ -234,9 +234,9 @@ impl Transport {
                 metrics,
                 env,
                 liveness: Mutex::new(StoreLiveness::new(boot, LivenessConfig::default())),
-                reach: Mutex::default(),
-                snapshots_out: Pace::default(),
-                snapshots_in: Pace::default(),
+                reachability: Mutex::default(),
+                snapshots_out: RateLimiter::default(),
+                snapshots_in: RateLimiter::default(),
             }),
         }
     }
@@ -310,15 +310,18 @@ impl Transport {
 
     /// Reconnects if a store's address has changed. After a restart its old address may
     /// still work from here, although clients could not reach the regions that it leads.
-    fn follow(&self, store: StoreId, address: &str) {
+    fn update_address(&self, store: StoreId, address: &str) {
         for (_, queue) in self.shared.queues.lock().range(lanes_of(store)) {
-            queue.follow(address);
+            queue.update_address(address);
         }
     }
 
     /// Returns the stores that this process has messages for but cannot reach.
-    pub(crate) fn unreachable(&self) -> Vec<Unreachable> {
-        self.shared.reach.lock().unreachable(self.shared.env.now())
+    pub(crate) fn unreachable_stores(&self) -> Vec<Unreachable> {
+        self.shared
+            .reachability
+            .lock()
+            .unreachable_stores(self.shared.env.now())
     }
 
     /// Returns the round-trip time to each store that answers pings.
@@ -342,15 +345,15 @@ impl Transport {
     }
 
     /// Returns the number of messages dropped because a queue was full.
-    pub(crate) fn dropped(&self) -> u64 {
+    pub(crate) fn dropped_count(&self) -> u64 {
         let queues = self.shared.queues.lock();
-        queues.values().map(|queue| queue.dropped()).sum()
+        queues.values().map(|queue| queue.dropped_count()).sum()
     }
 
     /// Returns the number of messages sent, including those that were dropped or lost.
-    pub(crate) fn sent(&self) -> u64 {
+    pub(crate) fn sent_count(&self) -> u64 {
         let queues = self.shared.queues.lock();
-        queues.values().map(|queue| queue.pushed()).sum()
+        queues.values().map(|queue| queue.pushed_count()).sum()
     }
 
     fn queue(&self, store: StoreId, lane: u8) -> Arc<PeerQueue> {
@@ -370,7 +373,10 @@ fn is_unplanned_campaign(message: &PeerMessage) -> bool {
     let PeerBody::Raft(raft) = &message.body else {
         return false;
     };
-    matches!(&raft.body, MessageBody::VoteRequest(it) if it.kind == VoteKind::Vote && it.token.is_none() && !it.first)
+    let MessageBody::VoteRequest(request) = &raft.body else {
+        return false;
+    };
+    request.kind == VoteKind::Vote && request.token.is_none() && !request.first
 }
 
 fn lanes_of(store: StoreId) -> RangeInclusive<(StoreId, u8)> {

@@ -15,9 +15,9 @@ use tokio_stream::StreamExt;
 use tonic::transport::server::TcpIncoming;
 
 /// Delay between a failed `accept` and the next attempt.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Minimum interval between two logged failures. Failures in between are only counted.
-const QUIET: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Length of the listen queue. A client that finds it full waits a second before retrying.
 const BACKLOG: u32 = 4096;
@@ -73,19 +73,22 @@ impl Acceptor {
             match self.incoming.next().await {
                 Some(Ok(stream)) => return stream,
                 Some(Err(error)) => {
-                    self.note(&error);
+                    self.record_failure(&error);
                     on_failure();
                 }
                 // A listener's stream never ends.
                 None => {}
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    fn note(&mut self, error: &io::Error) {
+    fn record_failure(&mut self, error: &io::Error) {
         self.failures.inc();
-        if self.logged.is_none_or(|logged| logged.elapsed() > QUIET) {
+        if self
+            .logged
+            .is_none_or(|logged| logged.elapsed() > LOG_INTERVAL)
+        {
             self.logged = Some(Instant::now());
             let protocol = self.protocol;
             tracing::warn!(protocol, "cannot accept queued connections: {error}");
@@ -119,7 +122,7 @@ mod tests {
             stream = acceptor.next(on_failure) => panic!("there is no connection: {stream:?}"),
             () = three.notified() => {}
         }
-        assert!(start.elapsed() >= 2 * PAUSE, "{:?}", start.elapsed());
+        assert!(start.elapsed() >= 2 * RETRY_DELAY, "{:?}", start.elapsed());
         assert_eq!(failures.get(), 3);
     }
 }

@@ -75,11 +75,11 @@ impl clones_server::Clones for Clones {
                 .await
                 .err()
                 .map(|it| it.to_string());
-            session.inspect(|session| session.changed(&action, error.as_deref()));
+            session.inspect(|session| session.record_change(&action, error.as_deref()));
             error.map_or(Ok(()), |error| Err(Status::failed_precondition(error)))?;
         }
         let mut processes = self
-            .on_disk(|parent| Ok(parent.list()))
+            .run_blocking(|parent| Ok(parent.list()))
             .await
             .unwrap_or_default();
         for process in &mut processes {
@@ -106,7 +106,8 @@ impl Clones {
         let (name, action) = (request.name.clone(), request.action());
         let dir = self.parent.dir_of(&name)?;
         if action == CloneAction::Create {
-            self.on_disk(move |parent| parent.create(&request)).await?;
+            self.run_blocking(move |parent| parent.create(&request))
+                .await?;
         }
         match action {
             CloneAction::Create | CloneAction::Start if !children.contains_key(&name) => {
@@ -121,13 +122,13 @@ impl Clones {
             _ => {}
         }
         if action == CloneAction::Delete {
-            self.on_disk(move |_| child::remove(&dir).map_err(Failure::storage))
+            self.run_blocking(move |_| child::remove(&dir).map_err(Failure::storage))
                 .await?;
         }
         Ok(())
     }
 
-    async fn on_disk<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Parent) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
@@ -146,7 +147,7 @@ impl Parent {
         match is_plain && (1..=64).contains(&name.len()) {
             true => Ok(self.data_dir.join("clones").join(name)),
             false => Err(Failure::configuration(
-                "the name of a clone has 1 to 64 letters, digits, `-` and `_`",
+                "the name of a clone must have 1 to 64 letters, digits, `-` and `_`",
             )),
         }
     }

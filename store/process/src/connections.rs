@@ -8,7 +8,7 @@
 mod connection;
 mod direct;
 mod gate;
-mod places;
+mod slots;
 
 use std::fmt;
 use std::future::ready;
@@ -30,15 +30,15 @@ use crate::descriptors::Shares;
 use crate::security::Guard;
 
 pub(crate) use connection::Connection;
-pub use direct::{DIRECT_MARK, Direct, DirectHandler};
+pub use direct::{DIRECT_MARK, DirectConnection, DirectHandler};
 pub use gate::IsRecipient;
 pub(crate) use gate::{Gate, Handlers, unknown_path};
-use places::{Kind, Places, Purpose};
+use slots::{Kind, Purpose, Slots};
 
 /// The connections of a port. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Connections {
-    places: Arc<Mutex<Places>>,
+    slots: Arc<Mutex<Slots>>,
     refused: Counter,
 }
 
@@ -46,7 +46,7 @@ impl Connections {
     /// Creates an empty set with the peer and client limits of `shares`.
     pub fn new(shares: Shares) -> Connections {
         Connections {
-            places: Arc::new(Mutex::new(Places::new(shares.peers, shares.clients))),
+            slots: Arc::new(Mutex::new(Slots::new(shares.peers, shares.clients))),
             refused: Counter::default(),
         }
     }
@@ -59,14 +59,14 @@ impl Connections {
             self.refused.clone(),
         );
         let open = OpenConnections {
-            places: Arc::clone(&self.places),
+            slots: Arc::clone(&self.slots),
         };
         registry.register_collector(Box::new(open));
     }
 
     /// Returns a stream of the accepted connections that obtained a slot. Direct ones go to their handler
     /// instead.
-    pub(crate) fn take(
+    pub(crate) fn incoming(
         self,
         acceptor: Acceptor,
         guard: Arc<Guard>,
@@ -76,7 +76,7 @@ impl Connections {
             futures::stream::unfold((self, acceptor), |(connections, mut acceptor)| async move {
                 loop {
                     let make_room = || {
-                        connections.places.lock().close_silent();
+                        connections.slots.lock().close_silent();
                     };
                     let stream = acceptor.next(make_room).await;
                     tinykv_tls::limit_unsent(&stream);
@@ -94,15 +94,19 @@ impl Connections {
             })
             .buffer_unordered(handshakes_max)
             .filter_map(ready)
-            .map(move |connection| { let handlers = Arc::clone(&handlers); direct::divert(connection, async move { handlers.wait().await.direct.clone() }) })
+            .map(move |connection| {
+                let handlers = Arc::clone(&handlers);
+                let handler = async move { handlers.wait().await.direct.clone() };
+                direct::divert_if_direct(connection, handler)
+            })
             // The slots bound the number of connections that wait for their first byte.
             .buffer_unordered(usize::MAX)
             .filter_map(ready)
     }
 
-    fn admit(&self, closed: CancellationToken) -> Option<Occupied> {
-        let id = self.places.lock().admit(closed)?;
-        Some(Occupied(Arc::new(Place {
+    fn admit(&self, closed: CancellationToken) -> Option<SlotGuard> {
+        let id = self.slots.lock().admit(closed)?;
+        Some(SlotGuard(Arc::new(Slot {
             connections: self.clone(),
             id,
             kind: Mutex::new(Kind::Silent),
@@ -112,26 +116,26 @@ impl Connections {
 
 /// The slot of one connection.
 #[derive(Debug)]
-struct Place {
+struct Slot {
     connections: Connections,
     id: u64,
-    /// The connection's classification. Lock order: this first, then the `Places`.
+    /// The connection's classification. Lock order: this first, then the `Slots`.
     kind: Mutex<Kind>,
 }
 
-impl Place {
+impl Slot {
     /// Classifies the connection by a request's path and returns whether to serve the request.
     fn allows(&self, path: &str) -> bool {
         let mut kind = self.kind.lock();
         let purpose = match *kind {
             Kind::Peer => return true,
-            Kind::Client | Kind::Silent => Purpose::of(path),
+            Kind::Client | Kind::Silent => Purpose::from_path(path),
         };
         if *kind == Kind::Client && purpose != Purpose::Peer {
             return true;
         }
-        let mut places = self.connections.places.lock();
-        let (next, is_served) = places.settle(self.id, *kind, purpose);
+        let mut places = self.connections.slots.lock();
+        let (next, is_served) = places.reclassify(self.id, *kind, purpose);
         *kind = next;
         is_served
     }
@@ -141,28 +145,28 @@ impl Place {
     }
 }
 
-/// A guard that frees a slot when dropped. It is separate from `Place` because requests may outlive
+/// A guard that frees a slot when dropped. It is separate from `Slot` because requests may outlive
 /// their connection.
 #[derive(Debug)]
-struct Occupied(Arc<Place>);
+struct SlotGuard(Arc<Slot>);
 
-impl Drop for Occupied {
+impl Drop for SlotGuard {
     fn drop(&mut self) {
         let kind = self.0.kind.lock();
-        self.0.connections.places.lock().leave(self.0.id, *kind);
+        self.0.connections.slots.lock().release(self.0.id, *kind);
     }
 }
 
 /// A metrics collector for the number of open connections of each kind.
 #[derive(Debug)]
 struct OpenConnections {
-    places: Arc<Mutex<Places>>,
+    slots: Arc<Mutex<Slots>>,
 }
 
 impl Collector for OpenConnections {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let (peers, clients, silent) = {
-            let places = self.places.lock();
+            let places = self.slots.lock();
             (places.peers, places.clients, places.silent.len())
         };
         let kinds = [("peer", peers), ("client", clients), ("silent", silent)];

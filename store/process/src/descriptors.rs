@@ -42,7 +42,7 @@ pub struct Shares {
 impl Shares {
     /// Divides `limit` descriptors for a process that serves the Redis protocol. Each use gets a
     /// quarter, unless Redis connections take more to approach their target.
-    pub fn of(limit: u64) -> Shares {
+    pub fn from_limit(limit: u64) -> Shares {
         let rest = limit.clamp(DESCRIPTORS_MIN, DESCRIPTORS_MAX) - RESERVED;
         let enough = OTHERS_WANTED.max(rest.saturating_sub(RESP_WANTED) / 3);
         let other = enough.min(rest / 4);
@@ -102,7 +102,7 @@ pub fn raise_limit() -> Result<u64, Failure> {
 
 /// Returns the shares for the process's current descriptor limit.
 pub fn shares() -> Shares {
-    Shares::of(limit().map_or(DESCRIPTORS_MIN, |limit| limit.rlim_cur))
+    Shares::from_limit(limit().map_or(DESCRIPTORS_MIN, |limit| limit.rlim_cur))
 }
 
 /// Returns the process's limit on open files.
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn shares_fit_the_limit_and_leave_the_reserve() {
         for limit in [160, 161, 256, 1024, 20_000, 1 << 20, u64::MAX] {
-            let shares = Shares::of(limit);
+            let shares = Shares::from_limit(limit);
             let outgoing = shares.peers;
             let sum = shares.tables + shares.peers + outgoing + shares.clients + shares.resp;
             assert!(sum as u64 + RESERVED <= limit, "{limit}: {shares:?}");
@@ -140,8 +140,8 @@ mod tests {
             clients: 230,
             resp: 230,
         };
-        assert_eq!(Shares::of(1024), shares);
-        assert_eq!(Shares::of(20_000).resp, 10_002);
+        assert_eq!(Shares::from_limit(1024), shares);
+        assert_eq!(Shares::from_limit(20_000).resp, 10_002);
     }
 
     #[test]

@@ -13,17 +13,17 @@ use crate::failure::Failure;
 use crate::logging;
 
 /// Timeout for writing the last log lines, in case their reader is blocked.
-pub(crate) const LAST_LINES_TIME_MAX: Duration = Duration::from_millis(300);
+pub(crate) const LOG_FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Exits immediately, without further writes to the data directory and without running destructors.
 pub fn end_process(code: u8) -> ! {
-    logging::flush(LAST_LINES_TIME_MAX);
+    logging::flush(LOG_FLUSH_TIMEOUT);
     // SAFETY: `_exit` terminates the process, so no later code can observe a broken invariant.
     unsafe { libc::_exit(i32::from(code)) }
 }
 
 /// Writes a message to standard error, and gives up if the write blocks for too long.
-pub(crate) fn say(sentence: String) {
+pub(crate) fn write_stderr(sentence: String) {
     let (done, written) = sync_channel(1);
     let write = move || {
         // There is nowhere else to report a failed write.
@@ -33,7 +33,7 @@ pub(crate) fn say(sentence: String) {
     };
     if std::thread::Builder::new().spawn(write).is_ok() {
         // A blocked reader must not delay the exit.
-        let _ = written.recv_timeout(LAST_LINES_TIME_MAX);
+        let _ = written.recv_timeout(LOG_FLUSH_TIMEOUT);
     }
 }
 
@@ -56,12 +56,12 @@ fn on_panic(info: &PanicHookInfo<'_>) {
         thread.name().unwrap_or("?"),
         info.location()
             .map_or(String::new(), |place| format!(" at {place}")),
-        message(info.payload())
+        panic_message(info.payload())
     ));
     let exit_code = failure.exit_code();
     tracing::error!(exit_code, "{failure}");
     if std::env::var_os("RUST_BACKTRACE").is_some_and(|value| value != "0") {
-        logging::flush(LAST_LINES_TIME_MAX);
+        logging::flush(LOG_FLUSH_TIMEOUT);
         tracing::error!("{}", std::backtrace::Backtrace::force_capture());
     }
     end_process(exit_code)
@@ -69,10 +69,10 @@ fn on_panic(info: &PanicHookInfo<'_>) {
 
 extern "C" fn on_alarm(_signal: libc::c_int) {
     // SAFETY: async-signal-safe by POSIX.
-    unsafe { libc::_exit(i32::from(Failure::BUG)) }
+    unsafe { libc::_exit(i32::from(Failure::PANIC_EXIT_CODE)) }
 }
 
-fn message(payload: &(dyn Any + Send)) -> &str {
+fn panic_message(payload: &(dyn Any + Send)) -> &str {
     match payload.downcast_ref::<&str>() {
         Some(text) => text,
         None => payload

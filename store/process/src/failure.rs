@@ -26,7 +26,7 @@ pub enum Failure {
 
 impl Failure {
     /// The exit code after a panic.
-    pub const BUG: u8 = 70;
+    pub const PANIC_EXIT_CODE: u8 = 70;
 
     /// Creates a [`Failure::Configuration`] with the given message.
     pub fn configuration(sentence: impl fmt::Display) -> Failure {
@@ -48,7 +48,7 @@ impl Failure {
         match self {
             Failure::Configuration(_) => 2,
             Failure::Storage(_) => 3,
-            Failure::Bug(_) => Failure::BUG,
+            Failure::Bug(_) => Failure::PANIC_EXIT_CODE,
             Failure::FailedSync(_) => 74,
             Failure::Other(_) => 1,
         }

@@ -4,7 +4,7 @@
 //! when it was set up, and its number of starts. Every start increments the start number and
 //! persists it before doing anything else. An old copy of a disk therefore presents a start number
 //! that the cluster has already seen, and a wiped disk presents a different incarnation. Two copies
-//! that have both been started are distinguished by the [`Starts`] that each has recorded. The file
+//! that have both been started are distinguished by the [`StartHistory`] that each has recorded. The file
 //! is replaced atomically: write under another name, sync, rename, sync the directory.
 //!
 //! The directory also holds the process's lock file, the marker left by a failed fsync (D4), and
@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use tinykv_env::{DirLock, Env, is_unsupported};
 
 pub use record::IdentityRecord;
-pub use starts::{STARTS_MAX, Start, Starts};
+pub use starts::{STARTS_MAX, Start, StartHistory};
 
 use crate::failure::Failure;
 use crate::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Versions};
@@ -30,8 +30,8 @@ use record::Content;
 
 const IDENTITY: &str = "IDENTITY";
 /// Suffix of the temporary file that atomically replaces another file.
-const NEW: &str = ".new";
-const MARKER: &str = "FSYNC-FAILED";
+const TEMP_SUFFIX: &str = ".new";
+const FAILED_SYNC_MARKER: &str = "FSYNC-FAILED";
 const ENGINE: &str = "engine";
 const SNAPSHOTS: &str = "snapshots";
 
@@ -72,7 +72,7 @@ pub struct Identity {
 
 /// The contents of `IDENTITY`: the identity and the metadata needed to validate it.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct IdentityFile {
     /// The cluster version that a program must support to start on the directory.
     format: u32,
     /// The active cluster version, as last known to a process on this directory.
@@ -80,7 +80,7 @@ struct Stored {
     cluster_version: u32,
     /// The start history, which distinguishes copies of the directory.
     #[serde(default)]
-    starts: Starts,
+    starts: StartHistory,
     identity: serde_json::Value,
 }
 
@@ -109,17 +109,17 @@ impl DataDir {
     /// [`Failure::Storage`] when the directory is in use, belongs to something else, was written
     /// by a newer version or cannot be read or written.
     pub fn open(env: Arc<dyn Env>, path: &Path, role: Role) -> Result<DataDir, Failure> {
-        let fail = |error: io::Error| unusable(path, &error);
+        let fail = |error: io::Error| unusable_directory(path, &error);
         create_durably(env.as_ref(), path).map_err(fail)?;
         let lock = env.lock_dir(path).map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => Failure::storage(format!(
                 "the data directory {} is in use by another process",
                 path.display()
             )),
-            _ if is_unsupported(&error) => lacks(path, "file locks", &error),
+            _ if is_unsupported(&error) => unsupported_file_system(path, "file locks", &error),
             _ => fail(error),
         })?;
-        try_link(env.as_ref(), path)?;
+        check_hard_links(env.as_ref(), path)?;
         let found = read_identity(env.as_ref(), path, role)?;
         let (identity, content) = found.unzip();
         let marker = read_marker(env.as_ref(), path).map_err(fail)?;
@@ -135,7 +135,7 @@ impl DataDir {
         };
         if let Some(mut identity) = identity {
             identity.start_number += 1;
-            dir.begin(identity)?;
+            dir.record_start(identity)?;
         }
         Ok(dir)
     }
@@ -169,7 +169,7 @@ impl DataDir {
             incarnation: self.env.random_u64().max(1),
             start_number: 1,
         };
-        self.begin(identity)?;
+        self.record_start(identity)?;
         Ok(identity)
     }
 
@@ -201,13 +201,13 @@ impl DataDir {
 
     /// Removes the failed-fsync marker. Call this only after the damage is recorded elsewhere.
     pub fn remove_marker(&self) -> io::Result<()> {
-        self.env.remove_file(&self.path.join(MARKER))?;
+        self.env.remove_file(&self.path.join(FAILED_SYNC_MARKER))?;
         self.env.sync_dir(&self.path)
     }
 
-    fn begin(&mut self, identity: Identity) -> Result<(), Failure> {
+    fn record_start(&mut self, identity: Identity) -> Result<(), Failure> {
         self.record
-            .begin(identity)
+            .record_start(identity)
             .map_err(|error| Failure::storage(format!("cannot write the identity: {error}")))?;
         self.identity = Some(identity);
         Ok(())
@@ -217,7 +217,7 @@ impl DataDir {
 /// Writes a marker so that the next start knows an fsync failed (D4). This is best effort: the
 /// process exits anyway, and the disk has just proved unreliable.
 pub fn leave_marker(env: &dyn Env, data_dir: &Path, sentence: &str) -> io::Result<()> {
-    let marker = data_dir.join(MARKER);
+    let marker = data_dir.join(FAILED_SYNC_MARKER);
     match env.create(&marker) {
         Ok(file) => {
             file.write_at(sentence.as_bytes(), 0)?;
@@ -233,12 +233,14 @@ pub fn leave_marker(env: &dyn Env, data_dir: &Path, sentence: &str) -> io::Resul
 
 /// Checks that the file system supports hard links, which snapshots and checkpoints need. The
 /// temporary link to the lock file uses a name that is tolerated as a leftover after a crash.
-fn try_link(env: &dyn Env, path: &Path) -> Result<(), Failure> {
-    let link = path.join(format!("{IDENTITY}{NEW}"));
+fn check_hard_links(env: &dyn Env, path: &Path) -> Result<(), Failure> {
+    let link = path.join(format!("{IDENTITY}{TEMP_SUFFIX}"));
     match env.hard_link(&path.join("LOCK"), &link) {
-        Err(error) if is_unsupported(&error) => return Err(lacks(path, "hard links", &error)),
+        Err(error) if is_unsupported(&error) => {
+            return Err(unsupported_file_system(path, "hard links", &error));
+        }
         // Other errors are reported with their cause when the identity is written.
-        Err(error) => tracing::debug!("cannot try a hard link: {error}"),
+        Err(error) => tracing::debug!("cannot test for hard link support: {error}"),
         Ok(()) => {
             if let Err(error) = env.remove_file(&link) {
                 tracing::debug!("cannot remove a hard link: {error}");
@@ -248,7 +250,7 @@ fn try_link(env: &dyn Env, path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn lacks(path: &Path, what: &str, error: &io::Error) -> Failure {
+fn unsupported_file_system(path: &Path, what: &str, error: &io::Error) -> Failure {
     Failure::configuration(format!(
         "the data directory {} must be on a file system with {what}, such as ext4, xfs or btrfs \
          ({error})",
@@ -257,7 +259,7 @@ fn lacks(path: &Path, what: &str, error: &io::Error) -> Failure {
 }
 
 /// Converts an I/O error into a one-sentence failure that says why the directory is unusable.
-fn unusable(path: &Path, error: &io::Error) -> Failure {
+fn unusable_directory(path: &Path, error: &io::Error) -> Failure {
     let name = path.display();
     Failure::storage(match error.kind() {
         io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
@@ -290,7 +292,7 @@ pub(crate) fn create_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
 }
 
 fn read_marker(env: &dyn Env, path: &Path) -> io::Result<Option<String>> {
-    let marker = path.join(MARKER);
+    let marker = path.join(FAILED_SYNC_MARKER);
     if !env.exists(&marker)? {
         return Ok(None);
     }
@@ -308,8 +310,8 @@ fn read_identity(
         refuse_foreign(env, path)?;
         return Ok(None);
     };
-    let damaged = |_| damaged(&path.join(IDENTITY));
-    let stored: Stored = serde_json::from_str(&body).map_err(damaged)?;
+    let damaged = |_| corruption_error(&path.join(IDENTITY));
+    let stored: IdentityFile = serde_json::from_str(&body).map_err(damaged)?;
     if stored.format > CLUSTER_VERSION_MAX {
         return Err(Failure::storage(format!(
             "the data directory {name} was written by a newer version (format {}, this program \
@@ -353,7 +355,7 @@ fn refuse_foreign(env: &dyn Env, path: &Path) -> Result<(), Failure> {
 }
 
 fn write(env: &dyn Env, path: &Path, identity: &Identity, content: &Content) -> io::Result<()> {
-    let stored = Stored {
+    let stored = IdentityFile {
         format: content.versions.required,
         cluster_version: content.versions.in_force,
         starts: content.starts.clone(),
@@ -365,7 +367,7 @@ fn write(env: &dyn Env, path: &Path, identity: &Identity, content: &Content) -> 
 /// Atomically replaces a checksummed file: write a new file, sync, rename, sync the directory.
 pub fn write_checked(env: &dyn Env, dir: &Path, name: &str, body: &str) -> io::Result<()> {
     let text = format!("{body}\n{}\n", checksum_line(body));
-    let new = dir.join(format!("{name}{NEW}"));
+    let new = dir.join(format!("{name}{TEMP_SUFFIX}"));
     if env.exists(&new)? {
         env.remove_file(&new)?;
     }
@@ -390,12 +392,12 @@ pub fn read_checked(env: &dyn Env, dir: &Path, name: &str) -> Result<Option<Stri
         .filter(|(body, checksum)| *checksum == checksum_line(body));
     match checked {
         Some((body, _)) => Ok(Some(body.to_owned())),
-        None => Err(damaged(&file)),
+        None => Err(corruption_error(&file)),
     }
 }
 
 /// Returns the failure for a file that was corrupted or modified externally.
-pub fn damaged(file: &Path) -> Failure {
+pub fn corruption_error(file: &Path) -> Failure {
     Failure::storage(format!(
         "the file {} is damaged: its checksum is wrong",
         file.display()

@@ -15,10 +15,10 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, reload};
 
 use crate::failure::Failure;
-use writer::{Lines, Target};
+use writer::{LogQueue, Target};
 
 /// The log of this process.
-static LINES: OnceLock<Lines> = OnceLock::new();
+static LOG_QUEUE: OnceLock<LogQueue> = OnceLock::new();
 
 /// The current log level and the handle for changing it.
 static LEVEL: Mutex<Option<(LogLevel, reload::Handle<Targets, Registry>)>> = Mutex::new(None);
@@ -60,10 +60,10 @@ pub fn start(level: LogLevel, format: LogFormat, file: Option<&Path>) -> Result<
             Failure::configuration(format!("cannot write to --log-file {path}: {error}"))
         })?,
     };
-    let lines = Lines::to(target)
+    let lines = LogQueue::start(target)
         .map_err(|error| Failure::other(format!("cannot start a thread for the log: {error}")))?;
-    let lines = LINES.get_or_init(|| lines);
-    let (filter, handle) = reload::Layer::new(events_of(level));
+    let lines = LOG_QUEUE.get_or_init(|| lines);
+    let (filter, handle) = reload::Layer::new(event_filter(level));
     let filtered = tracing_subscriber::registry().with(filter);
     let layer = tracing_subscriber::fmt::layer()
         .with_writer(lines.clone())
@@ -83,18 +83,18 @@ pub fn start(level: LogLevel, format: LogFormat, file: Option<&Path>) -> Result<
 
 /// Sets the log level to `wanted`, if given, and returns the current level. Returns `None` if an
 /// embedding program controls logging.
-pub fn level(wanted: Option<LogLevel>) -> Option<LogLevel> {
+pub fn update_level(wanted: Option<LogLevel>) -> Option<LogLevel> {
     let mut level = LEVEL.lock();
     let (level, handle) = level.as_mut()?;
     if let Some(wanted) = wanted {
-        handle.reload(events_of(wanted)).ok()?;
+        handle.reload(event_filter(wanted)).ok()?;
         *level = wanted;
     }
     Some(*level)
 }
 
 /// Returns the event filter for a log level.
-fn events_of(level: LogLevel) -> Targets {
+fn event_filter(level: LogLevel) -> Targets {
     let level = match level {
         LogLevel::Error => LevelFilter::ERROR,
         LogLevel::Warn => LevelFilter::WARN,
@@ -110,26 +110,26 @@ fn events_of(level: LogLevel) -> Targets {
 
 /// Returns whether the log goes to a file instead of standard error.
 pub(crate) fn is_file() -> bool {
-    LINES.get().is_some_and(Lines::is_file)
+    LOG_QUEUE.get().is_some_and(LogQueue::is_file)
 }
 
 /// Reopens the log file after it was renamed.
 pub(crate) fn reopen() {
-    if let Some(lines) = LINES.get() {
+    if let Some(lines) = LOG_QUEUE.get() {
         lines.reopen();
     }
 }
 
 /// Waits up to `patience` for all queued lines to be written.
 pub(crate) fn flush(patience: Duration) {
-    if let Some(lines) = LINES.get() {
+    if let Some(lines) = LOG_QUEUE.get() {
         lines.flush(patience);
     }
 }
 
 /// Returns the number of lines dropped since the process started.
 pub fn lost_lines() -> u64 {
-    LINES.get().map_or(0, Lines::lost)
+    LOG_QUEUE.get().map_or(0, LogQueue::lost_lines)
 }
 
 #[cfg(test)]
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn dependencies_log_only_warnings_and_errors_except_at_trace_level() {
-        let shows = |level, target: &str, event| events_of(level).would_enable(target, &event);
+        let shows = |level, target: &str, event| event_filter(level).would_enable(target, &event);
         assert!(shows(LogLevel::Info, "tinykv_store::process", Level::INFO));
         assert!(!shows(
             LogLevel::Info,

@@ -2,7 +2,7 @@
 //!
 //! The budget comes from `--memory`, else from the container's limit, else it is half of the
 //! machine's memory. It is divided once, at startup ([`Shares`]). Memory that cannot be allotted in
-//! advance, such as responses and messages being decoded, is limited by [`Memory`], which monitors
+//! advance, such as responses and messages being decoded, is limited by [`MemoryMonitor`], which monitors
 //! actual usage.
 
 mod allocator;
@@ -13,7 +13,7 @@ use std::fmt;
 
 use crate::failure::Failure;
 
-pub use guard::{Memory, Room, resident_bytes};
+pub use guard::{MemoryMonitor, MemoryPermit, resident_bytes};
 pub use limit::system_budget;
 
 /// The message size limit that services should configure: the largest value plus overhead.
@@ -23,7 +23,7 @@ pub const DECODE_BYTES_MAX: usize = 16 << 20;
 pub const BUDGET_MIN: u64 = 96 << 20;
 
 /// Memory used by a process without any data, in bytes: code, threads and log buffers.
-const BASE: u64 = 44 << 20;
+const BASE_BYTES: u64 = 44 << 20;
 
 /// The division of the memory budget. All sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub const MEMTABLES: u64 = 5;
 
 impl Shares {
     /// Divides a budget. A budget below [`BUDGET_MIN`] is raised to that minimum.
-    pub fn of(budget: u64) -> Shares {
+    pub fn from_budget(budget: u64) -> Shares {
         const MIB: u64 = 1 << 20;
         let budget = budget.max(BUDGET_MIN);
         // Larger memtables would only delay log truncation.
@@ -59,7 +59,7 @@ impl Shares {
         let commands = (budget / 12).clamp(10 * MIB, 64 * MIB);
         let log_queue = (budget / 16).clamp(8 * MIB, 64 * MIB);
         let resp = (budget / 16).clamp(8 * MIB, 256 * MIB);
-        let others = BASE + memtable * MEMTABLES + commands + log_queue + resp;
+        let others = BASE_BYTES + memtable * MEMTABLES + commands + log_queue + resp;
         // The rest is for responses, per-region state and the allocator, which rounds blocks up by
         // a fifth. A full cache alone must not trigger memory throttling.
         let cache = (budget.saturating_sub(others) / 5 * 3).max(4 * MIB);
@@ -79,7 +79,7 @@ impl Shares {
     ///
     /// # Errors
     /// [`Failure::Configuration`] if `given` is less than [`BUDGET_MIN`].
-    pub fn find(given: Option<u64>) -> Result<Shares, Failure> {
+    pub fn for_process(given: Option<u64>) -> Result<Shares, Failure> {
         let budget = match given {
             Some(given) if given < BUDGET_MIN => {
                 return Err(Failure::configuration(format!(
@@ -98,7 +98,7 @@ impl Shares {
                 BUDGET_MIN >> 20
             );
         }
-        let shares = Shares::of(budget);
+        let shares = Shares::from_budget(budget);
         tracing::info!("memory: {shares}");
         Ok(shares)
     }
@@ -144,7 +144,7 @@ mod tests {
             (64 << 10, [38872, 64, 64, 64, 256, 16384]),
         ];
         for (budget, expected) in table {
-            let shares = Shares::of(budget << 20);
+            let shares = Shares::from_budget(budget << 20);
             let found = [
                 shares.cache >> 20,
                 shares.memtable >> 20,
@@ -160,13 +160,13 @@ mod tests {
     #[test]
     fn shares_fit_the_budget() {
         for mib in [96, 100, 128, 200, 512, 1000, 5000, 100_000, 1 << 23] {
-            let shares = Shares::of(mib << 20);
+            let shares = Shares::from_budget(mib << 20);
             let memtables = shares.memtable * MEMTABLES;
             let sum = shares.cache + memtables + shares.commands + shares.log_queue + shares.resp;
-            assert!(sum + BASE <= shares.budget, "{mib} MiB: {shares:?}");
+            assert!(sum + BASE_BYTES <= shares.budget, "{mib} MiB: {shares:?}");
             // Otherwise a store whose cache is full would serve one request at a time.
-            let full = BASE + shares.cache / 4 * 5 + 2 * shares.memtable;
-            let short = Memory::new(&shares).short_from();
+            let full = BASE_BYTES + shares.cache / 4 * 5 + 2 * shares.memtable;
+            let short = MemoryMonitor::new(&shares).pressure_threshold();
             assert!(full < short, "{mib} MiB: {shares:?}");
         }
     }

@@ -33,7 +33,7 @@ fn render(metrics: &Registry, is_plain: bool) -> impl IntoResponse + use<> {
     let mut text = String::new();
     match encode(&mut text, metrics) {
         Ok(()) if is_plain => {
-            let text = plain(&text);
+            let text = to_plain_format(&text);
             (StatusCode::OK, [(header::CONTENT_TYPE, PLAIN)], text)
         }
         Ok(()) => (StatusCode::OK, [(header::CONTENT_TYPE, OPEN_METRICS)], text),
@@ -47,7 +47,7 @@ fn render(metrics: &Registry, is_plain: bool) -> impl IntoResponse + use<> {
 
 /// Converts OpenMetrics text to the older Prometheus text format. That format describes a counter
 /// under the name of its samples, and has no units and no end marker.
-fn plain(open_metrics: &str) -> String {
+fn to_plain_format(open_metrics: &str) -> String {
     let mut text = String::with_capacity(open_metrics.len());
     let mut help = None;
     for line in open_metrics.lines() {
@@ -102,6 +102,6 @@ mod tests {
                             # HELP size Bytes.\n# TYPE size gauge\n# UNIT size bytes\nsize 2\n# EOF\n";
         let expected = "# HELP calls_total Calls so far.\n# TYPE calls_total counter\n\
                         calls_total{a=\"b\"} 1\n# HELP size Bytes.\n# TYPE size gauge\nsize 2\n";
-        assert_eq!(plain(open_metrics), expected);
+        assert_eq!(to_plain_format(open_metrics), expected);
     }
 }

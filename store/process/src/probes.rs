@@ -16,7 +16,7 @@ use tonic_health::pb::health_server::{self, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::process::Stop;
-use crate::spawn::Fatal;
+use crate::spawn::FatalHandler;
 
 /// Interval at which a watch of gRPC's health service checks for a change.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
@@ -33,14 +33,14 @@ pub struct Health {
 /// Answers the health checks of a process that has started. Cheap to clone.
 #[derive(Clone)]
 pub struct Probes {
-    fatal: Fatal,
+    fatal: FatalHandler,
     stop: Stop,
     role: Arc<dyn Fn() -> Health + Send + Sync>,
 }
 
 impl Health {
     /// Creates the result of a check that has passed.
-    pub fn good(message: impl ToString) -> Health {
+    pub fn healthy(message: impl ToString) -> Health {
         Health {
             healthy: true,
             message: message.to_string(),
@@ -48,7 +48,7 @@ impl Health {
     }
 
     /// Creates the result of a check that has failed.
-    pub fn bad(message: impl ToString) -> Health {
+    pub fn unhealthy(message: impl ToString) -> Health {
         Health {
             healthy: false,
             message: message.to_string(),
@@ -58,8 +58,8 @@ impl Health {
     /// Returns the answer of a process that is still starting, if `path` is a health check.
     pub(crate) fn while_starting(path: &str) -> Option<Health> {
         match path {
-            "/livez" => Some(Health::good("starting")),
-            "/readyz" | "/health" => Some(Health::bad("starting")),
+            "/livez" => Some(Health::healthy("starting")),
+            "/readyz" | "/health" => Some(Health::unhealthy("starting")),
             _ => None,
         }
     }
@@ -78,7 +78,7 @@ impl IntoResponse for Health {
 impl Probes {
     /// Creates the checks. `role` returns whether the running process is ready, and must not block.
     pub fn new(
-        fatal: Fatal,
+        fatal: FatalHandler,
         stop: Stop,
         role: impl Fn() -> Health + Send + Sync + 'static,
     ) -> Probes {
@@ -108,15 +108,17 @@ impl Probes {
 
     /// Fails only if a restart would help.
     fn liveness(&self) -> Health {
-        match self.fatal.ended_part() {
-            Some(part) if !self.stop.is_requested() => Health::bad(format!("{part} has ended")),
-            _ => Health::good("running"),
+        match self.fatal.first_exited() {
+            Some(part) if !self.stop.is_requested() => {
+                Health::unhealthy(format!("{part} has ended"))
+            }
+            _ => Health::healthy("running"),
         }
     }
 
     fn readiness(&self) -> Health {
         match self.liveness() {
-            _ if self.stop.is_announced() => Health::bad("stopping"),
+            _ if self.stop.is_announced() => Health::unhealthy("stopping"),
             liveness if !liveness.healthy => liveness,
             _ => (self.role)(),
         }

@@ -11,10 +11,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::descriptors;
-use crate::ending::{LAST_LINES_TIME_MAX, end_process_on_panic, say};
+use crate::ending::{LOG_FLUSH_TIMEOUT, end_process_on_panic, write_stderr};
 use crate::failure::Failure;
 use crate::logging;
-use crate::settings::{self, CommonArgs, Loaded, Sources};
+use crate::settings::{self, CommonArgs, LoadOutcome, Sources};
 
 /// Maximum time from the request to stop to the exit. Unfinished work is then abandoned, which is no
 /// worse than a crash.
@@ -91,12 +91,12 @@ where
         read_file: &|path| std::fs::read_to_string(path),
     })
     .and_then(|loaded| match loaded {
-        Loaded::Print(text) => {
+        LoadOutcome::Print(text) => {
             // A closed standard output is not an error.
             let _ = std::io::stdout().write_all(text.as_bytes());
             Ok(())
         }
-        Loaded::Settings(settings) => {
+        LoadOutcome::Settings(settings) => {
             let common = common(&settings);
             logging::start(
                 common.log_level,
@@ -112,11 +112,11 @@ where
     if let (Err(failure), true) = (&outcome, logging::is_file()) {
         tracing::error!(exit_code = failure.exit_code(), "{failure}");
     }
-    logging::flush(LAST_LINES_TIME_MAX);
+    logging::flush(LOG_FLUSH_TIMEOUT);
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            say(format!("{name}: {failure}"));
+            write_stderr(format!("{name}: {failure}"));
             ExitCode::from(failure.exit_code())
         }
     }

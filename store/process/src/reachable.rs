@@ -19,7 +19,7 @@ pub fn reachable_address(bound: SocketAddr) -> SocketAddr {
 
 /// Logs a warning that names the advertised address if `addr`, the value of `--addr`, is a
 /// wildcard.
-pub fn warn_if_chosen(addr: SocketAddr, told: &str) {
+pub fn warn_if_wildcard(addr: SocketAddr, told: &str) {
     if addr.ip().is_unspecified() {
         tracing::warn!(
             "--addr {addr} is a wildcard address, so {told} is advertised; choose another \

@@ -33,24 +33,24 @@ use tinykv_tls::{Credentials, Tls};
 
 use crate::failure::Failure;
 use audit::Audit;
-use handshake::Addresses;
+use handshake::AddressCounts;
 use logins::Logins;
 use saved_policy::SavedPolicy;
 
 pub use args::{SecurityArgs, TlsMode};
 pub use denial::Denial;
-pub use handshake::Accepted;
+pub use handshake::AcceptedConnection;
 pub use session::Session;
 
 /// A connection that must authenticate is closed if it has not done so within this time.
-pub const STRANGER_TIME_MAX: Duration = Duration::from_secs(5);
+pub const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of bytes read from such a connection before it authenticates. An HTTP/2 request
 /// of a few bytes can occupy kilobytes of memory.
-pub const STRANGER_BYTES_MAX: usize = 8 << 10;
+pub const UNAUTHENTICATED_BYTES_MAX: usize = 8 << 10;
 
 /// Interval at which a process with certificates polls for a newer policy.
-pub const FOLLOW_INTERVAL: Duration = Duration::from_millis(400);
+pub const POLICY_POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The security state of one process. The default allows everything and writes no files.
 #[derive(Debug, Default)]
@@ -63,8 +63,8 @@ pub struct Guard {
     policy: ArcSwap<Policy>,
     saved: Option<SavedPolicy>,
     logins: Logins,
-    addresses: Addresses,
-    handshake_turn: tokio::sync::Mutex<()>,
+    addresses: AddressCounts,
+    handshake_lock: tokio::sync::Mutex<()>,
     audit: Audit,
 }
 
@@ -120,7 +120,7 @@ impl Guard {
 
     /// Enforces a policy unless a newer one is known, and saves it for the next start. A full disk
     /// postpones saving until the next call, but never delays a revocation.
-    pub async fn adopt(self: &Arc<Guard>, policy: Arc<Policy>) {
+    pub async fn adopt_policy(self: &Arc<Guard>, policy: Arc<Policy>) {
         self.policy.rcu(|known| {
             Arc::clone(if policy.revision > known.revision {
                 &policy

@@ -36,7 +36,7 @@ use crate::connections::{
 };
 use crate::descriptors::{self, Shares};
 use crate::failure::Failure;
-use crate::memory::{self, Memory};
+use crate::memory::{self, MemoryMonitor};
 use crate::security::Guard;
 
 use executor::StreamExecutor;
@@ -63,7 +63,7 @@ pub struct Listener {
     connections: Connections,
     address: SocketAddr,
     window_bytes: u32,
-    memory: Option<Memory>,
+    memory: Option<MemoryMonitor>,
     guard: Arc<Guard>,
 }
 
@@ -107,7 +107,7 @@ impl Listener {
 
     /// Sets the connection limits from `shares`.
     #[must_use]
-    pub fn within(mut self, shares: Shares) -> Listener {
+    pub fn with_connection_limits(mut self, shares: Shares) -> Listener {
         self.connections = Connections::new(shares);
         self
     }
@@ -115,7 +115,7 @@ impl Listener {
     /// Enables memory limits: connections get the budget's flow-control window, and requests wait
     /// while memory is low.
     #[must_use]
-    pub fn watching(self, shares: &memory::Shares, memory: &Memory) -> Listener {
+    pub fn with_memory_limits(self, shares: &memory::Shares, memory: &MemoryMonitor) -> Listener {
         Listener {
             window_bytes: shares.connection_window,
             memory: Some(memory.clone()),
@@ -125,7 +125,7 @@ impl Listener {
 
     /// Sets the guard that authenticates connections.
     #[must_use]
-    pub fn guarded(self, guard: Arc<Guard>) -> Listener {
+    pub fn with_guard(self, guard: Arc<Guard>) -> Listener {
         Listener { guard, ..self }
     }
 
@@ -168,7 +168,7 @@ impl Server {
 
     /// Sets the check of the recipient that a request names.
     #[must_use]
-    pub fn answering_to(self, is_recipient: IsRecipient) -> Server {
+    pub fn with_recipient_check(self, is_recipient: IsRecipient) -> Server {
         Server {
             is_recipient,
             ..self
@@ -182,7 +182,8 @@ impl Server {
         registry.register(
             "tinykv_grpc_accept_failures",
             "Failed attempts to accept a gRPC or HTTP connection, usually for lack of file descriptors",
-self.accept_failures.clone());
+            self.accept_failures.clone(),
+        );
     }
 
     /// Returns the bound address.
@@ -240,7 +241,7 @@ async fn run(listener: Listener, handlers: Arc<SetOnce<Handlers>>, closing: Canc
     {
         // Leaving this block, or dropping the future, closes the port and drains the connections.
         let _closing = closing.clone().drop_guard();
-        let accepted = connections.take(acceptor, guard, handlers);
+        let accepted = connections.incoming(acceptor, guard, handlers);
         let mut accepted = pin!(accepted.take_until(closing.cancelled()));
         while let Some(connection) = accepted.next().await {
             // A token of its own, because polling a shared one would take a shared lock.

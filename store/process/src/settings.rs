@@ -117,7 +117,7 @@ impl FromStr for ByteSize {
 
 /// The outcome of reading the settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Loaded<T> {
+pub enum LoadOutcome<T> {
     /// The settings of the process.
     Settings(T),
     /// The output of `--help` or `--version`. The caller prints it to standard output and exits
@@ -139,7 +139,7 @@ pub struct Sources<'a> {
 ///
 /// # Errors
 /// [`Failure::Configuration`] with one sentence that names the flag, variable or key.
-pub fn load<T: CommandFactory + FromArgMatches>() -> Result<Loaded<T>, Failure> {
+pub fn load<T: CommandFactory + FromArgMatches>() -> Result<LoadOutcome<T>, Failure> {
     load_from(&Sources {
         arguments: std::env::args_os().collect(),
         environment: &|name| std::env::var_os(name),
@@ -153,7 +153,7 @@ pub fn load<T: CommandFactory + FromArgMatches>() -> Result<Loaded<T>, Failure> 
 /// [`Failure::Configuration`] with one sentence that names the flag, variable or key.
 pub fn load_from<T: CommandFactory + FromArgMatches>(
     sources: &Sources<'_>,
-) -> Result<Loaded<T>, Failure> {
+) -> Result<LoadOutcome<T>, Failure> {
     let command = T::command().version(VERSION).after_help(
         "Each flag --some-flag can also be given as the environment variable TINYKV_SOME_FLAG or \
          as the key some-flag of the file named by --config; a flag wins over the environment, \
@@ -162,7 +162,7 @@ pub fn load_from<T: CommandFactory + FromArgMatches>(
     let lenient = command.clone().mut_args(|arg| arg.required(false));
     let given = match lenient.try_get_matches_from(&sources.arguments) {
         Ok(matches) => matches,
-        Err(error) => return explain(&error, &BTreeMap::new()),
+        Err(error) => return explain_error(&error, &BTreeMap::new()),
     };
     let settable: Vec<&Arg> = command
         .get_arguments()
@@ -177,13 +177,13 @@ pub fn load_from<T: CommandFactory + FromArgMatches>(
     let mut origins = BTreeMap::new();
     let mut arguments = sources.arguments.clone();
     let mut append = |arg: &Arg, origin: String, values: Vec<OsString>| {
-        origins.insert(flag(arg), origin);
+        origins.insert(flag_name(arg), origin);
         arguments.extend(values);
     };
     let mut config = given.get_one::<PathBuf>("config").cloned();
     let mut from_environment = Vec::new();
     for &arg in &open {
-        let name = variable(arg);
+        let name = env_var_name(arg);
         if let Some(value) = (sources.environment)(&name) {
             from_environment.push(arg.get_id());
             if arg.get_id() == "config" {
@@ -192,7 +192,7 @@ pub fn load_from<T: CommandFactory + FromArgMatches>(
             append(
                 arg,
                 format!("environment variable {name}"),
-                spell(arg, &name, value)?,
+                env_to_args(arg, &name, value)?,
             );
         }
     }
@@ -203,7 +203,7 @@ pub fn load_from<T: CommandFactory + FromArgMatches>(
             };
             if !from_environment.contains(&arg.get_id()) {
                 let origin = format!("key `{key}` of {}", path.display());
-                let values = spell_toml(arg, &origin, value)?;
+                let values = toml_to_args(arg, &origin, value)?;
                 append(arg, origin, values);
             }
         }
@@ -212,8 +212,8 @@ pub fn load_from<T: CommandFactory + FromArgMatches>(
         .try_get_matches_from(arguments)
         .and_then(|matches| T::from_arg_matches(&matches));
     match parsed {
-        Ok(settings) => Ok(Loaded::Settings(settings)),
-        Err(error) => explain(&error, &origins),
+        Ok(settings) => Ok(LoadOutcome::Settings(settings)),
+        Err(error) => explain_error(&error, &origins),
     }
 }
 
@@ -226,11 +226,11 @@ fn is_setting(arg: &Arg) -> bool {
         )
 }
 
-fn flag(arg: &Arg) -> String {
+fn flag_name(arg: &Arg) -> String {
     format!("--{}", arg.get_long().unwrap_or_default())
 }
 
-fn variable(arg: &Arg) -> String {
+fn env_var_name(arg: &Arg) -> String {
     let name = arg.get_long().unwrap_or_default();
     format!("TINYKV_{}", name.replace('-', "_").to_uppercase())
 }
@@ -240,14 +240,14 @@ fn takes_value(arg: &Arg) -> bool {
 }
 
 /// Converts the value of an environment variable to command-line arguments.
-fn spell(arg: &Arg, origin: &str, value: OsString) -> Result<Vec<OsString>, Failure> {
+fn env_to_args(arg: &Arg, origin: &str, value: OsString) -> Result<Vec<OsString>, Failure> {
     if takes_value(arg) {
-        let mut argument = OsString::from(format!("{}=", flag(arg)));
+        let mut argument = OsString::from(format!("{}=", flag_name(arg)));
         argument.push(value);
         return Ok(vec![argument]);
     }
     match value.to_str() {
-        Some("true" | "1") => Ok(vec![OsString::from(flag(arg))]),
+        Some("true" | "1") => Ok(vec![OsString::from(flag_name(arg))]),
         Some("false" | "0" | "") => Ok(Vec::new()),
         _ => Err(Failure::configuration(format!(
             "invalid value `{}` in environment variable {origin}: expected true or false",
@@ -257,7 +257,7 @@ fn spell(arg: &Arg, origin: &str, value: OsString) -> Result<Vec<OsString>, Fail
 }
 
 /// Converts a TOML value to command-line arguments.
-fn spell_toml(arg: &Arg, origin: &str, value: toml::Value) -> Result<Vec<OsString>, Failure> {
+fn toml_to_args(arg: &Arg, origin: &str, value: toml::Value) -> Result<Vec<OsString>, Failure> {
     let refuse = |expected: &str| {
         Err(Failure::configuration(format!(
             "invalid value in {origin}: expected {expected}"
@@ -265,31 +265,31 @@ fn spell_toml(arg: &Arg, origin: &str, value: toml::Value) -> Result<Vec<OsStrin
     };
     if !takes_value(arg) {
         return match value {
-            toml::Value::Boolean(true) => Ok(vec![OsString::from(flag(arg))]),
+            toml::Value::Boolean(true) => Ok(vec![OsString::from(flag_name(arg))]),
             toml::Value::Boolean(false) => Ok(Vec::new()),
             _ => refuse("true or false"),
         };
     }
     let many = matches!(arg.get_action(), ArgAction::Append);
     let texts = match value {
-        toml::Value::Array(items) if many => items.iter().map(scalar).collect(),
+        toml::Value::Array(items) if many => items.iter().map(scalar_text).collect(),
         toml::Value::Table(table) if many => table
             .iter()
-            .map(|(key, value)| Some(format!("{key}={}", scalar(value)?)))
+            .map(|(key, value)| Some(format!("{key}={}", scalar_text(value)?)))
             .collect(),
-        single => scalar(&single).map(|text| vec![text]),
+        single => scalar_text(&single).map(|text| vec![text]),
     };
     match texts {
         Some(texts) => Ok(texts
             .into_iter()
-            .map(|text| OsString::from(format!("{}={text}", flag(arg))))
+            .map(|text| OsString::from(format!("{}={text}", flag_name(arg))))
             .collect()),
         None if many => refuse("a string, a number, or a list of them"),
         None => refuse("a string or a number"),
     }
 }
 
-fn scalar(value: &toml::Value) -> Option<String> {
+fn scalar_text(value: &toml::Value) -> Option<String> {
     match value {
         toml::Value::String(text) => Some(text.clone()),
         toml::Value::Integer(number) => Some(number.to_string()),
@@ -341,15 +341,15 @@ fn read_table(
 }
 
 /// Converts a clap error into one sentence that names the value's source.
-fn explain<T>(
+fn explain_error<T>(
     error: &clap::Error,
     origins: &BTreeMap<String, String>,
-) -> Result<Loaded<T>, Failure> {
+) -> Result<LoadOutcome<T>, Failure> {
     if matches!(
         error.kind(),
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
     ) {
-        return Ok(Loaded::Print(error.render().to_string()));
+        return Ok(LoadOutcome::Print(error.render().to_string()));
     }
     let text = error.render().to_string();
     let paragraph = text.split("\n\n").next().unwrap_or_default();

@@ -19,16 +19,16 @@ use crate::failure::Failure;
 /// The handler for fatal failures. It reports the error and exits immediately with the failure's
 /// exit code, without any further write.
 #[derive(Clone)]
-pub struct Fatal {
+pub struct FatalHandler {
     report: Arc<dyn Fn(Failure) + Send + Sync>,
     /// The threads and long-running tasks that have exited.
     ended: Arc<Mutex<Vec<String>>>,
 }
 
-impl Fatal {
+impl FatalHandler {
     /// Returns a handler that logs the failure and exits the process.
-    pub fn exit_process() -> Fatal {
-        Fatal::new(|failure| {
+    pub fn exit_process() -> FatalHandler {
+        FatalHandler::new(|failure| {
             tracing::error!(exit_code = failure.exit_code(), "{failure}");
             end_process(failure.exit_code());
         })
@@ -36,8 +36,8 @@ impl Fatal {
 
     /// Returns a handler that calls `report` instead of exiting, for tests that run several nodes
     /// in one process.
-    pub fn new(report: impl Fn(Failure) + Send + Sync + 'static) -> Fatal {
-        Fatal {
+    pub fn new(report: impl Fn(Failure) + Send + Sync + 'static) -> FatalHandler {
+        FatalHandler {
             report: Arc::new(report),
             ended: Arc::default(),
         }
@@ -45,11 +45,11 @@ impl Fatal {
 
     /// Returns the first thread or long-running task that has exited, if any. The process cannot
     /// work without it.
-    pub fn ended_part(&self) -> Option<String> {
+    pub fn first_exited(&self) -> Option<String> {
         self.ended.lock().first().cloned()
     }
 
-    fn note_end(&self, part: String) {
+    fn record_exit(&self, part: String) {
         self.ended.lock().push(part);
     }
 
@@ -65,12 +65,12 @@ pub struct Tasks {
     runtime: Handle,
     tracker: TaskTracker,
     abort: CancellationToken,
-    fatal: Fatal,
+    fatal: FatalHandler,
 }
 
 impl Tasks {
     /// Creates an empty set of tasks on the given runtime.
-    pub fn new(runtime: Handle, fatal: Fatal) -> Tasks {
+    pub fn new(runtime: Handle, fatal: FatalHandler) -> Tasks {
         Tasks {
             runtime,
             tracker: TaskTracker::new(),
@@ -94,7 +94,7 @@ impl Tasks {
 
     /// Starts a task that should run as long as its owner. The process is unhealthy once the task
     /// exits.
-    pub fn spawn_lasting(
+    pub fn spawn_long_running(
         &self,
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
@@ -102,7 +102,7 @@ impl Tasks {
         let fatal = self.fatal.clone();
         self.spawn(name, async move {
             task.await;
-            fatal.note_end(format!("the task `{name}`"));
+            fatal.record_exit(format!("the task `{name}`"));
         });
     }
 
@@ -132,12 +132,12 @@ impl Tasks {
 /// Threads that belong to one owner and are joined in the order they were started.
 pub struct Threads {
     running: Mutex<Vec<(String, JoinHandle<()>)>>,
-    fatal: Fatal,
+    fatal: FatalHandler,
 }
 
 impl Threads {
     /// Creates an empty set of threads.
-    pub fn new(fatal: Fatal) -> Threads {
+    pub fn new(fatal: FatalHandler) -> Threads {
         Threads {
             running: Mutex::new(Vec::new()),
             fatal,
@@ -160,7 +160,7 @@ impl Threads {
             if catch_unwind(AssertUnwindSafe(body)).is_err() {
                 fatal.report(Failure::Bug(format!("the thread `{shown}` panicked")));
             }
-            fatal.note_end(format!("the thread `{shown}`"));
+            fatal.record_exit(format!("the thread `{shown}`"));
         };
         let handle = std::thread::Builder::new()
             .name(name.clone())

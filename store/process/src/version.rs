@@ -16,7 +16,7 @@
 //! | 4 | 963b46b | log entries and records of transactions over all regions; locks on raw keys; users and grants |
 //! | 5 | 963b46b | log entries that carry tables; a new format of tables needs a new version from here on |
 //! | 6 | 9625d27 | log entries with tables that replace no value; the lag of placement's time; support between stores; Redis's collections, effects and receipts; journals and their settings |
-//! | 7 | the next one | a store that returns at another store's address; the bandwidth of moves |
+//! | 7 | 0.1.3 | a store that returns at another store's address; the bandwidth of moves |
 //!
 //! # Raising the version
 //!
@@ -27,7 +27,8 @@
 //!
 //! # Adding a version
 //!
-//! 1. Raise [`CLUSTER_VERSION_MAX`] by one and add a row to the table above.
+//! 1. Raise [`CLUSTER_VERSION_MAX`] by one, and add a row to the table above and a constant to
+//!    `tinykv_keys::cluster_version`.
 //! 2. Make decoders read the new kind regardless of the active version.
 //! 3. Make encoders use it only at that version or above. A store checks `Operation::version_min`
 //!    when it proposes, never at apply. Placement checks `State::cluster_version`, also at apply.

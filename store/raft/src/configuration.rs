@@ -15,7 +15,10 @@ impl Configuration {
 
     /// Returns the configuration that would result from `change`, or the reason the change is not
     /// allowed.
-    pub(crate) fn after(&self, change: &MembershipChange) -> Result<Configuration, &'static str> {
+    pub(crate) fn try_change(
+        &self,
+        change: &MembershipChange,
+    ) -> Result<Configuration, &'static str> {
         change.check()?;
         if self.is_joint() && !change.steps.is_empty() {
             return Err("a joint configuration is in force");
@@ -35,7 +38,7 @@ impl Configuration {
     pub(crate) fn changed_by(&self, change: &MembershipChange) -> Configuration {
         let mut after = self.clone();
         if change.steps.is_empty() {
-            after.leave();
+            after.leave_joint();
             return after;
         }
         assert!(
@@ -43,29 +46,29 @@ impl Configuration {
             "R8: {change:?} although {self:?} is in force"
         );
         for step in &change.steps {
-            after.take(*step);
+            after.apply_step(*step);
         }
         if change.steps.len() > 1 && after.voters != self.voters {
-            after.enter(self);
+            after.enter_joint(self);
         }
         after
     }
 
     /// Enters a joint configuration of the old and the new voters. Demoted voters become learners
     /// only when it is left, so that no peer is both a voter and a learner.
-    fn enter(&mut self, before: &Configuration) {
+    fn enter_joint(&mut self, before: &Configuration) {
         self.voters_outgoing.clone_from(&before.voters);
         let is_demoted = |peer: &PeerId| before.voters.contains(peer);
         self.learners_next = self.learners.iter().copied().filter(is_demoted).collect();
         self.learners.retain(|peer| !is_demoted(peer));
     }
 
-    fn leave(&mut self) {
+    fn leave_joint(&mut self) {
         self.learners.append(&mut self.learners_next);
         self.voters_outgoing.clear();
     }
 
-    fn take(&mut self, step: MembershipStep) {
+    fn apply_step(&mut self, step: MembershipStep) {
         let peer = step.peer();
         self.voters.remove(&peer);
         self.learners.remove(&peer);
@@ -106,7 +109,7 @@ impl MembershipChange {
         let mut peers: Vec<PeerId> = self.steps.iter().map(MembershipStep::peer).collect();
         peers.sort_unstable();
         if peers.first() == Some(&PeerId(0)) {
-            return Err("0 is no peer");
+            return Err("0 is not a valid peer id");
         }
         peers.dedup();
         if peers.len() < self.steps.len() {

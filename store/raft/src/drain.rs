@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tinykv_mutants::{Mutant, planted};
 
-use crate::raft::{Raft, RoleState, Wait};
+use crate::raft::{Raft, RoleState, SendTiming};
 use crate::ready::{Fetch, FetchPurpose, LeadershipChange, Ready, ReadyNumber};
 use crate::types::{Entry, HardState};
 
@@ -19,7 +19,7 @@ impl Raft {
     /// Like [`Raft::ready`], but reuses the buffers of `ready`, whose previous content is discarded.
     /// Returns whether there is any work.
     pub fn fill_ready(&mut self, ready: &mut Ready, now: Duration) -> bool {
-        self.observe(now);
+        self.advance_clock(now);
         if matches!(self.role_state, RoleState::Leader(_)) {
             self.leave_joint_when_due();
             self.replicate();
@@ -45,7 +45,9 @@ impl Raft {
         }
         ready.number = self.persistence.next_number();
         if ready.must_sync {
-            let hard_state = ready.hard_state.unwrap_or(self.persistence.handed());
+            let hard_state = ready
+                .hard_state
+                .unwrap_or(self.persistence.submitted_hard_state());
             self.persistence
                 .begin(ready.number, hard_state, self.log.last().index);
         }
@@ -77,11 +79,11 @@ impl Raft {
             "{count} entries after {written} are in memory, the last is {last}"
         );
         ready.install = self.outbox.install.take();
-        let HardState { term, vote, .. } = self.persistence.handed();
+        let HardState { term, vote, .. } = self.persistence.submitted_hard_state();
         let is_vote_new = (term, vote) != (self.term, self.vote);
         ready.must_sync = is_vote_new || count > 0 || ready.install.is_some();
         let hard_state = self.hard_state();
-        let is_new = ready.must_sync && hard_state != self.persistence.handed();
+        let is_new = ready.must_sync && hard_state != self.persistence.submitted_hard_state();
         ready.hard_state = is_new.then_some(hard_state);
     }
 
@@ -99,7 +101,7 @@ impl Raft {
         ready.send_after_persist.clear();
         for (message, wait) in self.outbox.messages.drain(..) {
             match wait {
-                Wait::No if is_term_durable => ready.send.push(message),
+                SendTiming::No if is_term_durable => ready.send.push(message),
                 _ if is_all_durable => ready.send.push(message),
                 _ => ready.send_after_persist.push(message),
             }
@@ -109,7 +111,7 @@ impl Raft {
     /// Collects the next entries to apply: committed, locally durable and not yet passed to the
     /// driver.
     fn drain_committed(&mut self, entries: &mut Vec<Entry>) {
-        let from = self.log.handed().next();
+        let from = self.log.applying().next();
         let durable = match planted(Mutant::OwnEntryBeforeFsync) {
             true => self.log.last().index,
             false => self.persistence.durable(),
@@ -118,15 +120,15 @@ impl Raft {
         if from > upto || self.installing.is_some() {
             return;
         }
-        let first = self.log.memory_first();
+        let first = self.log.first_index_in_memory();
         if from >= first {
             entries.extend(self.log.in_memory(from, upto).cloned());
         } else {
-            entries.extend(mem::take(&mut self.outbox.provided));
+            entries.extend(mem::take(&mut self.outbox.fetched));
         }
         if let Some(last) = entries.last() {
-            self.log.set_handed(last.id.index);
-        } else if !self.outbox.is_fetching && self.log.applied() == self.log.handed() {
+            self.log.set_applying(last.id.index);
+        } else if !self.outbox.is_fetching && self.log.applied() == self.log.applying() {
             // Fetch one batch at a time, so that a long catch-up does not exhaust memory.
             self.outbox.is_fetching = true;
             self.outbox.fetch.push(Fetch {

@@ -10,8 +10,8 @@ use crate::message::{
     HeartbeatRound, MessageBody, Refusal, Seq, TimeoutNow, TransferToken, VoteKind, VoteReply,
     VoteRequest,
 };
-use crate::quorum::Verdict;
-use crate::raft::{Campaign, Raft, RoleState, Wait};
+use crate::quorum::VoteResult;
+use crate::raft::{Campaign, Raft, RoleState, SendTiming};
 use crate::types::{EntryId, Payload, PeerId, Term};
 
 impl Raft {
@@ -19,7 +19,11 @@ impl Raft {
     /// if no hold applies. A transfer token lifts holds up to its round, but never the hold that
     /// follows a restart. `is_first` lifts the hold that protects the parent leader's lease after a
     /// split.
-    fn bound_for(&self, token: Option<TransferToken>, is_first: bool) -> Option<Duration> {
+    fn vote_hold_remaining(
+        &self,
+        token: Option<TransferToken>,
+        is_first: bool,
+    ) -> Option<Duration> {
         let by_restart = self.restart_until.saturating_sub(self.now);
         let by_birth = if is_first {
             Duration::ZERO
@@ -104,21 +108,21 @@ impl Raft {
             self.wake_at = Some(self.now);
             return;
         }
-        self.leave_bond();
+        self.request_withdrawal();
         let is_alone = self.configuration.is_only_voter(self.config.id);
-        if let Some(bound) = self.bound_for(None, is_first) {
+        if let Some(bound) = self.vote_hold_remaining(None, is_first) {
             // The same round bound the other peers. Add jitter so that one candidate starts alone.
             let spread = if is_alone {
                 Duration::ZERO
             } else {
-                self.spread()
+                self.random_jitter()
             };
             self.wake_at = Some(self.now + bound + spread);
             return;
         }
         self.leader = None;
         if is_alone {
-            self.stand(None, is_first);
+            self.become_candidate(None, is_first);
             return;
         }
         let mut campaign = Campaign {
@@ -127,24 +131,24 @@ impl Raft {
         };
         campaign.votes.insert(self.config.id, true);
         self.change_role(RoleState::PreCandidate(campaign));
-        self.ask_for_votes(VoteKind::PreVote, None, is_first);
+        self.request_votes(VoteKind::PreVote, None, is_first);
     }
 
     /// Becomes a candidate in the next term.
-    fn stand(&mut self, token: Option<TransferToken>, is_first: bool) {
-        self.enter(Term(self.term.0 + 1));
+    fn become_candidate(&mut self, token: Option<TransferToken>, is_first: bool) {
+        self.enter_term(Term(self.term.0 + 1));
         self.vote = Some(self.config.id);
         self.change_role(RoleState::Candidate(Campaign {
             is_first,
             ..Campaign::default()
         }));
-        self.ask_for_votes(VoteKind::Vote, token, is_first);
+        self.request_votes(VoteKind::Vote, token, is_first);
     }
 
-    fn ask_for_votes(&mut self, kind: VoteKind, token: Option<TransferToken>, first: bool) {
+    fn request_votes(&mut self, kind: VoteKind, token: Option<TransferToken>, first: bool) {
         let (campaign, wait) = match kind {
-            VoteKind::PreVote => (Term(self.term.0 + 1), Wait::No),
-            VoteKind::Vote => (self.term, Wait::Persist),
+            VoteKind::PreVote => (Term(self.term.0 + 1), SendTiming::No),
+            VoteKind::Vote => (self.term, SendTiming::Persist),
         };
         let last = self.log.last();
         for peer in self.configuration.all_voters() {
@@ -176,7 +180,7 @@ impl Raft {
                 "a campaign for another term than the sender's",
             ));
         }
-        let refusal = self.judge(from, request);
+        let refusal = self.vote_refusal(from, request);
         // The candidate has not heard from this leader, which may be hibernating.
         self.wake_leader();
         match (refusal, request.kind) {
@@ -184,12 +188,12 @@ impl Raft {
                 self.vote = Some(from);
                 self.elapsed = 0;
             }
-            (None, VoteKind::PreVote) => self.give_way(),
+            (None, VoteKind::PreVote) => self.defer_campaign(),
             (Some(_), _) => {}
         }
         let wait = match (refusal, request.kind) {
-            (None, VoteKind::Vote) => Wait::Persist,
-            _ => Wait::No,
+            (None, VoteKind::Vote) => SendTiming::Persist,
+            _ => SendTiming::No,
         };
         let (kind, campaign) = (request.kind, request.campaign);
         let commit = self.log.id(self.log.commit());
@@ -205,9 +209,9 @@ impl Raft {
 
     /// Delays this peer's own campaign after it grants a pre-vote. Two candidates in the same term
     /// would only split the vote.
-    fn give_way(&mut self) {
+    fn defer_campaign(&mut self) {
         if let Some(at) = self.wake_at {
-            self.wake_at = Some(at.max(self.now + self.spread_max()));
+            self.wake_at = Some(at.max(self.now + self.jitter_max()));
         }
         let ticks = self.config.heartbeat_ticks + 1;
         self.elapsed = self.elapsed.min(self.timeout.saturating_sub(ticks));
@@ -215,21 +219,21 @@ impl Raft {
 
     /// Returns the maximum campaign jitter: enough for an election among healthy peers, but short
     /// compared with a vote hold.
-    fn spread_max(&self) -> Duration {
+    fn jitter_max(&self) -> Duration {
         self.round_hold / 5
     }
 
-    fn spread(&mut self) -> Duration {
+    fn random_jitter(&mut self) -> Duration {
         const STEPS: u32 = 64;
-        self.spread_max() * self.prng.between(0, STEPS) / STEPS
+        self.jitter_max() * self.prng.between(0, STEPS) / STEPS
     }
 
     /// Returns the reason to refuse the vote, if any. For a real vote that no vote hold forbids,
     /// also advances to the candidate's term.
-    fn judge(&mut self, from: PeerId, request: &VoteRequest) -> Option<Refusal> {
+    fn vote_refusal(&mut self, from: PeerId, request: &VoteRequest) -> Option<Refusal> {
         self.release_bond(request.token);
-        self.doubt_bond(from);
-        if let Some(bound) = self.bound_for(request.token, request.first) {
+        self.on_campaign_while_bound(from);
+        if let Some(bound) = self.vote_hold_remaining(request.token, request.first) {
             return Some(Refusal::Promised(bound));
         }
         // A supported leader takes no vote hold of its own, because it sends few rounds.
@@ -244,7 +248,7 @@ impl Raft {
             VoteKind::Vote if request.campaign < self.term => Some(Refusal::Behind),
             VoteKind::Vote => {
                 if request.campaign > self.term {
-                    self.enter(request.campaign);
+                    self.enter_term(request.campaign);
                 }
                 let is_free = match self.vote {
                     None => self.leader.is_none(),
@@ -269,7 +273,7 @@ impl Raft {
             return Ok(());
         }
         if term > self.term {
-            self.enter(term);
+            self.enter_term(term);
         }
         self.learn_commit(reply.commit);
         let (now, limit) = (self.now, self.config.vote_hold);
@@ -323,11 +327,11 @@ impl Raft {
             campaign.votes.insert(self.config.id, true);
         }
         let (retry_at, is_first) = (campaign.retry_at, campaign.is_first);
-        match self.configuration.verdict(&campaign.votes) {
-            Verdict::Open => {}
-            Verdict::Won if is_real => self.lead(),
-            Verdict::Won => self.stand(None, is_first),
-            Verdict::Lost => {
+        match self.configuration.vote_result(&campaign.votes) {
+            VoteResult::Open => {}
+            VoteResult::Won if is_real => self.become_leader(),
+            VoteResult::Won => self.become_candidate(None, is_first),
+            VoteResult::Lost => {
                 self.change_role(RoleState::Follower);
                 self.wake_at = retry_at;
             }
@@ -335,7 +339,7 @@ impl Raft {
     }
 
     /// Becomes the leader of the current term.
-    fn lead(&mut self) {
+    fn become_leader(&mut self) {
         assert!(
             self.persistence
                 .is_vote_durable(self.term, Some(self.config.id)),
@@ -346,14 +350,16 @@ impl Raft {
         let lead = Leadership::new(self.config.id, &self.configuration, term_start);
         self.change_role(RoleState::Leader(Box::new(lead)));
         self.leader = Some(self.config.id);
-        self.append_own(Payload::Empty);
+        self.append_as_leader(Payload::Empty);
     }
 
     /// Advances to a later term as a follower with no known leader.
-    pub(crate) fn enter(&mut self, term: Term) {
+    pub(crate) fn enter_term(&mut self, term: Term) {
         assert!(term > self.term, "term {term} after term {}", self.term);
         // Messages still waiting for the disk belong to an older term and are obsolete.
-        self.outbox.messages.retain(|(_, wait)| *wait == Wait::No);
+        self.outbox
+            .messages
+            .retain(|(_, wait)| *wait == SendTiming::No);
         self.term = term;
         self.vote = None;
         self.leader = None;
@@ -370,9 +376,9 @@ impl Raft {
     }
 
     /// Follows `leader` after a message from it. `term` must not be older than this peer's term.
-    pub(crate) fn follow(&mut self, leader: PeerId, term: Term) {
+    pub(crate) fn follow_leader(&mut self, leader: PeerId, term: Term) {
         if term > self.term {
-            self.enter(term);
+            self.enter_term(term);
         }
         if !matches!(self.role_state, RoleState::Follower) {
             self.change_role(RoleState::Follower);
@@ -399,26 +405,26 @@ impl Raft {
         }
         let is_from_leader = term == self.term && self.leader == Some(from);
         if is_from_leader && matches!(self.role_state, RoleState::Follower) {
-            self.awake();
+            self.leave_hibernation();
             self.pending_timeout_now = Some(token);
-            self.follow_summons();
+            self.maybe_campaign_for_transfer();
         }
         Ok(())
     }
 
     /// Starts the election requested by `TimeoutNow`, once all membership changes known to be
     /// committed are applied. Drops the request if a later round has renewed this peer's vote hold.
-    pub(crate) fn follow_summons(&mut self) {
+    pub(crate) fn maybe_campaign_for_transfer(&mut self) {
         if self.has_unapplied_membership() {
             return;
         }
         self.release_bond(self.pending_timeout_now);
         if let Some(token) = self.pending_timeout_now.take()
             && self.may_campaign()
-            && self.is_willing()
-            && self.bound_for(Some(token), false).is_none()
+            && self.wants_leadership()
+            && self.vote_hold_remaining(Some(token), false).is_none()
         {
-            self.stand(Some(token), false);
+            self.become_candidate(Some(token), false);
         }
     }
 }

@@ -4,7 +4,7 @@ use tinykv_mutants::{Mutant, planted};
 
 use crate::error::StepError;
 use crate::message::{Append, AppendOutcome, AppendReply, MessageBody, Seq};
-use crate::raft::{Raft, RoleState, Wait, is_membership};
+use crate::raft::{Raft, RoleState, SendTiming, is_membership};
 use crate::support::SupportEpoch;
 use crate::types::{Entry, EntryId, LogIndex, Payload, PeerId, SnapshotMetadata, Term};
 
@@ -19,25 +19,25 @@ impl Raft {
         append: Append,
         support: Option<SupportEpoch>,
     ) -> Result<(), StepError> {
-        check_shape(&append, term)?;
+        check_well_formed(&append, term)?;
         if term < self.term {
-            self.reply(from, Seq(0), AppendOutcome::StaleTerm, Wait::No);
+            self.reply(from, Seq(0), AppendOutcome::StaleTerm, SendTiming::No);
             return Ok(());
         }
         self.check_leader(from, term)?;
         self.check_committed(from, &append)?;
         let (had_leader, commit) = (self.leader.is_some(), append.commit);
-        self.follow(from, term);
+        self.follow_leader(from, term);
         let seq = self.hold_votes(append.round);
         if let Some(epoch) = support.filter(|_| seq > Seq(0)) {
             self.bind(from, epoch);
         }
         let (outcome, wait) = if self.installing.is_some() {
-            (AppendOutcome::Busy, Wait::No)
+            (AppendOutcome::Busy, SendTiming::No)
         } else if self.configuration.voters.is_empty() {
             // Applying membership changes to an empty configuration would make a newly added peer
             // the only known voter.
-            (AppendOutcome::NeedsSnapshot, Wait::No)
+            (AppendOutcome::NeedsSnapshot, SendTiming::No)
         } else {
             self.accept(append)
         };
@@ -90,7 +90,7 @@ impl Raft {
     }
 
     /// Appends the entries if they fit the log, and returns how far the log matches the leader's.
-    fn accept(&mut self, append: Append) -> (AppendOutcome, Wait) {
+    fn accept(&mut self, append: Append) -> (AppendOutcome, SendTiming) {
         let Append {
             previous,
             mut entries,
@@ -106,7 +106,7 @@ impl Raft {
                     matched: own_commit,
                     durable,
                 },
-                Wait::No,
+                SendTiming::No,
             );
         }
         if previous.index < own_commit {
@@ -120,12 +120,12 @@ impl Raft {
                     previous: previous.index,
                     hint,
                 },
-                Wait::No,
+                SendTiming::No,
             );
         }
         let is_heartbeat = entries.is_empty();
         for entry in entries.drain(..) {
-            self.take(entry);
+            self.append_entry(entry);
         }
         if !is_heartbeat {
             self.outbox.spare_entries = entries;
@@ -138,12 +138,12 @@ impl Raft {
                     matched: upto,
                     durable,
                 },
-                Wait::No,
+                SendTiming::No,
             )
         } else {
             let wait = match planted(Mutant::AckBeforeFsync) {
-                true => Wait::No,
-                false => Wait::Persist,
+                true => SendTiming::No,
+                false => SendTiming::Persist,
             };
             (
                 AppendOutcome::Accepted {
@@ -157,10 +157,10 @@ impl Raft {
 
     /// Appends one entry unless it is already present. A conflicting entry is removed together with
     /// all entries after it.
-    fn take(&mut self, entry: Entry) {
+    fn append_entry(&mut self, entry: Entry) {
         match self.log.term(entry.id.index) {
             Some(term) if term == entry.id.term || planted(Mutant::ConflictKept) => return,
-            Some(_) => self.cut(entry.id.index),
+            Some(_) => self.truncate_from(entry.id.index),
             None => {}
         }
         if is_membership(&entry) {
@@ -169,19 +169,19 @@ impl Raft {
         self.log.push(entry);
     }
 
-    fn cut(&mut self, from: LogIndex) {
+    fn truncate_from(&mut self, from: LogIndex) {
         self.log.drop_from(from);
-        self.persistence.cut(from.previous());
+        self.persistence.on_truncate(from.previous());
         self.memberships.split_off(&from);
         self.unseen_upto = self.unseen_upto.min(from.previous());
     }
 
     /// Replies to the leader. Consecutive acknowledgements in one drain are merged into one.
-    fn reply(&mut self, to: PeerId, seq: Seq, outcome: AppendOutcome, wait: Wait) {
+    fn reply(&mut self, to: PeerId, seq: Seq, outcome: AppendOutcome, wait: SendTiming) {
         let (term, support) = (self.term, self.bound_epoch());
         if let AppendOutcome::Accepted { matched: upto, .. } = outcome
-            && wait == Wait::Persist
-            && let Some((last, Wait::Persist)) = self.outbox.messages.last_mut()
+            && wait == SendTiming::Persist
+            && let Some((last, SendTiming::Persist)) = self.outbox.messages.last_mut()
             && (last.to, last.term) == (to, term)
             && let MessageBody::AppendReply(earlier) = &mut last.body
             && let AppendOutcome::Accepted { matched, durable } = &mut earlier.outcome
@@ -222,13 +222,13 @@ impl Raft {
             .check()
             .map_err(StepError::Malformed)?;
         if term < self.term {
-            self.reply(from, Seq(0), AppendOutcome::StaleTerm, Wait::No);
+            self.reply(from, Seq(0), AppendOutcome::StaleTerm, SendTiming::No);
             return Ok(());
         }
         self.check_leader(from, term)?;
-        self.follow(from, term);
+        self.follow_leader(from, term);
         if self.installing.is_some() {
-            self.reply(from, Seq(0), AppendOutcome::Busy, Wait::No);
+            self.reply(from, Seq(0), AppendOutcome::Busy, SendTiming::No);
             return Ok(());
         }
         let is_in_log = self.log.term(last.index) == Some(last.term);
@@ -245,7 +245,7 @@ impl Raft {
                 from,
                 Seq(0),
                 AppendOutcome::Accepted { matched, durable },
-                Wait::No,
+                SendTiming::No,
             );
             return Ok(());
         }
@@ -253,7 +253,7 @@ impl Raft {
         self.persistence.replace(last.index);
         self.memberships.clear();
         self.unseen_upto = LogIndex(0);
-        self.outbox.provided.clear();
+        self.outbox.fetched.clear();
         self.outbox.is_fetching = false;
         self.outbox.install = Some(metadata.clone());
         self.installing = Some(metadata);
@@ -278,14 +278,14 @@ impl Raft {
                 leader,
                 Seq(0),
                 AppendOutcome::Accepted { matched, durable },
-                Wait::No,
+                SendTiming::No,
             );
         }
     }
 }
 
 /// Checks that the append is well formed for a leader of `term`.
-fn check_shape(append: &Append, term: Term) -> Result<(), StepError> {
+fn check_well_formed(append: &Append, term: Term) -> Result<(), StepError> {
     if append.previous.index > INDEX_MAX || append.entries.len() as u64 > INDEX_MAX.0 {
         return Err(StepError::Malformed("index out of range"));
     }

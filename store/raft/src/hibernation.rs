@@ -38,7 +38,7 @@ impl Raft {
                 });
                 // Leadership is offered at a quorum check, for which a hibernating peer gets no ticks.
                 let mut voters = self.configuration.voters.iter();
-                let has_offered = self.is_willing()
+                let has_offered = self.wants_leadership()
                     || voters.all(|it| *it == self.config.id || lead.offered.contains(it));
                 knows_all && has_offered && lead.transfer.is_none() && lead.pending_reads() == 0
             }
@@ -69,23 +69,23 @@ impl Raft {
     /// Wakes the peer if it is hibernating. A leader sends heartbeats immediately and restarts its
     /// check-quorum interval. A follower restarts its election timeout.
     pub fn wake(&mut self, now: Duration) {
-        self.observe(now);
-        self.awake();
+        self.advance_clock(now);
+        self.leave_hibernation();
     }
 
     /// Wakes the peer if it is the leader, because a request has arrived.
     pub(crate) fn wake_leader(&mut self) {
         if matches!(self.role_state, RoleState::Leader(_)) {
-            self.awake();
+            self.leave_hibernation();
         }
     }
 
-    pub(crate) fn awake(&mut self) {
+    pub(crate) fn leave_hibernation(&mut self) {
         if !self.hibernating {
             return;
         }
         self.hibernating = false;
-        self.draw_timeout();
+        self.randomize_timeout();
         if let RoleState::Leader(lead) = &mut self.role_state {
             lead.quorum_elapsed = 0;
             lead.heartbeat_elapsed = 0;

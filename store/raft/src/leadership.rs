@@ -31,7 +31,7 @@ pub(crate) struct Leadership {
     /// The index that must be committed before removed peers are dismissed. From then on, a
     /// majority of the current configuration knows, even after a crash, that all earlier removals
     /// are committed.
-    pub(crate) dismissal: LogIndex,
+    pub(crate) dismissal_index: LogIndex,
     /// Bytes that this leader has proposed but not committed.
     pub(crate) uncommitted_bytes: usize,
     /// Ticks since the last heartbeats.
@@ -44,7 +44,7 @@ pub(crate) struct Leadership {
     /// The peers to which a low-priority leader has offered leadership.
     pub(crate) offered: BTreeSet<PeerId>,
     /// The latest range of entries whose commit is not announced in a separate message.
-    pub(crate) unhurried: std::ops::Range<LogIndex>,
+    pub(crate) deferred_commits: std::ops::Range<LogIndex>,
     /// The leader transfer in progress.
     pub(crate) transfer: Option<Transfer>,
     /// The most recently started round.
@@ -103,7 +103,7 @@ struct PendingRead {
     id: ReadId,
     index: LogIndex,
     /// The first round that starts after the read arrived.
-    needed: Seq,
+    required_round: Seq,
 }
 
 impl Leadership {
@@ -119,13 +119,13 @@ impl Leadership {
                 .collect(),
             term_start,
             membership_floor: term_start.previous(),
-            dismissal: term_start,
+            dismissal_index: term_start,
             uncommitted_bytes: 0,
             heartbeat_elapsed: 0,
             quorum_elapsed: 0,
             behind_at: None,
             offered: BTreeSet::new(),
-            unhurried: LogIndex(0)..LogIndex(0),
+            deferred_commits: LogIndex(0)..LogIndex(0),
             transfer: None,
             seq: Seq(0),
             rounds: VecDeque::new(),
@@ -141,7 +141,7 @@ impl Leadership {
     }
 
     /// Begins a drain, so that the next message starts a new round.
-    pub(crate) fn open_drain(&mut self) {
+    pub(crate) fn begin_drain(&mut self) {
         self.is_round_open = false;
     }
 
@@ -207,7 +207,11 @@ impl Leadership {
             true => self.confirmed.seq,
             false => self.seq.next(),
         };
-        if self.reads.back().is_none_or(|read| read.needed < needed) {
+        if self
+            .reads
+            .back()
+            .is_none_or(|read| read.required_round < needed)
+        {
             for progress in self.progress.values_mut() {
                 progress.heartbeat_due = true;
             }
@@ -216,7 +220,11 @@ impl Leadership {
             true => commit,
             false => commit.max(self.term_start),
         };
-        self.reads.push_back(PendingRead { id, index, needed });
+        self.reads.push_back(PendingRead {
+            id,
+            index,
+            required_round: needed,
+        });
     }
 
     pub(crate) fn pending_reads(&self) -> usize {
@@ -229,7 +237,9 @@ impl Leadership {
             return Vec::new();
         }
         let confirmed = self.confirmed.seq;
-        let count = self.reads.partition_point(|read| read.needed <= confirmed);
+        let count = self
+            .reads
+            .partition_point(|read| read.required_round <= confirmed);
         self.reads
             .drain(..count)
             .map(|read| ReadReady {
@@ -246,7 +256,7 @@ impl Leadership {
 
     /// Returns the transfer's token, which releases the voters from their holds up to the last
     /// round.
-    pub(crate) fn release(&mut self, term: Term) -> Option<TransferToken> {
+    pub(crate) fn release_vote_holds(&mut self, term: Term) -> Option<TransferToken> {
         let transfer = self.transfer.as_mut()?;
         if transfer.released.is_none() {
             // Catching up and campaigning each take a round trip, so each gets the full timeout.

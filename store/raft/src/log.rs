@@ -25,7 +25,7 @@ pub(crate) struct Log {
     /// The highest index known to be committed. Never decreases.
     commit: LogIndex,
     /// The highest index passed to the driver for apply. Never decreases.
-    handed: LogIndex,
+    applying: LogIndex,
     /// The highest applied index. Never decreases.
     applied: LogIndex,
 }
@@ -43,7 +43,7 @@ impl Log {
                 .commit
                 .max(initial.applied)
                 .min(initial.last.index),
-            handed: initial.applied,
+            applying: initial.applied,
             applied: initial.applied,
         };
         log.check_runs();
@@ -106,8 +106,8 @@ impl Log {
         self.commit
     }
 
-    pub(crate) fn handed(&self) -> LogIndex {
-        self.handed
+    pub(crate) fn applying(&self) -> LogIndex {
+        self.applying
     }
 
     pub(crate) fn applied(&self) -> LogIndex {
@@ -119,7 +119,7 @@ impl Log {
     }
 
     /// Returns the first index in memory, or one past the last index if the tail is empty.
-    pub(crate) fn memory_first(&self) -> LogIndex {
+    pub(crate) fn first_index_in_memory(&self) -> LogIndex {
         LogIndex(self.last.index.0 + 1 - self.tail.len() as u64)
     }
 
@@ -210,7 +210,7 @@ impl Log {
     /// Returns the entries `from..=upto` from memory, limited to `bytes_max` but at least one. The
     /// result is empty if the range is empty or `from` is not in memory.
     pub(crate) fn entries(&self, from: LogIndex, upto: LogIndex, bytes_max: usize) -> Vec<Entry> {
-        let first = self.memory_first();
+        let first = self.first_index_in_memory();
         if from < first || from > upto {
             return Vec::new();
         }
@@ -229,7 +229,7 @@ impl Log {
 
     /// Returns those of the entries `from..=upto` that are in memory.
     pub(crate) fn in_memory(&self, from: LogIndex, upto: LogIndex) -> impl Iterator<Item = &Entry> {
-        let first = self.memory_first();
+        let first = self.first_index_in_memory();
         let position = |index: LogIndex| {
             let offset = usize::try_from(index.0.saturating_sub(first.0)).unwrap_or(usize::MAX);
             offset.min(self.tail.len())
@@ -254,23 +254,23 @@ impl Log {
     }
 
     /// Records that the entries up to `index` were passed to the driver for apply.
-    pub(crate) fn set_handed(&mut self, index: LogIndex) {
+    pub(crate) fn set_applying(&mut self, index: LogIndex) {
         assert!(
-            self.handed <= index && index <= self.commit,
+            self.applying <= index && index <= self.commit,
             "handing out {index} after {} of {}",
-            self.handed,
+            self.applying,
             self.commit
         );
-        self.handed = index;
+        self.applying = index;
     }
 
     /// Records that the state machine has applied the entries up to `index`.
     pub(crate) fn set_applied(&mut self, index: LogIndex) {
         assert!(
-            self.applied <= index && index <= self.handed,
+            self.applied <= index && index <= self.applying,
             "applied {index} after {} although {} was handed out",
             self.applied,
-            self.handed
+            self.applying
         );
         self.applied = index;
     }
@@ -278,7 +278,7 @@ impl Log {
     /// Evicts entries until the tail fits in `bytes_max`. Entries that are not yet durable or not
     /// yet passed to the driver are kept.
     pub(crate) fn evict(&mut self, durable: LogIndex, bytes_max: usize) {
-        let upto = durable.min(self.handed);
+        let upto = durable.min(self.applying);
         while self.tail_bytes > bytes_max {
             match self.tail.front() {
                 Some(entry) if entry.id.index <= upto => self.tail_bytes -= entry.size(),
@@ -330,7 +330,7 @@ impl Log {
         self.tail.clear();
         self.tail_bytes = 0;
         self.commit = last.index;
-        self.handed = last.index;
+        self.applying = last.index;
     }
 }
 

@@ -5,7 +5,7 @@ use crate::config::JointExit;
 use crate::error::ProposeError;
 use crate::message::{MessageBody, TimeoutNow, TransferToken};
 use crate::progress::Progress;
-use crate::raft::{Raft, RoleState, Wait};
+use crate::raft::{Raft, RoleState, SendTiming};
 use crate::types::{Configuration, EntryId, MembershipChange, Payload, PeerId};
 
 impl Raft {
@@ -31,9 +31,9 @@ impl Raft {
             return Err(ProposeError::MembershipPending);
         }
         self.configuration
-            .after(&change)
+            .try_change(&change)
             .map_err(ProposeError::InvalidChange)?;
-        Ok(self.append_own(Payload::Membership(change)))
+        Ok(self.append_as_leader(Payload::Membership(change)))
     }
 
     /// Returns whether the log contains, or may contain, an unapplied membership change.
@@ -53,7 +53,7 @@ impl Raft {
     /// leader dismisses it.
     pub fn may_dismiss(&self) -> bool {
         match &self.role_state {
-            RoleState::Leader(lead) => self.log.commit() >= lead.dismissal,
+            RoleState::Leader(lead) => self.log.commit() >= lead.dismissal_index,
             _ => false,
         }
     }
@@ -98,8 +98,8 @@ impl Raft {
         }
         if is_anybody_gone {
             // Every peer that stores this entry also stores a commit index that covers the removal.
-            lead.dismissal = next;
-            self.append_own(Payload::Empty);
+            lead.dismissal_index = next;
+            self.append_as_leader(Payload::Empty);
         }
         self.advance_commit();
         self.advance_confirmed();
@@ -121,7 +121,7 @@ impl Raft {
         self.step_down();
         if let Some((_, successor)) = best {
             let body = MessageBody::TimeoutNow(TimeoutNow { token });
-            self.send(successor, body, Wait::No);
+            self.send(successor, body, SendTiming::No);
         }
     }
 

@@ -13,7 +13,7 @@ pub(crate) struct Persistence {
     /// Writes in flight, oldest first.
     in_progress: VecDeque<Write>,
     /// The hard state last passed to the driver.
-    handed: HardState,
+    submitted_hard_state: HardState,
     /// The last index passed to the driver for writing.
     written: LogIndex,
     /// The last durable index.
@@ -38,7 +38,7 @@ impl Persistence {
         Persistence {
             last_number: ReadyNumber(0),
             in_progress: VecDeque::new(),
-            handed: hard_state,
+            submitted_hard_state: hard_state,
             written: last,
             durable: last,
             durable_vote: (hard_state.term, hard_state.vote),
@@ -53,8 +53,8 @@ impl Persistence {
         self.written
     }
 
-    pub(crate) fn handed(&self) -> HardState {
-        self.handed
+    pub(crate) fn submitted_hard_state(&self) -> HardState {
+        self.submitted_hard_state
     }
 
     pub(crate) fn is_vote_durable(&self, term: Term, vote: Option<PeerId>) -> bool {
@@ -77,7 +77,7 @@ impl Persistence {
 
     /// Records the start of the write for Ready `number`.
     pub(crate) fn begin(&mut self, number: ReadyNumber, hard_state: HardState, upto: LogIndex) {
-        self.handed = hard_state;
+        self.submitted_hard_state = hard_state;
         self.written = upto;
         let vote = (hard_state.term, hard_state.vote);
         self.in_progress.push_back(Write { number, upto, vote });
@@ -105,7 +105,7 @@ impl Persistence {
 
     /// Records that the log was truncated after `last`. Writes in flight then make no later index
     /// durable, even if an entry with the same id is appended again.
-    pub(crate) fn cut(&mut self, last: LogIndex) {
+    pub(crate) fn on_truncate(&mut self, last: LogIndex) {
         self.written = self.written.min(last);
         self.durable = self.durable.min(last);
         for write in &mut self.in_progress {
@@ -116,7 +116,7 @@ impl Persistence {
     /// Records that a snapshot ending at `last` replaces the log. Nothing is acknowledged until the
     /// snapshot is installed.
     pub(crate) fn replace(&mut self, last: LogIndex) {
-        self.cut(LogIndex(0));
+        self.on_truncate(LogIndex(0));
         self.written = last;
         self.durable = last;
     }

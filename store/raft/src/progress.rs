@@ -35,7 +35,7 @@ pub(crate) struct Progress {
     /// Whether entries are being read from disk for the peer.
     pub(crate) fetching: bool,
     /// Entries read from disk for the peer, starting at `next`.
-    pub(crate) provided: Vec<Entry>,
+    pub(crate) fetched: Vec<Entry>,
     /// Appends in flight, as (last index, bytes).
     in_flight: VecDeque<(LogIndex, usize)>,
     in_flight_bytes: usize,
@@ -56,14 +56,14 @@ impl Progress {
             sent: false,
             heartbeat_due: false,
             fetching: false,
-            provided: Vec::new(),
+            fetched: Vec::new(),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
         }
     }
 
     /// Records that the peer's log matches up to `matched` and is durable up to `durable`.
-    pub(crate) fn accepted(&mut self, matched: LogIndex, durable: LogIndex) {
+    pub(crate) fn on_accepted(&mut self, matched: LogIndex, durable: LogIndex) {
         self.matched = self.matched.max(durable);
         match self.state {
             PeerState::Replicate => {
@@ -82,16 +82,16 @@ impl Progress {
             }
         }
         if self
-            .provided
+            .fetched
             .first()
             .is_some_and(|entry| entry.id.index != self.next)
         {
-            self.provided.clear();
+            self.fetched.clear();
         }
     }
 
     /// Returns whether a rejection of `previous` is current rather than stale.
-    pub(crate) fn is_news(&self, previous: LogIndex) -> bool {
+    pub(crate) fn is_current_rejection(&self, previous: LogIndex) -> bool {
         match self.state {
             PeerState::Replicate => previous > self.matched,
             PeerState::Probe => previous >= self.next.previous(),
@@ -116,13 +116,13 @@ impl Progress {
         self.probing = false;
         self.commit_sent = self.matched.min(self.commit_sent);
         self.fetching = false;
-        self.provided.clear();
+        self.fetched.clear();
         self.in_flight.clear();
         self.in_flight_bytes = 0;
     }
 
     /// Returns the bytes of entries that may be sent, or `None` if sending is paused.
-    pub(crate) fn room(&self, bytes_max: usize, messages_max: usize) -> Option<usize> {
+    pub(crate) fn window_bytes(&self, bytes_max: usize, messages_max: usize) -> Option<usize> {
         let room = bytes_max.saturating_sub(self.in_flight_bytes);
         let open = match self.state {
             PeerState::Replicate => self.in_flight.len() < messages_max && room > 0,
@@ -146,7 +146,7 @@ impl Progress {
     }
 
     /// Records that entries up to `last` were sent.
-    pub(crate) fn sent_entries(&mut self, last: LogIndex, bytes: usize) {
+    pub(crate) fn on_entries_sent(&mut self, last: LogIndex, bytes: usize) {
         match self.state {
             PeerState::Replicate => {
                 self.next = last.next();

@@ -8,7 +8,7 @@ use crate::types::{Configuration, PeerId};
 
 /// The state of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum VoteResult {
     Won,
     Lost,
     Open,
@@ -64,13 +64,13 @@ impl Configuration {
     }
 
     /// Returns the state of an election with these votes. Votes from non-voters are ignored.
-    pub(crate) fn verdict(&self, votes: &BTreeMap<PeerId, bool>) -> Verdict {
+    pub(crate) fn vote_result(&self, votes: &BTreeMap<PeerId, bool>) -> VoteResult {
         if self.has_quorum(|peer| votes.get(&peer) == Some(&true)) {
-            Verdict::Won
+            VoteResult::Won
         } else if self.has_quorum(|peer| votes.get(&peer) != Some(&false)) {
-            Verdict::Open
+            VoteResult::Open
         } else {
-            Verdict::Lost
+            VoteResult::Lost
         }
     }
 }
@@ -135,36 +135,39 @@ mod tests {
         let votes =
             |list: &[(u64, bool)]| list.iter().map(|(id, yes)| (PeerId(*id), *yes)).collect();
         let three = configuration(&[1, 2, 3], &[]);
-        assert_eq!(three.verdict(&votes(&[(1, true)])), Verdict::Open);
+        assert_eq!(three.vote_result(&votes(&[(1, true)])), VoteResult::Open);
         assert_eq!(
-            three.verdict(&votes(&[(1, true), (8, true), (9, true)])),
-            Verdict::Open
-        );
-        assert_eq!(three.verdict(&votes(&[(1, true), (2, true)])), Verdict::Won);
-        assert_eq!(
-            three.verdict(&votes(&[(1, true), (2, false)])),
-            Verdict::Open
+            three.vote_result(&votes(&[(1, true), (8, true), (9, true)])),
+            VoteResult::Open
         );
         assert_eq!(
-            three.verdict(&votes(&[(1, true), (2, false), (3, false)])),
-            Verdict::Lost
+            three.vote_result(&votes(&[(1, true), (2, true)])),
+            VoteResult::Won
+        );
+        assert_eq!(
+            three.vote_result(&votes(&[(1, true), (2, false)])),
+            VoteResult::Open
+        );
+        assert_eq!(
+            three.vote_result(&votes(&[(1, true), (2, false), (3, false)])),
+            VoteResult::Lost
         );
         let joint = configuration(&[1, 2, 3], &[1, 4, 5]);
         assert_eq!(
-            joint.verdict(&votes(&[(1, true), (2, true)])),
-            Verdict::Open
+            joint.vote_result(&votes(&[(1, true), (2, true)])),
+            VoteResult::Open
         );
         assert_eq!(
-            joint.verdict(&votes(&[(1, true), (2, true), (4, true)])),
-            Verdict::Won
+            joint.vote_result(&votes(&[(1, true), (2, true), (4, true)])),
+            VoteResult::Won
         );
         assert_eq!(
-            joint.verdict(&votes(&[(2, true), (4, false), (5, false)])),
-            Verdict::Lost
+            joint.vote_result(&votes(&[(2, true), (4, false), (5, false)])),
+            VoteResult::Lost
         );
         assert_eq!(
-            configuration(&[], &[]).verdict(&votes(&[(1, true)])),
-            Verdict::Lost
+            configuration(&[], &[]).vote_result(&votes(&[(1, true)])),
+            VoteResult::Lost
         );
     }
 }

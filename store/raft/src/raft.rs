@@ -15,7 +15,7 @@ use crate::message::{Message, MessageBody, TransferToken};
 use crate::persistence::Persistence;
 use crate::prng::Prng;
 use crate::ready::{Fetch, LeadershipChange, ReadId, ReadReady, SnapshotRequest};
-use crate::support::{Bond, SupportEpoch};
+use crate::support::{SupportBond, SupportEpoch};
 use crate::types::{
     Configuration, Entry, EntryId, HardState, LogIndex, Payload, PeerId, SnapshotMetadata, Term,
 };
@@ -51,7 +51,7 @@ pub struct Raft {
     /// Whether this peer, as leader, relies on the support of its followers' stores.
     pub(crate) uses_support: bool,
     /// The promise that this peer's store renews for it. It survives term and role changes.
-    pub(crate) bond: Option<Bond>,
+    pub(crate) bond: Option<SupportBond>,
     /// The end of the hold that covers any vote holds given before a restart.
     pub(crate) restart_until: Duration,
     /// The end of the hold after a split. Until then, this peer votes only for the candidate on the
@@ -105,7 +105,7 @@ pub(crate) struct VoteHold {
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     /// Messages in order, and whether each waits for the disk.
-    pub(crate) messages: Vec<(Message, Wait)>,
+    pub(crate) messages: Vec<(Message, SendTiming)>,
     pub(crate) fetch: Vec<Fetch>,
     pub(crate) snapshots: Vec<SnapshotRequest>,
     pub(crate) reads: Vec<ReadReady>,
@@ -115,7 +115,7 @@ pub(crate) struct Outbox {
     /// Whether committed entries are being read from disk.
     pub(crate) is_fetching: bool,
     /// Committed entries read from disk.
-    pub(crate) provided: Vec<Entry>,
+    pub(crate) fetched: Vec<Entry>,
     /// The emptied list of the last append, which the next Ready reuses for its entries.
     pub(crate) spare_entries: Vec<Entry>,
     /// The role, leader and term last reported to the driver.
@@ -124,7 +124,7 @@ pub(crate) struct Outbox {
 
 /// Whether a message waits for the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wait {
+pub(crate) enum SendTiming {
     /// The message may be sent as soon as its term is durable.
     No,
     /// The message acknowledges a write and must wait until it is durable.
@@ -143,7 +143,7 @@ impl Raft {
             .map(|entry| entry.id.index)
             .filter(|it| *it > log.applied());
         let memberships = memberships.collect();
-        let unseen_upto = log.memory_first().previous();
+        let unseen_upto = log.first_index_in_memory().previous();
         let after_hold = initial.started_at.saturating_add(config.vote_hold);
         let (restart_until, child_hold_until) = match initial.birth {
             Birth::New => (Duration::ZERO, Duration::ZERO),
@@ -186,7 +186,7 @@ impl Raft {
             "the log is of a later term than {}",
             raft.term
         );
-        raft.draw_timeout();
+        raft.randomize_timeout();
         if is_alone && initial.birth == Birth::New {
             raft.campaign(initial.started_at);
         }
@@ -195,7 +195,7 @@ impl Raft {
 
     /// Advances the group's timers (election, heartbeat, check-quorum) by one tick.
     pub fn tick(&mut self, now: Duration) {
-        self.observe(now);
+        self.advance_clock(now);
         if self.hibernating {
             return;
         }
@@ -204,7 +204,7 @@ impl Raft {
             return;
         }
         self.elapsed += 1;
-        self.watch_bond();
+        self.check_heartbeat_overdue();
         if self.elapsed >= self.timeout || self.wake_at.is_some_and(|at| at <= self.now) {
             self.try_campaign();
         }
@@ -224,7 +224,7 @@ impl Raft {
         support: Option<SupportEpoch>,
         now: Duration,
     ) -> Result<(), StepError> {
-        self.observe(now);
+        self.advance_clock(now);
         let Message {
             from,
             to,
@@ -260,9 +260,9 @@ impl Raft {
     /// candidates and non-voters ignore it. So do low-priority peers, which wait for their election
     /// timeout.
     pub fn campaign(&mut self, now: Duration) {
-        self.observe(now);
-        self.awake();
-        if matches!(self.role_state, RoleState::Follower) && self.is_willing() {
+        self.advance_clock(now);
+        self.leave_hibernation();
+        if matches!(self.role_state, RoleState::Follower) && self.wants_leadership() {
             self.try_campaign();
         }
     }
@@ -272,7 +272,7 @@ impl Raft {
     /// again.
     pub fn forget_leader(&mut self) {
         if matches!(self.role_state, RoleState::Follower) {
-            self.awake();
+            self.leave_hibernation();
             self.leader = None;
         }
     }
@@ -285,13 +285,13 @@ impl Raft {
         self.config.leader_priority = leader_priority;
         match &mut self.role_state {
             RoleState::Leader(lead) => lead.offered.clear(),
-            RoleState::Follower => self.draw_timeout(),
+            RoleState::Follower => self.randomize_timeout(),
             RoleState::PreCandidate(_) | RoleState::Candidate(_) => {}
         }
     }
 
     /// Returns whether this peer has normal leader priority or is the only voter.
-    pub(crate) fn is_willing(&self) -> bool {
+    pub(crate) fn wants_leadership(&self) -> bool {
         self.config.leader_priority == LeaderPriority::Normal
             || self.configuration.is_only_voter(self.config.id)
     }
@@ -300,7 +300,7 @@ impl Raft {
     /// leader must be on this peer's store and have applied the split. Repeat the call while there
     /// is no leader, to reach peers that are created slightly later.
     pub fn campaign_first(&mut self, now: Duration) {
-        self.observe(now);
+        self.advance_clock(now);
         let may = matches!(
             self.role_state,
             RoleState::Follower | RoleState::PreCandidate(_)
@@ -314,7 +314,7 @@ impl Raft {
     pub fn on_applied(&mut self, index: LogIndex) {
         self.log.set_applied(index);
         self.memberships = self.memberships.split_off(&index.next());
-        self.follow_summons();
+        self.maybe_campaign_for_transfer();
     }
 
     /// Records that the log on disk was compacted up to `upto`, which must not exceed the applied
@@ -324,7 +324,7 @@ impl Raft {
     }
 
     /// Advances the clock to `now`. An earlier time is ignored.
-    pub(crate) fn observe(&mut self, now: Duration) {
+    pub(crate) fn advance_clock(&mut self, now: Duration) {
         self.now = self.now.max(now);
     }
 
@@ -337,7 +337,7 @@ impl Raft {
         }
     }
 
-    pub(crate) fn send(&mut self, to: PeerId, body: MessageBody, wait: Wait) {
+    pub(crate) fn send(&mut self, to: PeerId, body: MessageBody, wait: SendTiming) {
         let message = Message {
             from: self.config.id,
             to,
@@ -348,8 +348,8 @@ impl Raft {
     }
 
     /// Appends an entry as leader.
-    pub(crate) fn append_own(&mut self, payload: Payload) -> EntryId {
-        self.awake();
+    pub(crate) fn append_as_leader(&mut self, payload: Payload) -> EntryId {
+        self.leave_hibernation();
         let id = EntryId {
             term: self.term,
             index: self.log.last().index.next(),
@@ -365,14 +365,14 @@ impl Raft {
         id
     }
 
-    pub(crate) fn draw_timeout(&mut self) {
+    pub(crate) fn randomize_timeout(&mut self) {
         let (min, max) = (
             self.config.election_ticks_min,
             self.config.election_ticks_max,
         );
         self.elapsed = 0;
         self.timeout = self.prng.between(min, max);
-        if !self.is_willing() {
+        if !self.wants_leadership() {
             // By then, every other peer has timed out twice.
             self.timeout += 2 * max;
         }
@@ -387,7 +387,7 @@ impl Raft {
         self.wake_at = None;
         self.pending_timeout_now = None;
         self.hibernating = false;
-        self.draw_timeout();
+        self.randomize_timeout();
     }
 }
 

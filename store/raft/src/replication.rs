@@ -30,7 +30,7 @@ impl Raft {
         };
         if term != self.term {
             if term > self.term {
-                self.enter(term);
+                self.enter_term(term);
             }
             return Ok(());
         }
@@ -57,10 +57,12 @@ impl Raft {
             AppendOutcome::Accepted { matched, durable } => {
                 let is_usable = matched >= self.log.truncated().index;
                 if progress.state != PeerState::Snapshot || is_usable {
-                    progress.accepted(matched, durable);
+                    progress.on_accepted(matched, durable);
                 }
             }
-            AppendOutcome::Rejected { previous, hint } if progress.is_news(previous) => {
+            AppendOutcome::Rejected { previous, hint }
+                if progress.is_current_rejection(previous) =>
+            {
                 let hint_index = hint.index.min(previous.previous());
                 let agreed = self.log.last_of_term(hint_index, hint.term);
                 progress.probe(agreed.index.next());
@@ -186,7 +188,7 @@ impl Raft {
             self.step_down();
             return;
         }
-        if self.is_left_behind() {
+        if self.should_yield_leadership() {
             self.step_down();
             return;
         }
@@ -203,9 +205,9 @@ impl Raft {
     /// has failed to persist an entry that the others committed without it. It cannot apply that
     /// entry, so a transfer would never finish. A majority has the entry, so one of those peers can
     /// lead. If no peer can write, nothing is committed and the leader stays.
-    fn is_left_behind(&mut self) -> bool {
+    fn should_yield_leadership(&mut self) -> bool {
         let (durable, commit) = (self.persistence.durable(), self.log.commit());
-        let is_willing = self.is_willing();
+        let is_willing = self.wants_leadership();
         let RoleState::Leader(lead) = &mut self.role_state else {
             return false;
         };
@@ -219,7 +221,7 @@ impl Raft {
 
     /// Starts a transfer from a low-priority leader to a caught-up voter that it has not tried yet.
     fn offer_leadership(&mut self) {
-        if self.is_willing() {
+        if self.wants_leadership() {
             return;
         }
         let commit = self.log.commit();
@@ -257,8 +259,8 @@ impl Raft {
         match fetch.purpose {
             FetchPurpose::Apply => {
                 self.outbox.is_fetching = false;
-                if fetch.from == self.log.handed().next() {
-                    self.outbox.provided = entries;
+                if fetch.from == self.log.applying().next() {
+                    self.outbox.fetched = entries;
                 }
             }
             FetchPurpose::Peer(peer) => {
@@ -280,7 +282,7 @@ impl Raft {
                         at_least: self.log.id(applied),
                     });
                 } else if is_wanted {
-                    progress.provided = entries;
+                    progress.fetched = entries;
                 }
             }
         }

@@ -32,7 +32,7 @@ impl Raft {
         if full && lead.uncommitted_bytes > 0 {
             return Err(ProposeError::Busy);
         }
-        Ok(self.append_own(payload))
+        Ok(self.append_as_leader(payload))
     }
 
     /// Defers notifying followers of the last proposed entry's commit until the next append or
@@ -40,17 +40,17 @@ impl Raft {
     pub fn defer_commit_notice(&mut self) {
         let last = self.log.last().index;
         if let RoleState::Leader(lead) = &mut self.role_state {
-            if lead.unhurried.end != last {
-                lead.unhurried.start = last;
+            if lead.deferred_commits.end != last {
+                lead.deferred_commits.start = last;
             }
-            lead.unhurried.end = last.next();
+            lead.deferred_commits.end = last.next();
         }
     }
 
     /// Requests the index at which a read arriving at `now` is linearizable (§6.4). The result
     /// appears in [`Ready::reads`](crate::Ready) or [`Ready::failed_reads`](crate::Ready).
     pub fn read_index(&mut self, id: ReadId, now: Duration) -> Result<(), ReadError> {
-        self.observe(now);
+        self.advance_clock(now);
         self.wake_leader();
         let leader = self.leader;
         let RoleState::Leader(lead) = &mut self.role_state else {
@@ -70,7 +70,7 @@ impl Raft {
     /// lease, waits for the target to catch up, and then asks it to campaign. The transfer is
     /// aborted after `election_ticks_min` ticks.
     pub fn transfer_leader(&mut self, target: PeerId, now: Duration) -> Result<(), TransferError> {
-        self.observe(now);
+        self.advance_clock(now);
         self.wake_leader();
         let leader = self.leader;
         let RoleState::Leader(lead) = &mut self.role_state else {

@@ -4,7 +4,7 @@ use std::mem;
 
 use crate::message::{Append, MessageBody, TimeoutNow};
 use crate::progress::Progress;
-use crate::raft::{Raft, RoleState, Wait};
+use crate::raft::{Raft, RoleState, SendTiming};
 use crate::ready::{Fetch, FetchPurpose, SnapshotRequest};
 use crate::status::PeerState;
 use crate::types::{Entry, EntryId, LogIndex, PeerId};
@@ -15,7 +15,7 @@ impl Raft {
         let RoleState::Leader(lead) = &mut self.role_state else {
             return;
         };
-        lead.open_drain();
+        lead.begin_drain();
         let mut peers = mem::take(&mut lead.progress);
         for (peer, progress) in &mut peers {
             self.replicate_to(*peer, progress);
@@ -30,7 +30,7 @@ impl Raft {
             lead.current_round(self.now, self.round_hold);
         }
         self.advance_confirmed();
-        self.release_promises();
+        self.maybe_send_timeout_now();
     }
 
     fn replicate_to(&mut self, peer: PeerId, progress: &mut Progress) {
@@ -39,12 +39,12 @@ impl Raft {
             let bytes = entries.iter().map(Entry::size).sum();
             let upto = LogIndex(progress.next.previous().0 + entries.len() as u64);
             self.send_append(peer, progress, entries);
-            progress.sent_entries(upto, bytes);
+            progress.on_entries_sent(upto, bytes);
             is_sent = true;
         }
         let told = self.log.commit().min(progress.next.previous());
         let can_wait = matches!(&self.role_state, RoleState::Leader(lead)
-            if lead.unhurried.contains(&progress.commit_sent.next()) && told < lead.unhurried.end);
+            if lead.deferred_commits.contains(&progress.commit_sent.next()) && told < lead.deferred_commits.end);
         let is_news =
             progress.state == PeerState::Replicate && told > progress.commit_sent && !can_wait;
         if !is_sent && (is_news || progress.heartbeat_due) {
@@ -59,7 +59,8 @@ impl Raft {
     /// Requests a fetch or a snapshot for entries that are not in memory.
     fn next_entries(&mut self, peer: PeerId, progress: &mut Progress) -> Option<Vec<Entry>> {
         let config = &self.config;
-        let room = progress.room(config.in_flight_bytes_max, config.in_flight_messages_max)?;
+        let room =
+            progress.window_bytes(config.in_flight_bytes_max, config.in_flight_messages_max)?;
         let truncated = self.log.truncated();
         if progress.next <= truncated.index {
             progress.await_snapshot();
@@ -77,10 +78,10 @@ impl Raft {
             return None;
         }
         let bytes_max = config.append_bytes_max.min(room);
-        let first = self.log.memory_first();
+        let first = self.log.first_index_in_memory();
         let entries = if progress.next >= first {
             self.log.entries(progress.next, last, bytes_max)
-        } else if progress.provided.is_empty() {
+        } else if progress.fetched.is_empty() {
             if !progress.fetching {
                 progress.fetching = true;
                 let purpose = FetchPurpose::Peer(peer);
@@ -96,12 +97,12 @@ impl Raft {
             }
             return None;
         } else {
-            mem::take(&mut progress.provided)
+            mem::take(&mut progress.fetched)
         };
         let bytes: usize = entries.iter().map(Entry::size).sum();
         if bytes > room && !progress.is_idle() {
             if progress.next < first {
-                progress.provided = entries;
+                progress.fetched = entries;
             }
             return None;
         }
@@ -135,12 +136,12 @@ impl Raft {
             commit,
             round,
         });
-        self.send(peer, body, Wait::No);
+        self.send(peer, body, SendTiming::No);
     }
 
     /// Sends `TimeoutNow` to the transfer target once it has the whole log and this leader has
     /// applied all entries and confirmed all reads.
-    fn release_promises(&mut self) {
+    fn maybe_send_timeout_now(&mut self) {
         let (last, applied) = (self.log.last().index, self.log.applied());
         let RoleState::Leader(lead) = &mut self.role_state else {
             return;
@@ -154,12 +155,12 @@ impl Raft {
         if transfer.is_due
             && matched == Some(last)
             && is_settled
-            && let Some(token) = lead.release(self.term)
+            && let Some(token) = lead.release_vote_holds(self.term)
         {
             self.send(
                 target,
                 MessageBody::TimeoutNow(TimeoutNow { token }),
-                Wait::No,
+                SendTiming::No,
             );
         }
     }

@@ -41,12 +41,12 @@ pub struct SupportEpoch(pub u64);
 
 /// A follower's promise to its leader, which its store renews.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bond {
+pub(crate) struct SupportBond {
     epoch: SupportEpoch,
     leader: PeerId,
     term: Term,
     /// Whether another peer has campaigned, or a heartbeat is overdue, since the leader's last message.
-    is_doubted: bool,
+    is_leader_suspected: bool,
 }
 
 impl Raft {
@@ -81,7 +81,7 @@ impl Raft {
     pub fn may_tick_slowly(&self) -> bool {
         match &self.role_state {
             RoleState::Follower => {
-                self.follows_bond()
+                self.is_bound_to_leader()
                     && self.configuration.contains(self.config.id)
                     && !self.doubts_leader()
                     && self.wake_at.is_none()
@@ -97,7 +97,7 @@ impl Raft {
                     && lead.pending_reads() == 0
                     && peers.all(|peer| peer.matched == last && peer.is_settled())
                     && !self.configuration.is_joint()
-                    && self.is_willing()
+                    && self.wants_leadership()
             }
         }
     }
@@ -116,7 +116,7 @@ impl Raft {
     /// Returns whether this bound peer has seen a campaign, or has missed a heartbeat, since its
     /// leader's last message. The driver should ask the leader for a heartbeat ([`Raft::send_heartbeats`]).
     pub fn doubts_leader(&self) -> bool {
-        self.bond.is_some_and(|bond| bond.is_doubted)
+        self.bond.is_some_and(|bond| bond.is_leader_suspected)
     }
 
     /// Sends heartbeats with the next Ready, if this peer leads.
@@ -160,11 +160,11 @@ impl Raft {
 
     /// Binds this peer to `epoch`, after it has echoed a round of its leader.
     pub(crate) fn bind(&mut self, leader: PeerId, epoch: SupportEpoch) {
-        self.bond = Some(Bond {
+        self.bond = Some(SupportBond {
             epoch,
             leader,
             term: self.term,
-            is_doubted: false,
+            is_leader_suspected: false,
         });
     }
 
@@ -172,15 +172,15 @@ impl Raft {
     pub(crate) fn on_leader_heard(&mut self) {
         self.bond.take_if(|bond| bond.term < self.term);
         if let Some(bond) = &mut self.bond {
-            bond.is_doubted = false;
+            bond.is_leader_suspected = false;
         }
     }
 
     /// Doubts a leader whose heartbeat is overdue. This peer may only be ticking faster than that
     /// leader, so it asks long before its election timeout.
-    pub(crate) fn watch_bond(&mut self) {
+    pub(crate) fn check_heartbeat_overdue(&mut self) {
         if let Some(bond) = &mut self.bond {
-            bond.is_doubted |= self.elapsed > 2 * self.config.heartbeat_ticks;
+            bond.is_leader_suspected |= self.elapsed > 2 * self.config.heartbeat_ticks;
         }
     }
 
@@ -192,16 +192,16 @@ impl Raft {
     }
 
     /// Handles a campaign of `candidate`, which a bond forbids this peer to vote for.
-    pub(crate) fn doubt_bond(&mut self, candidate: PeerId) {
-        let follows = self.follows_bond();
+    pub(crate) fn on_campaign_while_bound(&mut self, candidate: PeerId) {
+        let follows = self.is_bound_to_leader();
         match &mut self.bond {
-            Some(bond) if follows && bond.leader != candidate => bond.is_doubted = true,
-            _ => self.leave_bond(),
+            Some(bond) if follows && bond.leader != candidate => bond.is_leader_suspected = true,
+            _ => self.request_withdrawal(),
         }
     }
 
     /// Asks the store to withdraw the epoch that binds this peer, if there is one.
-    pub(crate) fn leave_bond(&mut self) {
+    pub(crate) fn request_withdrawal(&mut self) {
         if let Some(bond) = self.bond {
             self.outbox.withdraw = Some(bond.epoch);
         }
@@ -210,11 +210,11 @@ impl Raft {
     /// Returns the epoch of the bond to the current leader.
     pub(crate) fn bound_epoch(&self) -> Option<SupportEpoch> {
         self.bond
-            .filter(|_| self.follows_bond())
+            .filter(|_| self.is_bound_to_leader())
             .map(|bond| bond.epoch)
     }
 
-    fn follows_bond(&self) -> bool {
+    fn is_bound_to_leader(&self) -> bool {
         self.bond
             .is_some_and(|bond| (Some(bond.leader), bond.term) == (self.leader, self.term))
     }

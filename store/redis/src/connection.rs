@@ -27,7 +27,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tinykv_process::process::Stop;
-use tinykv_process::security::{self, Accepted, Denial, STRANGER_TIME_MAX};
+use tinykv_process::security::{self, AUTH_TIMEOUT, AcceptedConnection, Denial};
 use tinykv_tls::Stream;
 use tinykv_types::reply::{Protocol, Reply};
 use tinykv_types::unit::Grants;
@@ -76,7 +76,7 @@ enum Completion {
 pub(super) async fn serve(
     executor: &Executor,
     memory: &MemoryBudget,
-    accepted: Accepted,
+    accepted: AcceptedConnection,
     address: SocketAddr,
     stop: Stop,
 ) {
@@ -96,12 +96,12 @@ pub(super) async fn serve(
 
 async fn exchange<'a>(
     mut connection: Connection<'a>,
-    mut accepted: Accepted,
+    mut accepted: AcceptedConnection,
     calls: &mut Calls<'a>,
     stop: Stop,
 ) {
     let stream = &mut accepted.stream;
-    let mut patience = pin!(sleep(STRANGER_TIME_MAX));
+    let mut patience = pin!(sleep(AUTH_TIMEOUT));
     let (mut verdict, mut greeting) = (None, None);
     let mut stopped = pin!(stop.requested());
     let mut stopping = false;
@@ -127,7 +127,7 @@ async fn exchange<'a>(
             }
             Some(()) = OptionFuture::from(greeting.as_mut()) => greeting = None,
             () = &mut patience, if is_stranger => {
-                connection.caller.refused("connect", Denial::Stranger);
+                connection.caller.record_denial("connect", Denial::AuthTimeout);
                 return;
             }
             transferred = poll_fn(|context| connection.transfer(stream, input, context)) => {
@@ -229,7 +229,7 @@ impl<'a> Connection<'a> {
             session,
             certificate_identity: certified,
             caller: certified.clone(),
-            unauthenticated_bytes: certified.check_known().err().map(|_| 0),
+            unauthenticated_bytes: certified.check_authenticated().err().map(|_| 0),
             login: None,
             held: None,
             link,

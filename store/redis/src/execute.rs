@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tinykv_client::RawClient;
 use tinykv_env::Env;
 use tinykv_keys::cluster_version::UNITS_FROM;
-use tinykv_process::memory::Memory;
+use tinykv_process::memory::MemoryMonitor;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -69,7 +69,7 @@ pub struct ServerParts {
     /// The source of placement time and wall-clock time, for converting Unix times.
     pub clock: Clock,
     /// The source of the process's memory usage.
-    pub memory: Memory,
+    pub memory: MemoryMonitor,
     /// Whether `FLUSHALL` and `FLUSHDB` are allowed.
     pub allows_flush: bool,
     /// Whether scripts are allowed.

@@ -28,10 +28,10 @@ use crate::mvcc::MvccService;
 use crate::raw::RawService;
 use crate::serve::call::Service;
 use crate::serve::routing::RegionError;
-use crate::serve::{Calls, Failed};
+use crate::serve::{Calls, ServeError};
 use crate::units::UnitService;
 
-use moment::Moments;
+use moment::MomentSnapshots;
 
 /// Executes the calls of backups and restores.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ pub struct BackupService {
     raw: RawService,
     mvcc: MvccService,
     units: UnitService,
-    moments: Arc<Moments>,
+    moments: Arc<MomentSnapshots>,
 }
 
 impl BackupService {
@@ -79,8 +79,8 @@ impl Deref for BackupService {
 impl BackupService {
     async fn on_pool<T: Send + 'static>(
         &self,
-        work: impl FnOnce() -> Result<T, Failed> + Send + 'static,
-    ) -> Result<T, Failed> {
+        work: impl FnOnce() -> Result<T, ServeError> + Send + 'static,
+    ) -> Result<T, ServeError> {
         self.shared
             .platform
             .on_pool(work)
@@ -89,8 +89,8 @@ impl BackupService {
     }
 }
 
-impl From<tinykv_backup::Error> for Failed {
-    fn from(error: tinykv_backup::Error) -> Failed {
-        Failed::Backup(error)
+impl From<tinykv_backup::Error> for ServeError {
+    fn from(error: tinykv_backup::Error) -> ServeError {
+        ServeError::Backup(error)
     }
 }

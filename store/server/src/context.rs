@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tinykv_process::process::Stop;
-use tinykv_process::spawn::Fatal;
+use tinykv_process::spawn::FatalHandler;
 use tinykv_replica::StoreId;
 
 use clock::PlacementClock;
@@ -49,5 +49,5 @@ pub struct StoreContext {
     /// The signal that stops background tasks.
     pub stop: Stop,
     /// Reports a fatal error, such as this store's removal from the cluster.
-    pub fatal: Fatal,
+    pub fatal: FatalHandler,
 }

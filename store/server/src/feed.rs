@@ -5,15 +5,15 @@
 //! journal's end, a read waits on its `tail`. Reads that make a claim about the present are `confirmed`.
 //!
 //! Reads renew a journal. `upkeep` trims it and ends it, and `locks` finishes the transactions of dead
-//! clients in it. `stream` is the older service without history, which works at every cluster version.
+//! clients in it. `legacy` is the older service without history, which works at every cluster version.
 
 mod buffer;
 mod confirmed;
 mod convert;
 mod follow;
+pub(crate) mod legacy;
 pub(crate) mod locks;
 mod metrics;
-pub(crate) mod stream;
 mod tail;
 pub(crate) mod upkeep;
 mod waiters;
@@ -31,6 +31,7 @@ use tinykv_command::Operation;
 use tinykv_command::journal::{Family, JournalCommand, Span};
 use tinykv_command::value::PlacementTime;
 use tinykv_keys::KeyView;
+use tinykv_keys::cluster_version::FEEDS_FROM;
 use tinykv_machine::journal::retention::{Limits, Retention};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_process::security::Session;
@@ -40,15 +41,15 @@ use tinykv_proto::kvrpcpb::Context;
 use tinykv_raft::GroupId;
 use tonic::{Request, Response, Status};
 
-use crate::context::background::published;
+use crate::context::background::published_state;
 use crate::context::feeds::FeedState;
 use crate::context::platform::PlatformFuture;
 use crate::mvcc::MvccService;
-use crate::serve::access::Guarded;
+use crate::serve::access::Authorize;
 use crate::serve::call::{self, Call, Destination, Message, Service};
 use crate::serve::routing::RegionError;
-use crate::serve::{Calls, Failed, deadline};
-use convert::{Read, ending};
+use crate::serve::{Calls, ServeError, deadline};
+use convert::{Read, end_response};
 use metrics::Metrics;
 
 pub use tail::Tails;
@@ -100,13 +101,13 @@ impl FeedService {
         mut request: Request<ReadFeedRequest>,
     ) -> PlatformFuture<'static, Result<Response<ReadFeedResponse>, Status>> {
         let execution_ms = call::execution_ms(request.get_ref().context());
-        let deadline = self.deadline(deadline::patience(request.metadata(), execution_ms));
+        let deadline = self.deadline(deadline::request_timeout(request.metadata(), execution_ms));
         let service = self.on_behalf_of(request.extensions_mut().remove());
         if let Err(denial) = service.authorize(request.get_ref()) {
             return Box::pin(ready(Err(denial.into())));
         }
         let key_view = request.get_ref().key_view();
-        let respond = move |outcome: Result<ReadFeedResponse, Failed>| {
+        let respond = move |outcome: Result<ReadFeedResponse, ServeError>| {
             let response = outcome.or_else(|failed| failed.into_fields(key_view).map(Into::into));
             response.map(Response::new)
         };
@@ -124,14 +125,14 @@ impl FeedService {
         to: &Destination,
         family: Family,
         read: Read,
-    ) -> Result<ReadFeedResponse, Failed> {
+    ) -> Result<ReadFeedResponse, ServeError> {
         let span = read.span();
         if let Some(denial) = self.denial(family, &span) {
             return Ok(denial);
         }
         let mut response = match self.serve(to, family, read).await {
             // A missed deadline must not end the watch.
-            Err(Failed::Region(RegionError::Refused { reason })) => return Err(busy(reason)),
+            Err(ServeError::Region(RegionError::Refused { reason })) => return Err(busy(reason)),
             served => served?,
         };
         response.time_ms = self.time().0;
@@ -152,8 +153,8 @@ impl FeedService {
             false => session.check_range(Level::Read, family, &span.start, &span.end),
             true => session.check_keys(Level::Read, family, [&span.start]),
         };
-        let denial = session.refused(ReadFeedRequest::NAME, checked.err()?);
-        Some(ending(Reason::Denied, denial.to_string()))
+        let denial = session.record_denial(ReadFeedRequest::NAME, checked.err()?);
+        Some(end_response(Reason::Denied, denial.to_string()))
     }
 
     async fn serve(
@@ -161,11 +162,11 @@ impl FeedService {
         to: &Destination,
         family: Family,
         read: Read,
-    ) -> Result<ReadFeedResponse, Failed> {
+    ) -> Result<ReadFeedResponse, ServeError> {
         let cluster = &self.shared.cluster;
-        if let Err(refused) = cluster.require(Operation::JOURNAL_FROM) {
+        if let Err(refused) = cluster.require(FEEDS_FROM) {
             return match cluster.knows_version() {
-                true => Ok(ending(Reason::NotUpgraded, refused.to_string())),
+                true => Ok(end_response(Reason::NotUpgraded, refused.to_string())),
                 false => Err(busy("the store does not know the cluster version yet")),
             };
         }
@@ -176,7 +177,10 @@ impl FeedService {
             .filter(|_| self.time() > PlacementTime(0));
         let limits = limits.ok_or(busy("the store does not know the cluster's settings yet"))?;
         if limits.keep.is_zero() {
-            return Ok(ending(Reason::Disabled, "watch_keep_ms is 0".to_owned()));
+            return Ok(end_response(
+                Reason::Disabled,
+                "watch_keep_ms is 0".to_owned(),
+            ));
         }
         let reading = self.state.metrics.start_read(READS_MAX);
         let _reading = reading.ok_or(busy("the store has reached its limit of watchers"))?;
@@ -196,14 +200,20 @@ impl FeedService {
     }
 
     /// Ensures that the region's journal lasts for at least `limits.keep`.
-    async fn renew(&self, to: &Destination, family: Family, limits: Limits) -> Result<(), Failed> {
-        let renewed = published(&*self.check_here(&to.target)?).renewed[family as usize];
+    async fn renew(
+        &self,
+        to: &Destination,
+        family: Family,
+        limits: Limits,
+    ) -> Result<(), ServeError> {
+        let renewed =
+            published_state(&*self.check_local_leader(&to.target)?).renewed[family as usize];
         let (now, interval_ms) = (self.time(), limits.renewal_interval().as_millis() as u64);
         if renewed == PlacementTime(0) || renewed.plus_ms(interval_ms) <= now {
             let renew = Operation::Journal(Box::new(JournalCommand::Renew(family)));
             match Box::pin(self.write(&to.target, renew, now, to.deadline)).await {
                 // A renewal may be repeated.
-                Err(Failed::Region(RegionError::Undetermined { reason })) => {
+                Err(ServeError::Region(RegionError::Undetermined { reason })) => {
                     return Err(busy(reason));
                 }
                 written => written?,
@@ -221,7 +231,7 @@ impl Call for ReadFeedRequest {
         self,
         service: &FeedService,
         deadline: Duration,
-    ) -> Result<ReadFeedResponse, Failed> {
+    ) -> Result<ReadFeedResponse, ServeError> {
         let (to, family, read) = parse(self, deadline)?;
         service.answer(&to, family, read).await
     }
@@ -266,14 +276,14 @@ impl Deref for FeedService {
 fn parse(
     request: ReadFeedRequest,
     deadline: Duration,
-) -> Result<(Destination, Family, Read), Failed> {
+) -> Result<(Destination, Family, Read), ServeError> {
     let to = Destination::new(request.context.as_ref(), "", deadline)?;
-    let (family, read) = convert::request(request)?;
+    let (family, read) = convert::parse_request(request)?;
     Ok((to, family, read))
 }
 
-fn busy(reason: &'static str) -> Failed {
-    Failed::Region(RegionError::Busy {
+fn busy(reason: &'static str) -> ServeError {
+    ServeError::Region(RegionError::Busy {
         reason,
         wait: Duration::from_millis(50),
     })

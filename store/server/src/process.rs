@@ -37,13 +37,13 @@ use tinykv_process::connections::IsRecipient;
 use tinykv_process::descriptors;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity, Role};
-use tinykv_process::memory::{self, Memory};
+use tinykv_process::memory::{self, MemoryMonitor};
 use tinykv_process::pages;
 use tinykv_process::probes::{Health, Probes};
 use tinykv_process::process::{self, Stop};
 use tinykv_process::security::Guard;
 use tinykv_process::server::{Listener, Server};
-use tinykv_process::spawn::{Fatal, Tasks};
+use tinykv_process::spawn::{FatalHandler, Tasks};
 use tinykv_proto::explain::process_server::ProcessServer;
 use tinykv_proto::metapb;
 use tinykv_replica::{ShardConfig, StoreId};
@@ -66,13 +66,13 @@ use resp::RespHost;
 use services::Services;
 
 /// Write rate per processor for flushes and compactions that are not urgent, in bytes per second.
-const UNHURRIED_BYTES_PER_PROCESSOR: u64 = 8 << 20;
+const BACKGROUND_RATE_PER_PROCESSOR: u64 = 8 << 20;
 /// Time allowed for in-flight requests to finish at shutdown, while the replicas still run.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time allowed for answering the remaining requests after the replicas have stopped.
-const LAST_ANSWERS_TIME_MAX: Duration = Duration::from_secs(1);
+const FINAL_RESPONSES_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time allowed for the final reports to placement at shutdown.
-const LAST_WORDS_TIME_MAX: Duration = Duration::from_millis(500);
+const FINAL_REPORTS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs a store process with the given command line (program name first), and returns its exit
 /// code. The playground calls this from a hidden subcommand.
@@ -92,8 +92,10 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         Some(_) => shares,
         None => shares.without_resp(),
     };
-    let budget = memory::Shares::find(settings.common.memory.map(|size| size.0))?;
-    let listener = Listener::bind(settings.addr).await?.within(shares);
+    let budget = memory::Shares::for_process(settings.common.memory.map(|size| size.0))?;
+    let listener = Listener::bind(settings.addr)
+        .await?
+        .with_connection_limits(shares);
     let resp = match settings.resp_addr {
         Some(address) => Some(tinykv_redis::Listener::bind(address).await?),
         None => None,
@@ -107,10 +109,10 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         (&env, dir.path()),
         addresses,
     )?;
-    let memory = Memory::new(&budget);
+    let memory = MemoryMonitor::new(&budget);
     let server = listener
-        .guarded(Arc::clone(&guard))
-        .watching(&budget, &memory)
+        .with_guard(Arc::clone(&guard))
+        .with_memory_limits(&budget, &memory)
         .start();
     let placement = Arc::new(Placement::new(
         &settings.placement,
@@ -118,15 +120,15 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         credentials,
     ));
     let is_new = dir.identity().is_none();
-    if is_new && !join::establish(&mut dir, &placement, &stop).await? {
+    if is_new && !join::create_identity(&mut dir, &placement, &stop).await? {
         return Ok(());
     }
     let identity = dir.identity().expect("established before");
     let store = StoreId(identity.member_id);
-    let card = join::card(&settings, server.address(), store, env.wall_clock());
+    let card = join::store_descriptor(&settings, server.address(), store, env.wall_clock());
     if !is_new {
         placement.identify(identity, dir.record().starts());
-        join::come_back(&placement, &card, &settings.data_dir).await?;
+        join::rejoin(&placement, &card, &settings.data_dir).await?;
     }
     if !placement
         .first_policy(&guard, &stop)
@@ -150,7 +152,7 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         }
         Err(failure) => Err(failure),
     };
-    store.end(&stop).await;
+    store.shut_down(&stop).await;
     outcome
 }
 
@@ -160,7 +162,7 @@ struct Listeners {
     /// The listener for Redis clients, if enabled.
     resp: Option<tinykv_redis::Listener>,
     /// The memory limits for incoming requests.
-    memory: (memory::Shares, Memory),
+    memory: (memory::Shares, MemoryMonitor),
 }
 
 /// A running store.
@@ -176,7 +178,7 @@ struct Store {
     /// The compaction filter for expired values.
     expiry: Arc<Expiry>,
     /// The metrics of load splits.
-    load_splits: load_split::Figures,
+    load_splits: load_split::Metrics,
     /// The tasks for reporting and orders, which are stopped first.
     reporters: Tasks,
     /// The tasks for in-flight writes and the server.
@@ -194,7 +196,7 @@ impl Store {
         placement: Arc<Placement>,
         stop: &Stop,
     ) -> Result<Store, Failure> {
-        let fatal = Fatal::exit_process();
+        let fatal = FatalHandler::exit_process();
         let expiry = Arc::new(Expiry::default());
         let (shares, memory) = listeners.memory;
         let storage = Storage::open(&dir, engine_options(&expiry, &shares))?;
@@ -237,7 +239,7 @@ impl Store {
         let calls = Calls::new(Arc::new(platform), &context, serving.clone(), memories);
         let tails = Arc::clone(&hooks.tails);
         let services = Services::new(calls, &context, resp::unit_options(&settings), tails);
-        let probes = Probes::new(fatal, stop.clone(), health(cluster, node.handle()));
+        let probes = Probes::new(fatal, stop.clone(), readiness_check(cluster, node.handle()));
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
         let process = (listening_on, placement.credentials(), shares.budget);
         let mut routes = routes::routes(&services, &context, &hooks, &settings, process)?
@@ -245,7 +247,7 @@ impl Store {
             .add_service(consistency::grpc::server(checker.clone()))
             .add_service(node.peer_service().into_server())
             .add_service(probes.service());
-        let load_splits = load_split::Figures::default();
+        let load_splits = load_split::Metrics::default();
         let mut registry = Registry::default();
         scrape::register(&mut registry, &node.handle());
         listeners.grpc.register(&mut registry);
@@ -270,9 +272,9 @@ impl Store {
         let grpc = listeners
             .grpc
             .with_direct(node.peer_service().direct_handler())
-            .answering_to(is_recipient(identity));
+            .with_recipient_check(is_recipient(identity));
         let until = serving.clone();
-        servers.spawn_lasting("server", async move {
+        servers.spawn_long_running("server", async move {
             grpc.serve(routes, pages, until.requested()).await;
         });
         announce(&identity, listening_on);
@@ -295,10 +297,10 @@ impl Store {
     /// Bootstraps the cluster if necessary, registers the store, and starts the background tasks.
     async fn join(&self, card: &metapb::Store, stop: &Stop) -> Result<(), Failure> {
         for (name, task) in self.services.local_tasks(&self.context) {
-            self.reporters.spawn_lasting(name, task);
+            self.reporters.spawn_long_running(name, task);
         }
         let node = self.node.handle();
-        let founded = join::found(
+        let founded = join::maybe_bootstrap(
             &self.placement,
             card,
             &node,
@@ -310,34 +312,34 @@ impl Store {
         if !founded.await? || !context.register(card).await? {
             return Ok(());
         }
-        context.cluster.record().on_admitted().await;
+        context.cluster.persisted_metadata().on_admitted().await;
         if self.was_damaged {
             context.announce_new_peers().await?;
         }
         let split_size = self.settings.region_split_size.0;
         let thresholds = self.settings.load_thresholds();
         for (name, task) in self.services.tasks(context, split_size, thresholds) {
-            self.reporters.spawn_lasting(name, task);
+            self.reporters.spawn_long_running(name, task);
         }
         let figures = self.load_splits.clone();
         let looks = load_split::run(self.context.clone(), thresholds, figures);
-        self.reporters.spawn_lasting("load", looks);
+        self.reporters.spawn_long_running("load", looks);
         let expiry = Arc::clone(&self.expiry);
         self.reporters
-            .spawn_lasting("expiry", expiry::run(StoreContext::clone(context), expiry));
+            .spawn_long_running("expiry", expiry::run(StoreContext::clone(context), expiry));
         Ok(())
     }
 
     /// Transfers leaderships away while everything is still running, answers the requests on their
     /// way, and only then stops the replicas.
-    async fn end(self, stop: &Stop) {
+    async fn shut_down(self, stop: &Stop) {
         stop.request();
-        self.reporters.join(LAST_WORDS_TIME_MAX).await;
+        self.reporters.join(FINAL_REPORTS_TIMEOUT).await;
         self.node.evict_leaders().await;
         self.serving.request();
         self.servers.finish_within(DRAIN_TIME_MAX).await;
         self.node.halt().await;
-        self.servers.join(LAST_ANSWERS_TIME_MAX).await;
+        self.servers.join(FINAL_RESPONSES_TIMEOUT).await;
         tracing::info!("stopped");
     }
 }
@@ -345,7 +347,7 @@ impl Store {
 fn store_context(
     platform: NodePlatform,
     settings: &Settings,
-    (hooks, stop, fatal): (&StoreHooks, Stop, Fatal),
+    (hooks, stop, fatal): (&StoreHooks, Stop, FatalHandler),
 ) -> StoreContext {
     StoreContext {
         store: StoreId(platform.node.identity().member_id),
@@ -371,7 +373,7 @@ fn leader_calls(
     Arc::new(LeaderCalls::beside(
         known(KeyView::Raw),
         known(KeyView::Encoded),
-        &members(settings),
+        &placement_addresses(settings),
         &stores.credentials(),
     ))
 }
@@ -397,7 +399,7 @@ fn engine_options(expiry: &Arc<Expiry>, shares: &memory::Shares) -> EngineOption
     // Flushes and compactions that are not urgent leave most of each processor to requests.
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let rate = &mut options.lsm.compaction_bytes_per_second_min;
-    *rate = (*rate).min(processors as u64 * UNHURRIED_BYTES_PER_PROCESSOR);
+    *rate = (*rate).min(processors as u64 * BACKGROUND_RATE_PER_PROCESSOR);
     limit_engine(shares, &mut options);
     options
 }
@@ -423,23 +425,28 @@ fn shard_config(settings: &Settings, store: StoreId) -> ShardConfig {
 }
 
 /// Returns the addresses of the placement members.
-fn members(settings: &Settings) -> Vec<String> {
+fn placement_addresses(settings: &Settings) -> Vec<String> {
     settings.placement.iter().map(ToString::to_string).collect()
 }
 
 /// Returns the function that decides whether the running store is ready.
-fn health(cluster: Arc<ClusterState>, node: NodeHandle<StoreMachine>) -> impl Fn() -> Health {
+fn readiness_check(
+    cluster: Arc<ClusterState>,
+    node: NodeHandle<StoreMachine>,
+) -> impl Fn() -> Health {
     // A store without replicas cannot serve anything before placement has answered.
     let is_empty = node.directory().all().is_empty();
     move || match node.readiness() {
-        _ if is_empty && cluster.wanted_replicas().is_none() => Health::bad("joining the cluster"),
+        _ if is_empty && cluster.wanted_replicas().is_none() => {
+            Health::unhealthy("joining the cluster")
+        }
         Readiness::Ready if node.is_out_of_space() => {
-            Health::good("serving reads and deletes; the disk has no room for writes")
+            Health::healthy("serving reads and deletes; the disk has no room for writes")
         }
         Readiness::Ready if !cluster.placement_responds() => {
-            Health::good("serving; the placement driver does not answer this store")
+            Health::healthy("serving; the placement driver does not answer this store")
         }
-        Readiness::Ready => Health::good("serving"),
-        unready => Health::bad(unready),
+        Readiness::Ready => Health::healthy("serving"),
+        unready => Health::unhealthy(unready),
     }
 }

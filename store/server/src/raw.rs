@@ -24,7 +24,7 @@ use crate::serve::call::Service;
 #[derive(Clone)]
 pub struct RawService {
     calls: Calls,
-    pub(crate) coordinated: locks::Coordinated,
+    pub(crate) coordinated: locks::ActiveTransactions,
 }
 
 impl RawService {

@@ -30,10 +30,10 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use tinykv_keys::KeyView;
-use tinykv_machine::limits::Refused;
-use tinykv_machine::raw::read::Unanswered;
+use tinykv_machine::limits::RequestError;
+use tinykv_machine::raw::read::ViewError;
 use tinykv_mutants::{Mutant, planted};
-use tinykv_process::memory::{Memory, Shares};
+use tinykv_process::memory::{MemoryMonitor, Shares};
 use tinykv_process::process::Stop;
 use tinykv_process::security::Session;
 use tinykv_proto::errorpb;
@@ -48,7 +48,7 @@ use crate::context::long_reads::LongReads;
 use crate::context::platform::Platform;
 use activity::Activity;
 use admission::Admission;
-use metrics::{Ended, Figures, Kind};
+use metrics::{CallOutcome, Kind, Metrics};
 use routing::{RegionError, Target, without_dead_leader};
 
 /// Executes client calls. Cheap to clone.
@@ -69,10 +69,10 @@ pub(crate) struct Shared {
     pub(crate) stop: Stop,
     /// The state received from placement, including the cluster version in force.
     pub(crate) cluster: Arc<ClusterState>,
-    pub(crate) blocked: blocked::Blocked,
+    pub(crate) blocked: blocked::BlockedRequests,
     pub(crate) pauses: pause::Pauses,
     pub(crate) long_reads: Arc<LongReads>,
-    pub(crate) figures: Figures,
+    pub(crate) metrics: Metrics,
     /// The recorder of calls. It is not set in the simulator.
     pub(crate) activity: OnceLock<Arc<Activity>>,
     /// See [`Shares::message_bytes_max`].
@@ -81,26 +81,26 @@ pub(crate) struct Shared {
 
 /// The reason a call failed.
 #[derive(Debug)]
-pub enum Failed {
+pub enum ServeError {
     /// This store cannot serve the call at present.
     Region(RegionError),
     /// The request is invalid, regardless of the store and the time.
-    Refused(Refused),
+    Refused(RequestError),
     /// A backup's location, or a file in it, cannot be used.
     Backup(tinykv_backup::Error),
     /// The engine failed to read. This needs an operator's attention.
-    Broken(String),
+    Storage(String),
 }
 
-impl From<RegionError> for Failed {
-    fn from(error: RegionError) -> Failed {
-        Failed::Region(error)
+impl From<RegionError> for ServeError {
+    fn from(error: RegionError) -> ServeError {
+        ServeError::Region(error)
     }
 }
 
-impl From<Refused> for Failed {
-    fn from(refused: Refused) -> Failed {
-        Failed::Refused(refused)
+impl From<RequestError> for ServeError {
+    fn from(refused: RequestError) -> ServeError {
+        ServeError::Refused(refused)
     }
 }
 
@@ -110,13 +110,13 @@ pub struct ErrorFields {
     pub(crate) text: String,
 }
 
-impl Failed {
+impl ServeError {
     /// Returns a short description that contains no key, for logs and the timeline.
     pub(crate) fn summary(&self) -> &'static str {
         match self {
-            Failed::Refused(_) | Failed::Backup(_) => "a bad request",
-            Failed::Broken(_) => "damaged data",
-            Failed::Region(error) => match error {
+            ServeError::Refused(_) | ServeError::Backup(_) => "a bad request",
+            ServeError::Storage(_) => "damaged data",
+            ServeError::Region(error) => match error {
                 RegionError::OtherCluster { .. }
                 | RegionError::StoreNotMatch { .. }
                 | RegionError::RegionNotFound { .. }
@@ -142,20 +142,22 @@ impl Failed {
     /// their user instead of retrying.
     pub(crate) fn into_fields(self, key_view: KeyView) -> Result<ErrorFields, Status> {
         match self {
-            Failed::Region(error) => Ok(ErrorFields {
-                text: convert::text(&error),
+            ServeError::Region(error) => Ok(ErrorFields {
+                text: convert::error_text(&error),
                 region_error: Some(convert::error_to_proto(&error, key_view)),
             }),
-            Failed::Backup(tinykv_backup::Error::Outage(text)) => Err(Status::unavailable(text)),
-            Failed::Backup(error) => Ok(ErrorFields {
+            ServeError::Backup(tinykv_backup::Error::Outage(text)) => {
+                Err(Status::unavailable(text))
+            }
+            ServeError::Backup(error) => Ok(ErrorFields {
                 region_error: None,
                 text: error.to_string(),
             }),
-            Failed::Refused(refused) => Ok(ErrorFields {
+            ServeError::Refused(refused) => Ok(ErrorFields {
                 region_error: None,
                 text: refused.to_string(),
             }),
-            Failed::Broken(reason) => Err(Status::data_loss(reason)),
+            ServeError::Storage(reason) => Err(Status::data_loss(reason)),
         }
     }
 }
@@ -167,7 +169,7 @@ impl Calls {
         platform: Arc<dyn Platform>,
         context: &StoreContext,
         stop: Stop,
-        (shares, memory): (&Shares, Memory),
+        (shares, memory): (&Shares, MemoryMonitor),
     ) -> Calls {
         Calls {
             session: None,
@@ -178,10 +180,10 @@ impl Calls {
                 clock: Arc::clone(&context.clock),
                 stop,
                 cluster: Arc::clone(&context.cluster),
-                blocked: blocked::Blocked::default(),
+                blocked: blocked::BlockedRequests::default(),
                 pauses: pause::Pauses::default(),
                 long_reads: Arc::clone(&context.long_reads),
-                figures: Figures::default(),
+                metrics: Metrics::default(),
                 activity: OnceLock::new(),
                 message_bytes_max: shares.message_bytes_max(),
             }),
@@ -208,27 +210,27 @@ impl Calls {
 
     /// Registers the call metrics.
     pub fn register(&self, registry: &mut Registry) {
-        self.shared.figures.register(registry);
+        self.shared.metrics.register(registry);
         if let Some(activity) = self.shared.activity.get() {
             activity.register(registry);
         }
     }
 
     /// Counts a call by its outcome.
-    pub(crate) fn count<T>(&self, kind: Kind, outcome: &Result<T, Failed>) {
+    pub(crate) fn count<T>(&self, kind: Kind, outcome: &Result<T, ServeError>) {
         let ended = match outcome {
-            Ok(_) => Ended::Ok,
-            Err(Failed::Region(RegionError::Undetermined { .. })) => Ended::Undetermined,
-            Err(_) => Ended::DefinitelyNot,
+            Ok(_) => CallOutcome::Ok,
+            Err(ServeError::Region(RegionError::Undetermined { .. })) => CallOutcome::Undetermined,
+            Err(_) => CallOutcome::DefinitelyNot,
         };
-        self.shared.figures.count(kind, ended);
+        self.shared.metrics.count(kind, ended);
     }
 
     /// Checks the cluster and the store that a request names (M12). Some of TiKV's clients name no
     /// cluster, and some calls no store.
     pub(crate) fn check_recipient(&self, context: Option<&Context>) -> Result<(), RegionError> {
         let cluster = context.map_or(0, |it| it.cluster_id);
-        let (asked, here) = (convert::target(context).store, self.shared.store);
+        let (asked, here) = (convert::request_target(context).store, self.shared.store);
         if ![0, self.shared.cluster.id].contains(&cluster) && !planted(Mutant::ClusterUnchecked) {
             return Err(RegionError::OtherCluster { asked });
         }
@@ -239,13 +241,13 @@ impl Calls {
     }
 
     /// Converts a replica's refusal into a region error.
-    pub(crate) fn refused(&self, refusal: Refusal, target: &Target) -> RegionError {
-        self.sure(outcome::refused(refusal, target))
+    pub(crate) fn refusal_to_error(&self, refusal: Refusal, target: &Target) -> RegionError {
+        self.drop_unreachable_hint(outcome::refusal_to_error(refusal, target))
     }
 
     /// Removes an error's leader hint if that leader is unreachable from here, and so possibly
     /// dead.
-    pub(crate) fn sure(&self, error: RegionError) -> RegionError {
+    pub(crate) fn drop_unreachable_hint(&self, error: RegionError) -> RegionError {
         without_dead_leader(error, |store| self.shared.platform.is_connected(store))
     }
 
@@ -255,16 +257,16 @@ impl Calls {
     }
 }
 
-impl From<Unanswered> for Failed {
-    fn from(unanswered: Unanswered) -> Failed {
-        if let Some(error) = outcome::unread(&unanswered) {
-            return Failed::Region(error);
+impl From<ViewError> for ServeError {
+    fn from(unanswered: ViewError) -> ServeError {
+        if let Some(error) = outcome::retryable_read_error(&unanswered) {
+            return ServeError::Region(error);
         }
         match unanswered {
-            Unanswered::WrongType(kind) => Failed::Refused(Refused::WrongType(kind)),
-            Unanswered::TooLong => Failed::Refused(Refused::AnswerTooLong),
-            Unanswered::BelowSafePoint => Failed::Refused(Refused::BelowSafePoint),
-            other => Failed::Broken(other.to_string()),
+            ViewError::WrongType(kind) => ServeError::Refused(RequestError::WrongType(kind)),
+            ViewError::TooLong => ServeError::Refused(RequestError::AnswerTooLong),
+            ViewError::BelowSafePoint => ServeError::Refused(RequestError::BelowSafePoint),
+            other => ServeError::Storage(other.to_string()),
         }
     }
 }

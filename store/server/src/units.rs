@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_command::Operation;
+use tinykv_keys::cluster_version::UNITS_FROM;
 use tinykv_lua::Scripts;
-use tinykv_machine::limits::Refused;
+use tinykv_machine::limits::RequestError;
 use tinykv_machine::probe;
 use tinykv_machine::space::Space;
 use tinykv_process::security::Session;
@@ -34,16 +34,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::raw::RawService;
-use crate::raw::keys::inside_region;
+use crate::raw::keys::check_in_region;
 use crate::raw::keys::time_unknown;
 use crate::regions::splitting::Splitter;
 use crate::serve::call::{self, Destination, Service};
 use crate::serve::routing::{RegionError, Target};
-use crate::serve::{Calls, Failed};
-use batch::{Outcome, Pace, Step};
+use crate::serve::{Calls, ServeError};
+use batch::{BudgetClass, Outcome, Step};
 
 /// Number of conflicts and foreign locks after which a call takes locks itself, and so cannot starve.
-const SETBACKS_MAX: u32 = 3;
+const CONFLICTS_MAX: u32 = 3;
 
 /// The settings of a store's units.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ struct State {
     options: UnitOptions,
     queues: queue::Queues,
     transactions: locked::Schedule,
-    /// Admits one [long](Pace::Long) evaluation at a time, which bounds their threads and memory.
+    /// Admits one [long](BudgetClass::Long) evaluation at a time, which bounds their threads and memory.
     long_runs: Arc<Semaphore>,
     splitter: Arc<Splitter>,
 }
@@ -96,22 +96,22 @@ impl call::Call for RawUnitsRequest {
         self,
         units: &UnitService,
         deadline: Duration,
-    ) -> Result<RawUnitsResponse, Failed> {
+    ) -> Result<RawUnitsResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         if to.space != Space::Plain {
-            return Err(Refused::NotServed("Redis commands on a keyspace").into());
+            return Err(RequestError::Unsupported("Redis commands on a keyspace").into());
         }
         let user = units.session().filter(|it| it.check_process().is_err());
-        let request = Request::decode(&self.request).map_err(|_| Refused::MalformedUnits)?;
+        let request = Request::decode(&self.request).map_err(|_| RequestError::MalformedUnits)?;
         let response = match request {
             Request::Call(mut call) => {
                 if let Some(user) = user {
                     call.grants = grants_of(user);
-                    call.id.nonce = own_nonce(user, call.id.nonce);
+                    call.id.nonce = caller_scoped_nonce(user, call.id.nonce);
                 }
                 match units.execute(to, Arc::new(call)).await {
                     // The deadline is only that of one copy, so missing it must not end the call.
-                    Err(Failed::Region(RegionError::Refused { .. }))
+                    Err(ServeError::Region(RegionError::Refused { .. }))
                         if units.shared.platform.now() >= deadline =>
                     {
                         return Err(queue::NO_TURN.into());
@@ -120,7 +120,7 @@ impl call::Call for RawUnitsRequest {
                 }
             }
             _ if user.is_some() => {
-                return Err(Refused::NotServed("a store's request from a client").into());
+                return Err(RequestError::Unsupported("a store's request from a client").into());
             }
             Request::Wait(wait) => Box::pin(units.wait(&to, wait)).await?.encode(),
             Request::Fetch(fetch) => Box::pin(units.fetch(&to, fetch)).await?.encode(),
@@ -154,28 +154,28 @@ impl UnitService {
         target: Target,
         call: Call,
         deadline: Duration,
-    ) -> Result<Response, Failed> {
+    ) -> Result<Response, ServeError> {
         let to = Destination {
             target,
             space: Space::Plain,
             deadline,
         };
         let response = Box::pin(self.execute(to, Arc::new(call))).await?;
-        Ok(Response::decode(&response).map_err(|_| Refused::MalformedUnits)?)
+        Ok(Response::decode(&response).map_err(|_| RequestError::MalformedUnits)?)
     }
 
     /// Executes a call, and returns its encoded response.
-    async fn execute(&self, to: Destination, call: Arc<Call>) -> Result<Bytes, Failed> {
+    async fn execute(&self, to: Destination, call: Arc<Call>) -> Result<Bytes, ServeError> {
         self.check(&to, &call)?;
         let only_reads = !call.may_write();
-        let (mut setbacks, mut pace, mut needs_locks) = (0, Pace::Quick, false);
+        let (mut setbacks, mut pace, mut needs_locks) = (0, BudgetClass::Quick, false);
         let mut keys = Vec::new();
         while self.shared.platform.now() < to.deadline {
             let Outcome { step, touched } = if needs_locks {
                 self.run_locked(to, &call, &keys, pace).await?
-            } else if only_reads && (setbacks == 0 || pace == Pace::Long) {
+            } else if only_reads && (setbacks == 0 || pace == BudgetClass::Long) {
                 let calls = Arc::from([Arc::clone(&call)]);
-                Box::pin(self.turn(&to, calls, pace)).await?.remove(0)
+                Box::pin(self.run_turn(&to, calls, pace)).await?.remove(0)
             } else {
                 self.enqueue(to, &call).await?
             };
@@ -187,8 +187,8 @@ impl UnitService {
                 Step::Later => {}
                 Step::Conflict => setbacks += 1,
                 Step::TooLong => {
-                    needs_locks |= !only_reads || pace == Pace::Long;
-                    pace = Pace::Long;
+                    needs_locks |= !only_reads || pace == BudgetClass::Long;
+                    pace = BudgetClass::Long;
                 }
                 Step::NeedsLocks
                     if call.may_move
@@ -205,7 +205,7 @@ impl UnitService {
                     Box::pin(self.wait_for_release(&to, &blocker)).await?;
                 }
             }
-            if setbacks >= SETBACKS_MAX && !needs_locks {
+            if setbacks >= CONFLICTS_MAX && !needs_locks {
                 probe::hit("unit_locks_after_setbacks");
                 needs_locks = true;
             }
@@ -213,17 +213,17 @@ impl UnitService {
         Err(queue::NO_TURN.into())
     }
 
-    fn check(&self, to: &Destination, call: &Call) -> Result<(), Failed> {
-        self.shared.cluster.require(Operation::EFFECTS_FROM)?;
+    fn check(&self, to: &Destination, call: &Call) -> Result<(), ServeError> {
+        self.shared.cluster.require(UNITS_FROM)?;
         to.space.check_key(&call.home)?;
         if call.units.is_empty() {
-            return Err(Refused::MalformedUnits.into());
+            return Err(RequestError::MalformedUnits.into());
         }
         if !self.state.options.allows_scripts && call.units.iter().any(Unit::has_script) {
-            return Err(Refused::ScriptsOff.into());
+            return Err(RequestError::ScriptsOff.into());
         }
-        match &self.check_here(&to.target)?.view().state {
-            Some(state) if !to.space.contains(&state.region, &call.home) => Ok(inside_region(
+        match &self.check_local_leader(&to.target)?.view().state {
+            Some(state) if !to.space.contains(&state.region, &call.home) => Ok(check_in_region(
                 to.space,
                 &Arc::new(state.region.clone()),
                 [&call.home],
@@ -233,8 +233,8 @@ impl UnitService {
     }
 
     /// Waits until an evaluation at this pace may start.
-    async fn admit(&self, pace: Pace) -> Option<OwnedSemaphorePermit> {
-        let long_runs = (pace == Pace::Long).then(|| Arc::clone(&self.state.long_runs))?;
+    async fn admit(&self, pace: BudgetClass) -> Option<OwnedSemaphorePermit> {
+        let long_runs = (pace == BudgetClass::Long).then(|| Arc::clone(&self.state.long_runs))?;
         long_runs.acquire_owned().await.ok()
     }
 
@@ -248,7 +248,7 @@ impl UnitService {
         to: &Destination,
         mut keys: impl Iterator<Item: AsRef<[u8]>>,
     ) -> Result<bool, RegionError> {
-        let view = self.check_here(&to.target)?.view();
+        let view = self.check_local_leader(&to.target)?.view();
         let region = view.state.as_ref().map(|state| &state.region);
         Ok(region.is_some_and(|it| keys.all(|key| to.space.contains(it, key.as_ref()))))
     }
@@ -288,6 +288,6 @@ fn grants_of(session: &Session) -> Option<Grants> {
 
 /// Replaces half of a nonce by a hash of the caller's name, so that a client cannot name the receipt of
 /// another's call and read its replies.
-fn own_nonce(session: &Session, nonce: u64) -> u64 {
+fn caller_scoped_nonce(session: &Session, nonce: u64) -> u64 {
     xxh3_64(session.name().unwrap_or_default().as_bytes()) << 32 | nonce & u64::from(u32::MAX)
 }

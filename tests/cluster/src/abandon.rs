@@ -24,7 +24,7 @@ pub const PRIMARY: &str = "k050";
 pub const SECONDARY: &str = "k150";
 
 /// The deadline of one call.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prewrites `theirs` to a key, with a lock that expires `life` after `start`.
 pub async fn lock(cluster: &Cluster, start: Timestamp, key: &'static str, life: Duration) {
@@ -103,7 +103,7 @@ pub async fn decide_raw(leaders: &LeaderCalls, keys: &[Bytes; 2], decision: Deci
             context: None,
             command: Operation::Locking(command).encode(),
         };
-        let response = leaders.call_raw(key, request, PATIENCE).await;
+        let response = leaders.call_raw(key, request, CALL_TIMEOUT).await;
         Answer::decode(&response.expect("a leader answers").answer).expect("an answer")
     };
     let claims = keys.clone().map(|key| Claim {
@@ -137,7 +137,7 @@ pub async fn leader(
     cluster: &Cluster,
     key: &str,
 ) -> (TikvClient<Channel>, Option<kvrpcpb::Context>) {
-    let placement = Link::new(&cluster.placements(), PATIENCE);
+    let placement = Link::new(&cluster.placements(), CALL_TIMEOUT);
     let request = pdpb::GetRegionRequest {
         region_key: Bytes::from(memcomparable::encode(key.as_bytes())),
         ..pdpb::GetRegionRequest::default()

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::{Cluster, Site};
 
 /// Timeout for a line of output. The first progress line follows the writing of all keys.
-const LINE_LIMIT: Duration = Duration::from_secs(120);
+const LINE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A benchmark that runs until it is stopped or dropped. It leaves its keys in the cluster.
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl Bench {
     /// The benchmark has exited or is silent. The message includes its other output.
     pub async fn next_second(&mut self) -> io::Result<Progress> {
         let mut output = String::new();
-        while let Ok(line) = timeout(LINE_LIMIT, self.lines.next_line()).await {
+        while let Ok(line) = timeout(LINE_TIMEOUT, self.lines.next_line()).await {
             let Some(line) = line? else { break };
             match Progress::parse(&line) {
                 Some(progress) => return Ok(progress),

@@ -37,8 +37,8 @@ pub use copier::CopyReport;
 pub use judge::Report;
 pub use nemesis::Nemesis;
 
-use crate::draw::Drawing;
-use crate::health::{wait_until_healthy, wait_until_whole};
+use crate::draw::AllocationLoad;
+use crate::health::{wait_until_healthy, wait_until_replicated};
 use crate::network::{self, Network};
 use crate::operator::split;
 use tinykv_checker::{self as checker, Action};
@@ -46,24 +46,24 @@ use tinykv_checker::{self as checker, Action};
 use auditor::Auditor;
 use copier::Copier;
 use fleet::{Fleet, STORES};
-use load::{DISK_FULL, History, Load, PARTS, borders, client_of, probe_key};
-use nemesis::{Fired, Scene};
+use load::{DISK_FULL, History, Load, PARTS, client_of, probe_key, split_keys};
+use nemesis::{FaultContext, FaultStats};
 use tellers::Tellers;
 use topology::Topology;
 use transfers::Transfers;
 
 /// Timeout for the cluster to become fully replicated, before and after the faults.
-const WHOLE_LIMIT: Duration = Duration::from_secs(120);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Timeout for the initial splits.
-const SPLIT_LIMIT: Duration = Duration::from_secs(60);
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between allocations of timestamps and ids.
-const DRAW_PAUSE: Duration = Duration::from_millis(50);
+const ALLOCATION_PAUSE: Duration = Duration::from_millis(50);
 /// Pause between attempts to write to a disk that was full.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A nemesis that has not met its targets in time continues for up to its planned duration plus
 /// this margin.
-const FIRE_LIMIT: Duration = Duration::from_secs(60);
+const OVERTIME_MAX: Duration = Duration::from_secs(60);
 /// A timestamp that is this far ahead of the wall clock indicates a clock jump.
 const AHEAD_MS_MIN: u64 = 30_000;
 
@@ -85,14 +85,14 @@ pub struct Options {
     /// Every region must accept a write within this time after the last fault.
     pub recovery_limit: Duration,
     /// Upper limit on the randomly chosen duration of a fault.
-    pub patience: Duration,
+    pub fault_time_max: Duration,
     /// Timeout for the whole run.
     pub limit: Duration,
 }
 
 /// The outcome of a run.
 #[derive(Debug)]
-pub enum End {
+pub enum RunOutcome {
     /// The host cannot run chaos tests, for the given reason.
     Skipped(String),
     /// The run was stopped by SIGINT or SIGTERM.
@@ -113,10 +113,10 @@ pub fn run(
     binary: &Path,
     options: &Options,
     on_report: impl FnMut(&Report) -> Result<(), String>,
-) -> Result<End, String> {
+) -> Result<RunOutcome, String> {
     disk::remove_leftovers();
-    if let Some(reason) = network::lacks() {
-        return Ok(End::Skipped(reason));
+    if let Some(reason) = network::missing_requirement() {
+        return Ok(RunOutcome::Skipped(reason));
     }
     let mut network = Network::enter().map_err(|error| error.to_string())?;
     // The clients run on their own thread, so that the nemesis's blocking commands do not delay
@@ -131,33 +131,33 @@ pub fn run(
         let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
         tokio::select! {
-            done = all(binary, options, &mut network, on_report) => done,
+            done = run_all(binary, options, &mut network, on_report) => done,
             () = sleep(options.limit) => Err(format!("not done within {:?}", options.limit)),
-            _ = terminate.recv() => Ok(End::Interrupted),
-            _ = interrupt.recv() => Ok(End::Interrupted),
+            _ = terminate.recv() => Ok(RunOutcome::Interrupted),
+            _ = interrupt.recv() => Ok(RunOutcome::Interrupted),
         }
     })
 }
 
-async fn all(
+async fn run_all(
     binary: &Path,
     options: &Options,
     network: &mut Network,
     mut on_report: impl FnMut(&Report) -> Result<(), String>,
-) -> Result<End, String> {
-    let lack = |nemesis: &Nemesis| nemesis.lacks().map(|lack| (*nemesis, lack));
+) -> Result<RunOutcome, String> {
+    let lack = |nemesis: &Nemesis| nemesis.missing_requirement().map(|lack| (*nemesis, lack));
     let skipped: Vec<(Nemesis, String)> = options.nemeses.iter().filter_map(lack).collect();
     let able = options
         .nemeses
         .iter()
-        .filter(|nemesis| nemesis.lacks().is_none());
+        .filter(|nemesis| nemesis.missing_requirement().is_none());
     let able: Vec<Nemesis> = able.copied().collect();
     let share = options.time / able.len().max(1) as u32;
     let mut random = Prng::new(options.seed);
     let mut reports = Vec::new();
     for nemesis in able {
         let mut random = random.fork();
-        let mut fleet = Fleet::start(binary, network, &nemesis.wants(), &mut random)?;
+        let mut fleet = Fleet::start(binary, network, &nemesis.requirements(), &mut random)?;
         let history = History::new();
         let mut run = Run {
             options,
@@ -166,20 +166,20 @@ async fn all(
             fleet: &mut fleet,
             history: &history,
             random,
-            fired: Fired::new(),
+            fired: FaultStats::new(),
         };
-        let done = run.through(share).await;
-        keep(options, nemesis, &fleet, &history)?;
+        let done = run.execute(share).await;
+        save_artifacts(options, nemesis, &fleet, &history)?;
         let name = nemesis.name();
         let report = done.map_err(|p| format!("{name}: {p}\n{}", fleet.cluster.logs()))?;
         on_report(&report)?;
         reports.push(report);
     }
-    Ok(End::Done(reports, skipped))
+    Ok(RunOutcome::Done(reports, skipped))
 }
 
 /// Copies the history and the logs to `options.keep`, if it is set.
-fn keep(
+fn save_artifacts(
     options: &Options,
     nemesis: Nemesis,
     fleet: &Fleet,
@@ -212,30 +212,30 @@ struct Run<'a> {
     fleet: &'a mut Fleet,
     history: &'a Arc<History>,
     random: Prng,
-    fired: Fired,
+    fired: FaultStats,
 }
 
 impl Run<'_> {
-    async fn through(&mut self, time: Duration) -> Result<Report, String> {
+    async fn execute(&mut self, time: Duration) -> Result<Report, String> {
         let placements = self.fleet.cluster.placements();
-        wait_until_whole(&placements, STORES, WHOLE_LIMIT).await?;
-        let borders = borders();
+        wait_until_replicated(&placements, STORES, REPLICATION_TIMEOUT).await?;
+        let borders = split_keys();
         let at: Vec<&str> = borders.iter().map(String::as_str).collect();
-        split(&placements, &at, SPLIT_LIMIT).await?;
-        wait_until_whole(&placements, STORES, WHOLE_LIMIT).await?;
+        split(&placements, &at, SPLIT_TIMEOUT).await?;
+        wait_until_replicated(&placements, STORES, REPLICATION_TIMEOUT).await?;
 
         let feed_failed = |error| format!("change feed: {error}");
         let copier = Copier::start(&self.fleet.cluster, self.random.fork());
         let auditor = Box::pin(Auditor::start(&placements, self.random.fork()));
         let (copier, auditor) = tokio::try_join!(copier, auditor).map_err(feed_failed)?;
-        let drawing = Drawing::start(&placements, DRAW_PAUSE);
+        let drawing = AllocationLoad::start(&placements, ALLOCATION_PAUSE);
         let load = Load::start(&placements, self.history, &mut self.random);
         let tellers = Tellers::start(&placements, &mut self.random).await?;
         let transfers = Transfers::start(self.fleet.cluster.resp())?;
         let topology = Topology::start(&placements, self.history, self.random.fork());
         let begin = Instant::now();
         let succeeded_min = time.as_secs() * SUCCEEDED_PER_SECOND_MIN;
-        self.strike_for(time, succeeded_min, &drawing).await?;
+        self.inject_for(time, succeeded_min, &drawing).await?;
         let struck = begin.elapsed();
 
         let recovery = self.recover(&placements).await?;
@@ -249,13 +249,13 @@ impl Run<'_> {
         let operations = self.history.operations();
         let feeds = tokio::try_join!(copier.stop(&operations), Box::pin(auditor.stop()));
         let (copy, audit) = feeds.map_err(feed_failed)?;
-        let whole = wait_until_whole(&placements, STORES, WHOLE_LIMIT).await?;
+        let whole = wait_until_replicated(&placements, STORES, REPLICATION_TIMEOUT).await?;
         for node in self.fleet.cluster.nodes() {
-            wait_until_healthy(self.fleet.cluster.address(node), WHOLE_LIMIT).await?;
+            wait_until_healthy(self.fleet.cluster.address(node), REPLICATION_TIMEOUT).await?;
         }
         let drawn = drawing.stop().await?;
-        self.note_derived(drawn.ahead_ms_max);
-        judge::judge(judge::Evidence {
+        self.record_observed_faults(drawn.ahead_ms_max);
+        judge::check_run(judge::Evidence {
             nemesis: self.nemesis,
             succeeded_min,
             struck,
@@ -266,7 +266,7 @@ impl Run<'_> {
             audit,
             changes,
             regions: whole.regions_total,
-            drawn,
+            allocations: drawn,
             fired: std::mem::take(&mut self.fired),
             refusals: self.history.refusals(),
             operations,
@@ -275,32 +275,32 @@ impl Run<'_> {
 
     /// Injects faults for `time`. Then continues, up to a limit, until every required fault has
     /// fired and enough operations have succeeded.
-    async fn strike_for(
+    async fn inject_for(
         &mut self,
         time: Duration,
         succeeded_min: u64,
-        drawing: &Drawing,
+        drawing: &AllocationLoad,
     ) -> Result<(), String> {
         let end = Instant::now() + time;
-        let late = end + time + FIRE_LIMIT;
+        let late = end + time + OVERTIME_MAX;
         let is_done = |run: &Self| run.has_fired() && run.history.succeeded() >= succeeded_min;
         while Instant::now() < end || (Instant::now() < late && !is_done(self)) {
             // This pause lets the clients make progress between faults. It is part of the schedule,
             // not a wait for a condition.
             let pause = Duration::from_millis(self.random.between(300, 2_500));
-            sleep(pause.min(self.options.patience)).await;
-            let mut scene = Scene {
+            sleep(pause.min(self.options.fault_time_max)).await;
+            let mut scene = FaultContext {
                 fleet: self.fleet,
                 network: self.network,
                 random: &mut self.random,
                 fired: &mut self.fired,
                 history: self.history,
-                patience: self.options.patience,
+                fault_time_max: self.options.fault_time_max,
             };
-            self.nemesis.strike(&mut scene).await?;
-            self.note_derived(drawing.ahead_ms_max());
+            self.nemesis.inject(&mut scene).await?;
+            self.record_observed_faults(drawing.ahead_ms_max());
             for node in self.fleet.cluster.nodes() {
-                let ended = self.fleet.cluster.ended(node);
+                let ended = self.fleet.cluster.poll_exit(node);
                 if let Some(status) = ended.map_err(|error| error.to_string())? {
                     return Err(format!("{node:?} ended by itself: {status}"));
                 }
@@ -310,7 +310,7 @@ impl Run<'_> {
     }
 
     /// Records the faults that are only observable through their effect on clients.
-    fn note_derived(&mut self, ahead_ms_max: u64) {
+    fn record_observed_faults(&mut self, ahead_ms_max: u64) {
         if ahead_ms_max > AHEAD_MS_MIN {
             self.fired.insert("timestamps_ahead", ahead_ms_max);
         }
@@ -320,7 +320,7 @@ impl Run<'_> {
     }
 
     fn has_fired(&self) -> bool {
-        let must = self.nemesis.must_fire();
+        let must = self.nemesis.required_counters();
         must.iter().all(|what| self.fired.contains_key(what))
     }
 
@@ -342,7 +342,7 @@ impl Run<'_> {
                     if outcome == checker::Outcome::Done || begin.elapsed() >= limit {
                         return (key, outcome);
                     }
-                    sleep(LOOK_INTERVAL).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             });
         }

@@ -21,10 +21,10 @@ impl Cluster {
         for node in [Node::Placement(0)].into_iter().chain(first) {
             self.start(node).expect("started");
         }
-        self.until(&["store", "list"], |list| {
+        self.poll_until(&["store", "list"], |list| {
             list.matches(r#""state": "up""#).count() == stores
         });
-        self.until(&["status"], |_| true);
+        self.poll_until(&["status"], |_| true);
     }
 
     /// Runs the command-line tool against this cluster, with JSON output.
@@ -49,7 +49,7 @@ impl Cluster {
     ///
     /// # Panics
     /// The command fails.
-    pub fn done(&self, arguments: &[&str]) -> String {
+    pub fn ctl_ok(&self, arguments: &[&str]) -> String {
         let output = self.ctl(arguments);
         let logs = || self.logs();
         assert!(
@@ -66,14 +66,14 @@ impl Cluster {
     /// # Panics
     /// The command fails, or its output is not JSON.
     pub fn json(&self, line: &str) -> serde_json::Value {
-        serde_json::from_str(&self.done(&line.split(' ').collect::<Vec<_>>())).expect(line)
+        serde_json::from_str(&self.ctl_ok(&line.split(' ').collect::<Vec<_>>())).expect(line)
     }
 
     /// Runs a command that must exit with code 1 and an error message containing `sentence`.
     ///
     /// # Panics
     /// The exit code or the message differs.
-    pub fn refused(&self, line: &str, sentence: &str) {
+    pub fn assert_refused(&self, line: &str, sentence: &str) {
         let output = self.ctl(&line.split(' ').collect::<Vec<_>>());
         let told = String::from_utf8_lossy(&output.stderr);
         assert!(
@@ -86,7 +86,7 @@ impl Cluster {
     ///
     /// # Panics
     /// The condition is not met within a minute.
-    pub fn until(&self, question: &[&str], wanted: impl Fn(&str) -> bool) {
+    pub fn poll_until(&self, question: &[&str], wanted: impl Fn(&str) -> bool) {
         let begun = Instant::now();
         loop {
             let output = self.ctl(question);

@@ -25,7 +25,7 @@ const LOGICAL_BITS: u32 = 18;
 
 /// Statistics of the allocated ids and timestamps.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Drawn {
+pub struct AllocationStats {
     /// Number of ids, all distinct.
     pub ids: u64,
     /// Number of timestamps, each greater than the previous one.
@@ -39,29 +39,29 @@ pub struct Drawn {
 }
 
 /// A task that continuously allocates ids and timestamps.
-pub struct Drawing {
+pub struct AllocationLoad {
     stop: Arc<AtomicBool>,
     ahead_ms_max: Arc<AtomicU64>,
-    task: JoinSet<Result<Drawn, String>>,
+    task: JoinSet<Result<AllocationStats, String>>,
 }
 
-impl Drawing {
+impl AllocationLoad {
     /// Starts allocating from the current leader, sleeping for `pause` after each timestamp and id.
-    pub fn start(placements: &[String], pause: Duration) -> Drawing {
+    pub fn start(placements: &[String], pause: Duration) -> AllocationLoad {
         let stop = Arc::new(AtomicBool::new(false));
         let ahead_ms_max = Arc::new(AtomicU64::new(0));
-        let drawer = Drawer {
+        let drawer = Allocator {
             stop: Arc::clone(&stop),
             ahead_ms_max: Arc::clone(&ahead_ms_max),
             pause,
             ids: BTreeSet::new(),
             last: 0,
             since: Instant::now(),
-            drawn: Drawn::default(),
+            stats: AllocationStats::default(),
         };
         let mut task = JoinSet::new();
-        task.spawn(drawer.draw(placements.to_vec()));
-        Drawing {
+        task.spawn(drawer.allocate(placements.to_vec()));
+        AllocationLoad {
             stop,
             ahead_ms_max,
             task,
@@ -77,7 +77,7 @@ impl Drawing {
     ///
     /// # Errors
     /// An id was repeated, a timestamp did not increase, or nothing was allocated.
-    pub async fn stop(mut self) -> Result<Drawn, String> {
+    pub async fn stop(mut self) -> Result<AllocationStats, String> {
         self.stop.store(true, Ordering::Relaxed);
         let drawn = self.task.join_next().await;
         let drawn = drawn.ok_or("nobody draws")?;
@@ -89,7 +89,7 @@ impl Drawing {
     }
 }
 
-struct Drawer {
+struct Allocator {
     stop: Arc<AtomicBool>,
     ahead_ms_max: Arc<AtomicU64>,
     pause: Duration,
@@ -98,25 +98,25 @@ struct Drawer {
     last: u64,
     /// The time at which `last` was received.
     since: Instant,
-    drawn: Drawn,
+    stats: AllocationStats,
 }
 
-impl Drawer {
-    async fn draw(mut self, members: Vec<String>) -> Result<Drawn, String> {
+impl Allocator {
+    async fn allocate(mut self, members: Vec<String>) -> Result<AllocationStats, String> {
         let link = Link::new(&members, ANSWER_TIMEOUT);
         while !self.stopped() {
             if let Ok(leader) = link.leader().await {
-                self.draw_from(&link, leader).await?;
-                self.drawn.breaks += 1;
+                self.allocate_from(&link, leader).await?;
+                self.stats.breaks += 1;
                 link.forget_leader();
             }
             sleep(PAUSE).await;
         }
-        Ok(self.drawn)
+        Ok(self.stats)
     }
 
     /// Allocates from `leader` until it stops responding or the task is stopped.
-    async fn draw_from(&mut self, link: &Link, leader: Leader) -> Result<(), String> {
+    async fn allocate_from(&mut self, link: &Link, leader: Leader) -> Result<(), String> {
         let mut client = PdClient::new(leader.channel);
         let request = TsoRequest {
             header: Some(link.header()),
@@ -164,13 +164,13 @@ impl Drawer {
             return Err(format!("timestamp {timestamp} was drawn after {last}"));
         }
         let ahead = (physical as u64).saturating_sub(wall_clock_ms());
-        self.drawn.ahead_ms_max = self.drawn.ahead_ms_max.max(ahead);
+        self.stats.ahead_ms_max = self.stats.ahead_ms_max.max(ahead);
         self.ahead_ms_max.fetch_max(ahead, Ordering::Relaxed);
         let gap = self.since.elapsed().as_millis() as u64;
         self.last = timestamp;
         self.since = Instant::now();
-        self.drawn.longest_gap_ms = self.drawn.longest_gap_ms.max(gap);
-        self.drawn.timestamps += 1;
+        self.stats.longest_gap_ms = self.stats.longest_gap_ms.max(gap);
+        self.stats.timestamps += 1;
         Ok(())
     }
 
@@ -178,7 +178,7 @@ impl Drawer {
         if !self.ids.insert(id) {
             return Err(format!("id {id} was drawn twice"));
         }
-        self.drawn.ids += 1;
+        self.stats.ids += 1;
         Ok(())
     }
 

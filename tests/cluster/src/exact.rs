@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 /// Statistics of the workload.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Exact {
+pub struct ExactStats {
     /// Number of writes, all acknowledged.
     pub writes: u64,
     /// Number of reads, none of them stale.
@@ -37,7 +37,7 @@ pub const KEYS: usize = 200;
 pub struct ExactLoad {
     stop: Arc<AtomicBool>,
     calls: Arc<AtomicU64>,
-    tasks: JoinSet<Result<Exact, String>>,
+    tasks: JoinSet<Result<ExactStats, String>>,
 }
 
 impl ExactLoad {
@@ -62,21 +62,21 @@ impl ExactLoad {
         let mut tasks = JoinSet::new();
         for worker in 0..workers {
             let own = (0..KEYS).filter(|number| number % workers == worker);
-            let at_work = AtWork {
+            let at_work = Worker {
                 client: writing.clone(),
-                floors: Arc::clone(&floors),
+                acknowledged: Arc::clone(&floors),
                 stop: Arc::clone(&stop),
                 calls: Arc::clone(&calls),
-                seen: Exact::default(),
+                stats: ExactStats::default(),
             };
             tasks.spawn(at_work.work(own.collect()));
         }
-        let reader = AtWork {
+        let reader = Worker {
             client: reading.clone(),
-            floors,
+            acknowledged: floors,
             stop: Arc::clone(&stop),
             calls: Arc::clone(&calls),
-            seen: Exact::default(),
+            stats: ExactStats::default(),
         };
         tasks.spawn(reader.watch());
         Ok(ExactLoad { stop, calls, tasks })
@@ -91,9 +91,9 @@ impl ExactLoad {
     ///
     /// # Errors
     /// A call failed or a read was stale. The first such error is returned.
-    pub async fn stop(mut self) -> Result<Exact, String> {
+    pub async fn stop(mut self) -> Result<ExactStats, String> {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = Exact::default();
+        let mut all = ExactStats::default();
         while let Some(ended) = self.tasks.join_next().await {
             let seen = ended.map_err(|error| error.to_string())??;
             all.writes += seen.writes;
@@ -105,17 +105,17 @@ impl ExactLoad {
 }
 
 /// One worker.
-struct AtWork {
+struct Worker {
     client: RawClient,
     /// The last acknowledged version of each key.
-    floors: Arc<Vec<AtomicU64>>,
+    acknowledged: Arc<Vec<AtomicU64>>,
     stop: Arc<AtomicBool>,
     calls: Arc<AtomicU64>,
-    seen: Exact,
+    stats: ExactStats,
 }
 
-impl AtWork {
-    async fn work(mut self, own: Vec<usize>) -> Result<Exact, String> {
+impl Worker {
+    async fn work(mut self, own: Vec<usize>) -> Result<ExactStats, String> {
         let mut version = 0;
         while !self.stopped() {
             version += 1;
@@ -126,12 +126,12 @@ impl AtWork {
                 let begin = Instant::now();
                 put(&self.client, number, version).await?;
                 self.count(begin);
-                self.seen.writes += 1;
-                self.floors[number].store(version, Ordering::SeqCst);
+                self.stats.writes += 1;
+                self.acknowledged[number].store(version, Ordering::SeqCst);
                 let begin = Instant::now();
                 let found = get(&self.client, number).await?;
                 self.count(begin);
-                self.seen.reads += 1;
+                self.stats.reads += 1;
                 if found != version {
                     return Err(format!(
                         "stale read: {} holds version {found}, {version} was acknowledged",
@@ -140,18 +140,18 @@ impl AtWork {
                 }
             }
         }
-        Ok(self.seen)
+        Ok(self.stats)
     }
 
-    async fn watch(mut self) -> Result<Exact, String> {
+    async fn watch(mut self) -> Result<ExactStats, String> {
         let mut number = 0;
         while !self.stopped() {
             number = (number + 37) % KEYS;
-            let floor = self.floors[number].load(Ordering::SeqCst);
+            let floor = self.acknowledged[number].load(Ordering::SeqCst);
             let begin = Instant::now();
             let found = get(&self.client, number).await?;
             self.count(begin);
-            self.seen.reads += 1;
+            self.stats.reads += 1;
             if found < floor {
                 return Err(format!(
                     "stale read: {} holds version {found}, {floor} was acknowledged before",
@@ -159,7 +159,7 @@ impl AtWork {
                 ));
             }
         }
-        Ok(self.seen)
+        Ok(self.stats)
     }
 
     fn stopped(&self) -> bool {
@@ -169,7 +169,7 @@ impl AtWork {
     fn count(&mut self, begin: Instant) {
         self.calls.fetch_add(1, Ordering::Relaxed);
         let took: Duration = begin.elapsed();
-        self.seen.slowest_ms = self.seen.slowest_ms.max(took.as_millis() as u64);
+        self.stats.slowest_ms = self.stats.slowest_ms.max(took.as_millis() as u64);
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 /// A dedicated control group. Dropping it removes the group, so its processes must have exited
 /// first.
 #[derive(Debug)]
-pub(super) struct Group {
+pub(super) struct ControlGroup {
     path: PathBuf,
 }
 
@@ -17,16 +17,16 @@ const HIERARCHIES: [(&str, &str); 2] = [
     ("/sys/fs/cgroup", "memory.max"),
 ];
 
-impl Group {
+impl ControlGroup {
     /// Creates a group whose processes may use `bytes` of memory in total.
     ///
     /// # Errors
     /// The group cannot be created, usually because the caller is not root.
-    pub(super) fn with_memory(name: &str, bytes: u64) -> io::Result<Group> {
+    pub(super) fn with_memory(name: &str, bytes: u64) -> io::Result<ControlGroup> {
         let make = |(hierarchy, limit): (&str, &str)| {
             let path = Path::new(hierarchy).join(format!("{name}-{}", std::process::id()));
             fs::create_dir(&path)?;
-            let group = Group { path };
+            let group = ControlGroup { path };
             fs::write(group.path.join(limit), bytes.to_string())?;
             Ok(group)
         };
@@ -35,12 +35,12 @@ impl Group {
     }
 
     /// Returns the file that a process writes to in order to join the group.
-    pub(super) fn entrance(&self) -> PathBuf {
+    pub(super) fn procs_file(&self) -> PathBuf {
         self.path.join("cgroup.procs")
     }
 }
 
-impl Drop for Group {
+impl Drop for ControlGroup {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir(&self.path) {
             eprintln!("{} is left behind: {error}", self.path.display());

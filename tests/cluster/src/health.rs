@@ -9,9 +9,9 @@ use tokio::time::{Instant, interval, timeout};
 use super::{Cluster, Node, http};
 
 /// Interval between polls of the cluster's state.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout of one poll.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the overview from the first placement member that responds without an error.
 pub async fn overview(placements: &[String]) -> Option<OverviewResponse> {
@@ -26,7 +26,7 @@ pub async fn overview(placements: &[String]) -> Option<OverviewResponse> {
             };
             client.overview(request).await.ok()
         };
-        if let Ok(Some(answer)) = timeout(LOOK_TIMEOUT, look).await {
+        if let Ok(Some(answer)) = timeout(POLL_TIMEOUT, look).await {
             let answer = answer.into_inner();
             if answer
                 .header
@@ -44,13 +44,13 @@ pub async fn overview(placements: &[String]) -> Option<OverviewResponse> {
 ///
 /// # Errors
 /// The timeout expired. The message describes the last observed state.
-pub async fn wait_until_whole(
+pub async fn wait_until_replicated(
     placements: &[String],
     stores: usize,
     limit: Duration,
 ) -> Result<OverviewResponse, String> {
     let deadline = Instant::now() + limit;
-    let mut look = interval(LOOK_INTERVAL);
+    let mut look = interval(POLL_INTERVAL);
     let mut last = "placement did not answer".to_owned();
     loop {
         look.tick().await;
@@ -90,7 +90,7 @@ pub async fn wait_until_whole(
 /// The timeout expired. The message holds the last response from `/health`.
 pub async fn wait_until_healthy(address: &str, limit: Duration) -> Result<(), String> {
     let deadline = Instant::now() + limit;
-    let mut look = interval(LOOK_INTERVAL);
+    let mut look = interval(POLL_INTERVAL);
     loop {
         look.tick().await;
         match http::get(address, "/health").await {

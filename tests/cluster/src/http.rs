@@ -13,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// The request fails or times out, or the status is not 200.
 pub async fn get(address: &str, path: &str) -> Result<String, String> {
-    let (status, body) = answer(address, path).await?;
+    let (status, body) = get_with_status(address, path).await?;
     match status {
         200 => Ok(body),
         _ => Err(format!("http://{address}{path}: status {status}: {body}")),
@@ -24,7 +24,7 @@ pub async fn get(address: &str, path: &str) -> Result<String, String> {
 ///
 /// # Errors
 /// The request fails or times out.
-pub async fn answer(address: &str, path: &str) -> Result<(u16, String), String> {
+pub async fn get_with_status(address: &str, path: &str) -> Result<(u16, String), String> {
     let shown = format!("http://{address}{path}");
     let exchange = async {
         let mut connection = TcpStream::connect(address).await?;

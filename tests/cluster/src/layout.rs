@@ -13,8 +13,8 @@ use tinykv_proto::placement::OverviewResponse;
 use tokio::task::JoinSet;
 
 use crate::Cluster;
-use crate::health::wait_until_whole;
-use crate::operator::{move_peer, region_of, split_often, transfer_leader};
+use crate::health::wait_until_replicated;
+use crate::operator::{move_peer, region_of, split_in_batches, transfer_leader};
 
 /// The store arguments that keep regions from splitting under load.
 pub const NO_LOAD_SPLITS: [&str; 4] = ["--region-split-qps", "0", "--region-split-flow", "0"];
@@ -52,10 +52,10 @@ impl Layout {
             return Err(format!("a layout needs at least {CELLS} keys"));
         }
         let placements = cluster.placements();
-        let whole = wait_until_whole(&placements, cluster.stores().len(), LIMIT).await?;
+        let whole = wait_until_replicated(&placements, cluster.stores().len(), LIMIT).await?;
         // No balancing rule considers a store before it has been connected for this long.
-        cluster.done(&["config", "set", "leader_settle_ms", "86400000"]);
-        cluster.done(&["config", "set", "merge_limit", "0"]);
+        cluster.ctl_ok(&["config", "set", "leader_settle_ms", "86400000"]);
+        cluster.ctl_ok(&["config", "set", "merge_limit", "0"]);
         let stores = whole.stores.iter().filter_map(|it| it.store.as_ref());
         let mut stores: Vec<_> = stores.collect();
         let addresses = cluster.stores();
@@ -98,7 +98,7 @@ impl Layout {
     /// # Errors
     /// The cluster does not become fully replicated, or a transfer does not complete in time.
     pub async fn restore_leaders(&self) -> Result<(), String> {
-        let whole = self.whole().await?;
+        let whole = self.replicated_overview().await?;
         let leaders = whole.regions.iter().filter_map(|status| {
             let start = &status.region.as_ref()?.start_key[..];
             Some((start, status.leader.as_ref()?.store_id))
@@ -125,7 +125,7 @@ impl Layout {
             let keys = cells.iter().map(|cell| &self.cell_keys[*cell as usize]);
             let keys: Vec<Bytes> = keys.cloned().map(Bytes::from).collect();
             let placements = self.placements.clone();
-            splits.spawn(async move { split_often(&placements, &keys, LIMIT).await });
+            splits.spawn(async move { split_in_batches(&placements, &keys, LIMIT).await });
         }
         self.starts = refined;
         splits.join_all().await.into_iter().collect()
@@ -133,7 +133,7 @@ impl Layout {
 
     /// Moves the peers of each store's range to that store and the ones that follow it.
     async fn move_ranges(&self) -> Result<(), String> {
-        let whole = self.whole().await?;
+        let whole = self.replicated_overview().await?;
         let mut moves = JoinSet::new();
         for (number, cell) in self.starts.iter().enumerate() {
             let key = self.cell_keys[*cell as usize].clone();
@@ -156,8 +156,8 @@ impl Layout {
         moves.join_all().await.into_iter().collect()
     }
 
-    async fn whole(&self) -> Result<OverviewResponse, String> {
-        wait_until_whole(&self.placements, self.stores.len(), LIMIT).await
+    async fn replicated_overview(&self) -> Result<OverviewResponse, String> {
+        wait_until_replicated(&self.placements, self.stores.len(), LIMIT).await
     }
 }
 

@@ -12,8 +12,8 @@ pub mod chaos;
 mod console;
 pub mod cost;
 pub mod draw;
-mod ending;
 pub mod exact;
+mod exit;
 mod group;
 pub mod health;
 pub mod http;
@@ -77,7 +77,7 @@ struct Process {
 
 /// The addresses and environment of a process that has yet to start.
 #[derive(Clone, Debug, Default)]
-pub struct Planned {
+pub struct ProcessConfig {
     /// The address, as `IP:PORT` or `NAME:PORT`. With a name, the process listens on all interfaces.
     pub address: String,
     /// A store's Redis protocol address; `None` disables the protocol.
@@ -98,12 +98,12 @@ impl Cluster {
             let port = ports.next().expect("as many as were asked for");
             format!("127.0.0.1:{port}")
         };
-        let mut planned = |resp: bool| Planned {
+        let mut planned = |resp: bool| ProcessConfig {
             address: address(),
             resp: resp.then(&mut address),
             site: Site::default(),
         };
-        let placements: Vec<Planned> = (0..placements).map(|_| planned(false)).collect();
+        let placements: Vec<ProcessConfig> = (0..placements).map(|_| planned(false)).collect();
         let stores = (0..stores).map(|_| planned(true)).collect();
         Cluster::at(binary, &std::env::temp_dir(), placements, stores)
     }
@@ -116,8 +116,8 @@ impl Cluster {
     pub fn at(
         binary: &Path,
         base: &Path,
-        placements: Vec<Planned>,
-        stores: Vec<Planned>,
+        placements: Vec<ProcessConfig>,
+        stores: Vec<ProcessConfig>,
     ) -> io::Result<Cluster> {
         let dir = tempfile::Builder::new()
             .prefix("tinykv-cluster-")
@@ -128,7 +128,7 @@ impl Cluster {
             .map(|(number, address)| format!("placement-{}=http://{address}", number + 1))
             .collect();
         let (initial_cluster, members) = (initial_cluster.join(","), members.join(","));
-        let process = |role: &str, number: usize, planned: Planned, more: [&str; 2]| {
+        let process = |role: &str, number: usize, planned: ProcessConfig, more: [&str; 2]| {
             let name = format!("{role}-{}", number + 1);
             let beside = || dir.path().join(&name);
             let data_dir = planned.site.data_dir.clone().unwrap_or_else(beside);
@@ -136,20 +136,20 @@ impl Cluster {
             let fixed = [
                 &role_name,
                 "--addr",
-                &listening(&planned.address),
+                &listen_address(&planned.address),
                 "--data-dir",
                 &data_dir.to_string_lossy(),
             ];
             let mut arguments: Vec<String> =
                 fixed.into_iter().chain(more).map(str::to_owned).collect();
-            if listening(&planned.address) != planned.address {
+            if listen_address(&planned.address) != planned.address {
                 arguments.extend(["--advertise-addr".to_owned(), planned.address.clone()]);
             }
             if role == "placement" {
                 arguments.extend(["--name".to_owned(), name.clone()]);
             }
             if let Some(resp) = planned.resp {
-                arguments.extend(["--resp-addr".to_owned(), listening(&resp)]);
+                arguments.extend(["--resp-addr".to_owned(), listen_address(&resp)]);
             }
             Process {
                 name,
@@ -308,22 +308,22 @@ impl Cluster {
 
     /// Returns the program that a process is configured to run.
     pub fn program(&self, node: Node) -> &Path {
-        &self.planned(node).program
+        &self.process_ref(node).program
     }
 
     /// Returns the address that a process listens on.
     pub fn address(&self, node: Node) -> &str {
-        &self.planned(node).address
+        &self.process_ref(node).address
     }
 
     /// Returns the process id, or `None` if the process is not running.
     pub fn process_id(&self, node: Node) -> Option<u32> {
-        self.planned(node).child.as_ref().map(Child::id)
+        self.process_ref(node).child.as_ref().map(Child::id)
     }
 
     /// Returns the data directory of a process.
     pub fn data_dir(&self, node: Node) -> &Path {
-        &self.planned(node).data_dir
+        &self.process_ref(node).data_dir
     }
 
     /// Returns the directory that holds the logs.
@@ -352,7 +352,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The status cannot be queried.
-    pub fn ended(&mut self, node: Node) -> io::Result<Option<ExitStatus>> {
+    pub fn poll_exit(&mut self, node: Node) -> io::Result<Option<ExitStatus>> {
         let process = self.process(node);
         let Some(child) = &mut process.child else {
             return Ok(None);
@@ -369,10 +369,10 @@ impl Cluster {
     ///
     /// # Errors
     /// The process is not running, or waiting for it fails.
-    pub async fn end_of(&mut self, node: Node) -> io::Result<ExitStatus> {
+    pub async fn wait_for_exit(&mut self, node: Node) -> io::Result<ExitStatus> {
         let running = self.process(node).child.as_mut();
         let child = running.ok_or_else(|| io::Error::other("the process does not run"))?;
-        let status = ending::end_of(child).await?;
+        let status = exit::wait_for_exit(child).await?;
         self.process(node).child = None;
         Ok(status)
     }
@@ -393,12 +393,12 @@ impl Cluster {
     }
 
     fn log(&self, node: Node) -> PathBuf {
-        let process = self.planned(node);
+        let process = self.process_ref(node);
         let beside = self.dir.path().join(format!("{}.log", process.name));
         process.site.output.file(beside)
     }
 
-    fn planned(&self, node: Node) -> &Process {
+    fn process_ref(&self, node: Node) -> &Process {
         match node {
             Node::Placement(number) => &self.placements[number],
             Node::Store(number) => &self.stores[number],
@@ -422,7 +422,7 @@ impl Drop for Cluster {
 }
 
 /// Returns the address to listen on in order to be reached at `address`.
-fn listening(address: &str) -> String {
+fn listen_address(address: &str) -> String {
     match address.rsplit_once(':') {
         Some((_, port)) if address.parse::<SocketAddr>().is_err() => format!("0.0.0.0:{port}"),
         _ => address.to_owned(),

@@ -134,7 +134,7 @@ impl Load {
     ///
     /// # Errors
     /// The count is not reached within `limit`.
-    pub async fn reaches(&self, writes: u64, limit: Duration) -> Result<(), String> {
+    pub async fn wait_for_writes(&self, writes: u64, limit: Duration) -> Result<(), String> {
         let mut acknowledged = self.acknowledged();
         let reached = acknowledged.wait_for(|count| *count >= writes);
         match tokio::time::timeout(limit, reached).await {

@@ -15,12 +15,12 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::{Cluster, Node, Planned, Site, skip};
+use crate::{Cluster, Node, ProcessConfig, Site, skip};
 use names::NameServer;
 use namespace::Namespace;
 use router::Router;
 
-pub(crate) use namespace::lacks;
+pub(crate) use namespace::missing_requirement;
 
 /// Number of zones. The processes of each role are dealt out to them in turn.
 const ZONES: usize = 3;
@@ -54,7 +54,7 @@ pub struct Network {
 /// # Panics
 /// `work` panics, or the network cannot be set up.
 pub fn within<T: Send>(what: &str, work: impl FnOnce(&mut Network) -> T + Send) -> Option<T> {
-    if let Some(reason) = lacks() {
+    if let Some(reason) = missing_requirement() {
         skip(what, &reason);
         return None;
     }
@@ -136,14 +136,14 @@ impl Network {
     }
 
     /// Returns the addresses and the site of a host's process, and creates the host if it is new.
-    pub(crate) fn plan(&mut self, host: Host) -> io::Result<Planned> {
+    pub(crate) fn plan(&mut self, host: Host) -> io::Result<ProcessConfig> {
         let (port, resp) = match host {
             Host::Own(Node::Store(_)) => (20160, Some(6380)),
             // Redis's protocol names no cluster, so only the port keeps its clients away from the neighbour.
             Host::Neighbour(Node::Store(_)) => (20160, Some(6381)),
             _ => (2379, None),
         };
-        Ok(Planned {
+        Ok(ProcessConfig {
             address: format!("{}:{port}", host.name()),
             resp: resp.map(|port| format!("{}:{port}", host.name())),
             site: Site {
@@ -157,7 +157,7 @@ impl Network {
     ///
     /// # Errors
     /// The address cannot be set.
-    pub fn renumber(&mut self, host: Host) -> io::Result<()> {
+    pub fn assign_new_ip(&mut self, host: Host) -> io::Result<()> {
         self.last_ip = Ipv4Addr::from_bits(self.last_ip.to_bits() + 1);
         self.assign(host, self.last_ip)
     }
@@ -190,7 +190,7 @@ impl Network {
     }
 
     /// Limits the rate at which a host receives, until the network is healed.
-    pub fn limit(&mut self, host: Host, mbit_per_s: u64) {
+    pub fn limit_bandwidth(&mut self, host: Host, mbit_per_s: u64) {
         self.router
             .change(|it| it.mbit_per_s.insert(host, mbit_per_s));
     }
@@ -220,7 +220,7 @@ impl Network {
             let (namespace, device) = Namespace::new()?;
             entry.insert(namespace);
             self.router.attach(host, device);
-            self.renumber(host)?;
+            self.assign_new_ip(host)?;
         }
         Ok(&self.namespaces[&host])
     }

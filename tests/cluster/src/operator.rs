@@ -18,9 +18,9 @@ use tonic::transport::Channel;
 use super::health::overview;
 
 /// Interval between progress checks.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout of one request to placement.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Splits regions so that one starts at each of the given raw keys.
 ///
@@ -44,7 +44,7 @@ pub async fn split(placements: &[String], keys: &[&str], limit: Duration) -> Res
                 region.is_some_and(|region| region.start_key == key)
             })
         };
-        until(placements, &request, begins, deadline)
+        request_until(placements, &request, begins, deadline)
             .await
             .map_err(|problem| format!("no region begins at {key:?}: {problem}"))?;
     }
@@ -71,14 +71,14 @@ pub async fn merge(placements: &[String], key: &str, limit: Duration) -> Result<
         ..AddOperatorRequest::default()
     };
     let is_merged = |whole: &OverviewResponse| before(whole).is_none();
-    until(placements, &request, is_merged, Instant::now() + limit).await
+    request_until(placements, &request, is_merged, Instant::now() + limit).await
 }
 
 /// Splits one region at ascending routing keys, in the largest batches that placement accepts.
 ///
 /// # Errors
 /// The timeout expired before all splits completed. The message includes the last known cause.
-pub async fn split_often(
+pub async fn split_in_batches(
     placements: &[String],
     keys: &[Bytes],
     limit: Duration,
@@ -100,7 +100,7 @@ pub async fn split_often(
             let starts: BTreeSet<&Bytes> = regions.map(|region| &region.start_key).collect();
             keys.iter().all(|key| starts.contains(key))
         };
-        until(placements, &request, begin, deadline)
+        request_until(placements, &request, begin, deadline)
             .await
             .map_err(|problem| format!("regions do not begin at {:?}: {problem}", keys[0]))?;
     }
@@ -126,7 +126,7 @@ pub async fn transfer_leader(
         let leader = region_of(whole, key).and_then(|status| status.leader.as_ref());
         leader.is_some_and(|leader| leader.store_id == store)
     };
-    until(placements, &request, led, Instant::now() + limit).await
+    request_until(placements, &request, led, Instant::now() + limit).await
 }
 
 /// Moves the peer of the region that contains a raw key from one store to another.
@@ -154,7 +154,7 @@ pub async fn move_peer(
             on(to) && !on(from)
         })
     };
-    until(placements, &request, moved, Instant::now() + limit).await
+    request_until(placements, &request, moved, Instant::now() + limit).await
 }
 
 /// Returns the region that contains a raw key.
@@ -167,13 +167,13 @@ pub fn region_of<'a>(whole: &'a OverviewResponse, key: &str) -> Option<&'a Regio
 
 /// Repeats a request until the overview satisfies `there`. Placement may reject the request (the
 /// region is busy or has changed, or placement has no leader) or abandon it (a store died midway).
-async fn until(
+async fn request_until(
     placements: &[String],
     request: &AddOperatorRequest,
     there: impl Fn(&OverviewResponse) -> bool,
     deadline: Instant,
 ) -> Result<(), String> {
-    let mut look = interval(LOOK_INTERVAL);
+    let mut look = interval(POLL_INTERVAL);
     let mut last = "placement did not answer".to_owned();
     loop {
         look.tick().await;
@@ -186,15 +186,15 @@ async fn until(
         if Instant::now() >= deadline {
             return Err(last);
         }
-        match begin(placements, request).await {
+        match submit(placements, request).await {
             Err(problem) => last = problem,
-            Ok(operator) => last = ended(placements, operator, deadline).await,
+            Ok(operator) => last = wait_for_operator(placements, operator, deadline).await,
         }
     }
 }
 
 /// Submits an operator to each member in turn until the leader accepts it.
-async fn begin(
+async fn submit(
     placements: &[String],
     request: &AddOperatorRequest,
 ) -> Result<OperatorStatus, String> {
@@ -203,7 +203,7 @@ async fn begin(
         let Some(mut client) = connect(address).await else {
             continue;
         };
-        match timeout(QUESTION_TIMEOUT, client.add_operator(request.clone())).await {
+        match timeout(REQUEST_TIMEOUT, client.add_operator(request.clone())).await {
             Err(_) => last = format!("{address} did not answer"),
             Ok(Err(status)) => last = status.message().to_owned(),
             Ok(Ok(answer)) => {
@@ -220,8 +220,12 @@ async fn begin(
 }
 
 /// Waits until an operator finishes or the deadline passes, and describes its state.
-async fn ended(placements: &[String], operator: OperatorStatus, deadline: Instant) -> String {
-    let mut look = interval(LOOK_INTERVAL);
+async fn wait_for_operator(
+    placements: &[String],
+    operator: OperatorStatus,
+    deadline: Instant,
+) -> String {
+    let mut look = interval(POLL_INTERVAL);
     let (id, mut status) = (operator.id, operator);
     while Instant::now() < deadline {
         look.tick().await;
@@ -248,7 +252,7 @@ async fn find(placements: &[String], id: u64) -> Option<OperatorStatus> {
             operator_id: id,
             ..ListOperatorsRequest::default()
         };
-        if let Ok(Ok(answer)) = timeout(QUESTION_TIMEOUT, client.list_operators(request)).await
+        if let Ok(Ok(answer)) = timeout(REQUEST_TIMEOUT, client.list_operators(request)).await
             && let Some(found) = answer.into_inner().operators.into_iter().next()
         {
             return Some(found);
@@ -259,5 +263,5 @@ async fn find(placements: &[String], id: u64) -> Option<OperatorStatus> {
 
 async fn connect(address: &str) -> Option<PlacementClient<Channel>> {
     let connected = PlacementClient::connect(format!("http://{address}"));
-    timeout(QUESTION_TIMEOUT, connected).await.ok()?.ok()
+    timeout(REQUEST_TIMEOUT, connected).await.ok()?.ok()
 }

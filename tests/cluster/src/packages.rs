@@ -63,7 +63,7 @@ impl Packages {
     }
 
     /// Returns the expected export: one line per name with its last record, sorted by name.
-    pub fn tsv_of_last(&self) -> Vec<u8> {
+    pub fn expected_export(&self) -> Vec<u8> {
         let last: BTreeMap<&str, &str> = self
             .stanzas
             .iter()
@@ -77,7 +77,7 @@ impl Packages {
     }
 
     /// Returns names that split the input into `parts` parts of about equal size.
-    pub fn borders(&self, parts: usize) -> Vec<String> {
+    pub fn split_keys(&self, parts: usize) -> Vec<String> {
         let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
         for (name, record) in &self.stanzas {
             sizes.insert(name, record.len());
@@ -149,13 +149,13 @@ mod tests {
             stanzas: stanzas(list).collect(),
         };
         assert_eq!(packages.len(), 3);
-        let lines = packages.tsv_of_last();
+        let lines = packages.expected_export();
         let expected = "a\tPackage: a\\nX: \\\\\\t\nb\tPackage: b\\nVersion: 2\n";
         assert_eq!(String::from_utf8_lossy(&lines), expected);
         assert_eq!(
             packages.tsv().iter().filter(|byte| **byte == b'\n').count(),
             3
         );
-        assert_eq!(packages.borders(2), Vec::<String>::new());
+        assert_eq!(packages.split_keys(2), Vec::<String>::new());
     }
 }

@@ -18,14 +18,14 @@ const PORTS: Range<u16> = 21_000..32_000;
 const BLOCK: u16 = 100;
 
 /// The blocks claimed by this process.
-struct Claimed {
+struct ClaimedBlocks {
     /// An abstract socket named after each block. The kernel releases it when the process ends.
     claims: Vec<UnixListener>,
     /// The ports of the latest block that have not been returned.
     unused: Range<u16>,
 }
 
-static CLAIMED: Mutex<Claimed> = Mutex::new(Claimed {
+static CLAIMED: Mutex<ClaimedBlocks> = Mutex::new(ClaimedBlocks {
     claims: Vec::new(),
     unused: 0..0,
 });

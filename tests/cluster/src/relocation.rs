@@ -7,10 +7,10 @@ use tinykv_proto::placement::OverviewResponse;
 use tokio::time::{Instant, interval};
 
 use super::health::overview;
-use super::operator::{LOOK_INTERVAL, move_peer, region_of, transfer_leader};
+use super::operator::{POLL_INTERVAL, move_peer, region_of, transfer_leader};
 
 /// Timeout of one attempt, after which the stores are chosen again.
-const CHOICE_LIMIT: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Transfers leadership of the region that contains a raw key to any follower. Returns the store id
 /// of the previous leader.
@@ -25,7 +25,7 @@ pub async fn transfer_to_follower(
     with_fresh_layout(placements, key, limit, async |layout| {
         let follower = layout.peers.iter().find(|store| **store != layout.leader);
         let follower = follower.ok_or("the region has no follower")?;
-        transfer_leader(placements, key, *follower, CHOICE_LIMIT).await?;
+        transfer_leader(placements, key, *follower, ATTEMPT_TIMEOUT).await?;
         Ok(layout.leader)
     })
     .await
@@ -49,7 +49,7 @@ pub async fn move_to_free_store(
             placements,
             key,
             (from.unwrap_or(layout.leader), to),
-            CHOICE_LIMIT,
+            ATTEMPT_TIMEOUT,
         )
         .await
     })
@@ -87,7 +87,7 @@ async fn with_fresh_layout<T>(
             peers,
         })
     };
-    let (deadline, mut look) = (Instant::now() + limit, interval(LOOK_INTERVAL));
+    let (deadline, mut look) = (Instant::now() + limit, interval(POLL_INTERVAL));
     loop {
         look.tick().await;
         let changed = match overview(placements).await.and_then(layout) {

@@ -105,8 +105,8 @@ impl Connection {
                     Ok(Answer::Bulk(bytes))
                 }
             },
-            Some(b'*') => self.several(number()?),
-            Some(b'%') => self.several(2 * number()?),
+            Some(b'*') => self.read_array(number()?),
+            Some(b'%') => self.read_array(2 * number()?),
             _ => Err(io::Error::other(format!("no answer: {line:?}"))),
         }
     }
@@ -120,7 +120,7 @@ impl Connection {
         Ok(self.stream.fill_buf()?.is_empty())
     }
 
-    fn several(&mut self, count: i64) -> io::Result<Answer> {
+    fn read_array(&mut self, count: i64) -> io::Result<Answer> {
         match count {
             0.. => Ok(Answer::Array(
                 (0..count).map(|_| self.read()).collect::<io::Result<_>>()?,

@@ -41,17 +41,17 @@ pub use upgrade::{UpgradeReport, upgrade};
 use std::path::Path;
 use std::time::Duration;
 
-use super::health::wait_until_whole;
+use super::health::wait_until_replicated;
 use super::{Cluster, Node};
 
 /// Timeout for a cluster to become fully replicated.
-const WHOLE_LIMIT: Duration = Duration::from_secs(60);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout for a process to stop.
-const STOP_LIMIT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts one placement member and three stores, and waits until the cluster is fully replicated.
-async fn whole_cluster(binary: &Path) -> Result<Cluster, String> {
+async fn replicated_cluster(binary: &Path) -> Result<Cluster, String> {
     start(Cluster::new(binary, 1, 3).map_err(|error| error.to_string())?).await
 }
 
@@ -74,12 +74,12 @@ pub async fn wait(
     cluster: &mut Cluster,
 ) -> Result<tinykv_proto::placement::OverviewResponse, String> {
     let (placements, stores) = (cluster.placements(), cluster.stores().len());
-    let whole = wait_until_whole(&placements, stores, WHOLE_LIMIT).await;
+    let whole = wait_until_replicated(&placements, stores, REPLICATION_TIMEOUT).await;
     whole.map_err(|problem| {
         let ended: Vec<String> = cluster
             .nodes()
             .into_iter()
-            .filter_map(|node| match cluster.ended(node) {
+            .filter_map(|node| match cluster.poll_exit(node) {
                 Ok(Some(status)) => Some(format!("{node:?} ended: {status}")),
                 _ => None,
             })
@@ -95,8 +95,8 @@ pub async fn wait(
 pub async fn stop(cluster: &mut Cluster, node: Node) -> Result<(), String> {
     let stop = cluster.signal(node, libc::SIGTERM);
     stop.map_err(|error| error.to_string())?;
-    let ended = tokio::time::timeout(STOP_LIMIT, cluster.end_of(node)).await;
-    let ended = ended.map_err(|_| format!("it did not stop within {STOP_LIMIT:?}"))?;
+    let ended = tokio::time::timeout(STOP_TIMEOUT, cluster.wait_for_exit(node)).await;
+    let ended = ended.map_err(|_| format!("it did not stop within {STOP_TIMEOUT:?}"))?;
     let status = ended.map_err(|error| error.to_string())?;
     match status.success() {
         true => Ok(()),

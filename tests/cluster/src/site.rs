@@ -32,7 +32,7 @@ pub struct Site {
 pub enum Output {
     /// A file in the cluster's directory, next to the other logs.
     #[default]
-    Beside,
+    ClusterDir,
     /// The given file.
     File(PathBuf),
     /// A pipe that has no reader.
@@ -44,7 +44,7 @@ impl Output {
     pub(crate) fn file(&self, beside: PathBuf) -> PathBuf {
         match self {
             Output::File(path) => path.clone(),
-            Output::Beside | Output::ClosedPipe => beside,
+            Output::ClusterDir | Output::ClosedPipe => beside,
         }
     }
 

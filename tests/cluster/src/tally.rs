@@ -16,7 +16,7 @@ pub struct Tally {
 struct Counts {
     begin: Instant,
     /// The latency of each call, in microseconds.
-    took: Vec<u32>,
+    latencies_us: Vec<u32>,
     /// Number of items completed in each second since `begin`.
     per_second: Vec<u64>,
     /// Total number of items: one per call, or the batch size for a batch.
@@ -25,7 +25,7 @@ struct Counts {
 
 /// Statistics of the calls in one measurement interval.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Stretch {
+pub struct IntervalStats {
     /// Length of the interval.
     pub seconds: f64,
     /// Number of calls that completed in the interval.
@@ -53,7 +53,7 @@ impl Tally {
     }
 
     /// Records a call that started at `begin` and has just completed.
-    pub fn ended(&self, begin: Instant, items: u64) {
+    pub fn record(&self, begin: Instant, items: u64) {
         let took = begin.elapsed();
         let mut counts = self.counts();
         let at = counts.begin.elapsed();
@@ -66,10 +66,10 @@ impl Tally {
     }
 
     /// Returns the statistics of the current interval and starts the next one.
-    pub fn take(&self) -> Stretch {
+    pub fn take(&self) -> IntervalStats {
         let counts = std::mem::replace(&mut *self.counts(), Counts::new());
         let lasted = counts.begin.elapsed();
-        counts.stretch(lasted)
+        counts.into_stats(lasted)
     }
 
     fn counts(&self) -> MutexGuard<'_, Counts> {
@@ -87,14 +87,14 @@ impl Counts {
     fn new() -> Counts {
         Counts {
             begin: Instant::now(),
-            took: Vec::new(),
+            latencies_us: Vec::new(),
             per_second: Vec::new(),
             items: 0,
         }
     }
 
     fn add(&mut self, at: Duration, took: Duration, items: u64) {
-        self.took
+        self.latencies_us
             .push(u32::try_from(took.as_micros()).unwrap_or(u32::MAX));
         self.items += items;
         let second = at.as_secs() as usize;
@@ -104,17 +104,17 @@ impl Counts {
         self.per_second[second] += items;
     }
 
-    fn stretch(mut self, lasted: Duration) -> Stretch {
-        self.took.sort_unstable();
+    fn into_stats(mut self, lasted: Duration) -> IntervalStats {
+        self.latencies_us.sort_unstable();
         // Discard the last second, which is incomplete.
         self.per_second.resize(lasted.as_secs() as usize, 0);
-        Stretch {
+        IntervalStats {
             seconds: lasted.as_secs_f64(),
-            calls: self.took.len() as u64,
+            calls: self.latencies_us.len() as u64,
             items: self.items,
-            p50_us: percentile(&self.took, 50),
-            p99_us: percentile(&self.took, 99),
-            longest_us: self.took.last().copied().unwrap_or(0),
+            p50_us: percentile(&self.latencies_us, 50),
+            p99_us: percentile(&self.latencies_us, 99),
+            longest_us: self.latencies_us.last().copied().unwrap_or(0),
             seconds_without: self.per_second.iter().filter(|items| **items == 0).count() as u64,
             least_items_per_second: self.per_second.iter().min().copied().unwrap_or(0),
         }
@@ -158,7 +158,7 @@ mod tests {
             let at = Duration::from_millis(second * 1_000 + 10);
             counts.add(at, Duration::from_millis(10 + second), 3);
         }
-        let stretch = counts.stretch(Duration::from_millis(5_500));
+        let stretch = counts.into_stats(Duration::from_millis(5_500));
         assert_eq!((stretch.calls, stretch.items), (5, 15));
         assert_eq!(stretch.seconds_without, 1);
         assert_eq!(stretch.least_items_per_second, 0);

@@ -6,18 +6,16 @@
 
 #![no_main]
 
-mod strangers;
+mod unauthenticated;
 
 // These modules are included by path, because their crates would add the whole network stack to
 // this build.
 #[path = "../../../proto/tls/src/certificate.rs"]
 mod certificate;
-#[path = "../../../store/redis/src/inline.rs"]
+#[path = "../../../store/redis/src/protocol/inline.rs"]
 mod inline;
-#[path = "../../../store/redis/src/number.rs"]
-mod number;
-#[path = "../../../store/redis/src/splitter.rs"]
-mod splitter;
+#[path = "../../../store/redis/src/protocol/parser.rs"]
+mod parser;
 
 use std::sync::LazyLock;
 
@@ -31,7 +29,7 @@ fn targets() -> Vec<Target> {
     let lsm = lsm.map(|target| (target.name, target.run, target.seed));
     let wal = tinykv_wal::fuzzing::TARGETS.iter();
     lsm.chain(wal.map(|target| (target.name, target.run, target.seed)))
-        .chain(strangers::TARGETS)
+        .chain(unauthenticated::TARGETS)
         .collect()
 }
 

@@ -15,10 +15,10 @@ struct State {
     transactions: Vec<Transaction>,
     reads: Vec<Read>,
     /// Commit timestamps that stores reported to readers, by the writer's start timestamp.
-    told: BTreeMap<u64, u64>,
+    reported_commits: BTreeMap<u64, u64>,
     probes: Vec<&'static str>,
     /// Number of clients that have finished.
-    left: usize,
+    finished_clients: usize,
     is_audited: bool,
 }
 
@@ -34,9 +34,9 @@ pub struct Transaction {
     /// The transaction's writes, starting with the primary key.
     pub writes: Vec<Write>,
     /// The transaction's outcome, as far as it is known.
-    pub fate: Fate,
+    pub status: TransactionStatus,
     /// The time at which the client learned of the commit.
-    pub known: Option<Duration>,
+    pub acknowledged_at: Option<Duration>,
 }
 
 /// A transaction's write to, or lock on, one key.
@@ -48,7 +48,7 @@ pub struct Write {
     pub action: Action,
     /// The timestamp at which the transaction read the key. No other transaction may change the key
     /// between this timestamp and the commit.
-    pub seen: u64,
+    pub read_ts: u64,
 }
 
 /// The kind of a [`Write`].
@@ -64,7 +64,7 @@ pub enum Action {
 
 /// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum TransactionStatus {
     /// Not decided yet.
     Open,
     /// Committed at this timestamp.
@@ -97,16 +97,17 @@ impl History {
 
     /// Records a transaction's outcome. `known` is the time at which its own client learned of the
     /// commit.
-    pub fn decided(&self, number: usize, fate: Fate, known: Option<Duration>) {
+    pub fn record_outcome(&self, number: usize, fate: TransactionStatus, known: Option<Duration>) {
         let transaction = &mut self.state().transactions[number];
-        (transaction.fate, transaction.known) = (fate, known);
+        (transaction.status, transaction.acknowledged_at) = (fate, known);
     }
 
     /// Returns an undecided transaction and its number, if there is one.
-    pub fn open_one(&self) -> Option<(usize, Transaction)> {
+    pub fn find_undecided(&self) -> Option<(usize, Transaction)> {
         let state = self.state();
         let mut transactions = state.transactions.iter().enumerate();
-        let open = transactions.find(|(_, transaction)| transaction.fate == Fate::Open);
+        let open =
+            transactions.find(|(_, transaction)| transaction.status == TransactionStatus::Open);
         open.map(|(number, transaction)| (number, transaction.clone()))
     }
 
@@ -116,7 +117,7 @@ impl History {
         let key = key.to_owned();
         let mut state = self.state();
         if let Some(start) = value.as_deref().and_then(writer).filter(|_| commit != 0) {
-            state.told.insert(start, commit);
+            state.reported_commits.insert(start, commit);
         }
         state.reads.push(Read {
             key,
@@ -126,8 +127,8 @@ impl History {
     }
 
     /// Records that a store reported the commit of the transaction that began at `start`.
-    pub fn saw_commit(&self, start: u64, commit: u64) {
-        self.state().told.insert(start, commit);
+    pub fn on_commit_seen(&self, start: u64, commit: u64) {
+        self.state().reported_commits.insert(start, commit);
     }
 
     /// Records that a rare situation occurred.
@@ -141,13 +142,13 @@ impl History {
     }
 
     /// Records that a client has finished.
-    pub fn on_left(&self) {
-        self.state().left += 1;
+    pub fn on_client_finished(&self) {
+        self.state().finished_clients += 1;
     }
 
     /// Returns the number of clients that have finished.
-    pub fn left(&self) -> usize {
-        self.state().left
+    pub fn finished_clients(&self) -> usize {
+        self.state().finished_clients
     }
 
     /// Records that the final audit is complete.
@@ -209,10 +210,10 @@ struct Versions<'a> {
 impl State {
     /// Returns the transaction's commit timestamp, if it committed.
     fn commit(&self, transaction: &Transaction) -> Option<u64> {
-        match transaction.fate {
-            Fate::Committed(commit) => Some(commit),
-            Fate::Forgotten => self.told.get(&transaction.start).copied(),
-            Fate::Open | Fate::RolledBack => None,
+        match transaction.status {
+            TransactionStatus::Committed(commit) => Some(commit),
+            TransactionStatus::Forgotten => self.reported_commits.get(&transaction.start).copied(),
+            TransactionStatus::Open | TransactionStatus::RolledBack => None,
         }
     }
 
@@ -247,7 +248,7 @@ impl State {
             };
             for write in &transaction.writes {
                 let seen = match write.action {
-                    Action::Put(_) | Action::Lock => write.seen,
+                    Action::Put(_) | Action::Lock => write.read_ts,
                     // An insert conflicts with any earlier write of the key.
                     Action::Insert(_) => 0,
                 };
@@ -256,7 +257,7 @@ impl State {
                 let mut other = written.map(|(_, (other, _))| *other);
                 if !matches!(write.action, Action::Lock) {
                     let locked = versions.locked.get(&write.key[..]);
-                    let locked = locked.and_then(|it| it.range(write.seen + 1..commit).next());
+                    let locked = locked.and_then(|it| it.range(write.read_ts + 1..commit).next());
                     other = other.or(locked.map(|(_, other)| *other));
                 }
                 if let Some(other) = other {
@@ -295,8 +296,8 @@ impl State {
     /// Checks that a transaction begun after a commit was acknowledged does not start before that
     /// commit's timestamp.
     fn check_order(&self) -> Result<(), String> {
-        let committed = self.transactions.iter().filter_map(|it| match it.fate {
-            Fate::Committed(commit) => Some((it.known?, commit)),
+        let committed = self.transactions.iter().filter_map(|it| match it.status {
+            TransactionStatus::Committed(commit) => Some((it.acknowledged_at?, commit)),
             _ => None,
         });
         let mut committed: Vec<(Duration, u64)> = committed.collect();

@@ -15,7 +15,7 @@ pub struct Job {
     /// Whether the transaction writes without reading first.
     pub is_blind: bool,
     /// Whether the transaction locks its keys pessimistically before reading them.
-    pub reserves: bool,
+    pub is_pessimistic: bool,
     /// Maximum pause after each key, in milliseconds. Pauses let other transactions contend for the
     /// same keys.
     pub pause_ms_max: u64,
@@ -37,7 +37,7 @@ enum Kind {
 
 impl Job {
     /// Generates a random job.
-    pub fn draw(random: &mut Prng, now: Duration, accounts: &[String]) -> Job {
+    pub fn generate(random: &mut Prng, now: Duration, accounts: &[String]) -> Job {
         let count = accounts.len() as u64;
         let first = random.below(count);
         let second = (first + 1 + random.below(count - 1)) % count;
@@ -70,7 +70,7 @@ impl Job {
         let mut job = Job {
             keys,
             is_blind: matches!(kind, Kind::Insert),
-            reserves: false,
+            is_pessimistic: false,
             pause_ms_max: 0,
             kind,
         };
@@ -81,7 +81,7 @@ impl Job {
             if random.chance(2) {
                 job.keys.reverse();
             }
-            (job.reserves, job.pause_ms_max) = (is_transfer, 300);
+            (job.is_pessimistic, job.pause_ms_max) = (is_transfer, 300);
             if !is_transfer {
                 job.keys.iter_mut().for_each(|key| key.push_str("+duty"));
             }

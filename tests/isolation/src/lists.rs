@@ -68,16 +68,19 @@ pub(super) fn check(transactions: &[Transaction]) -> Result<(), String> {
         let next = order.get(list.len()).map(|writer| (reader, *writer));
         replaced.extend(next.filter(|(reader, writer)| writer != reader));
     }
-    match cycle(&steps(&builds, &replaced)) {
+    match find_cycle(&dependency_graph(&builds, &replaced)) {
         None => Ok(()),
         Some(cycle) => Err(format!("T1: no order of commits fits {cycle:?}")),
     }
 }
 
-type Steps = BTreeMap<u64, BTreeSet<u64>>;
+type DependencyGraph = BTreeMap<u64, BTreeSet<u64>>;
 
-fn steps(builds: &BTreeSet<(u64, u64)>, replaced: &BTreeSet<(u64, u64)>) -> Steps {
-    let mut steps = Steps::new();
+fn dependency_graph(
+    builds: &BTreeSet<(u64, u64)>,
+    replaced: &BTreeSet<(u64, u64)>,
+) -> DependencyGraph {
+    let mut steps = DependencyGraph::new();
     for (from, to) in builds {
         let next = steps.entry(*from).or_default();
         next.insert(*to);
@@ -91,7 +94,7 @@ fn steps(builds: &BTreeSet<(u64, u64)>, replaced: &BTreeSet<(u64, u64)>) -> Step
 }
 
 /// Returns a path of transactions that ends in a cycle, if there is one.
-fn cycle(steps: &Steps) -> Option<Vec<u64>> {
+fn find_cycle(steps: &DependencyGraph) -> Option<Vec<u64>> {
     let mut done = BTreeSet::new();
     for start in steps.keys().copied() {
         let mut path = vec![start];
@@ -114,7 +117,7 @@ fn cycle(steps: &Steps) -> Option<Vec<u64>> {
 mod tests {
     use std::time::Duration;
 
-    use super::super::history::{Action, Fate, Write};
+    use super::super::history::{Action, TransactionStatus, Write};
     use super::*;
 
     /// Builds a transaction that has read the lists in `found` and appends to those in `appends`.
@@ -126,7 +129,7 @@ mod tests {
         let write = |key: &&str| Write {
             key: (*key).to_owned(),
             action: Action::Lock,
-            seen: start,
+            read_ts: start,
         };
         Transaction {
             start,
@@ -136,8 +139,8 @@ mod tests {
                 .map(|(key, list)| ((*key).to_owned(), value(list)))
                 .collect(),
             writes: appends.iter().map(write).collect(),
-            fate: Fate::Open,
-            known: None,
+            status: TransactionStatus::Open,
+            acknowledged_at: None,
         }
     }
 

@@ -6,9 +6,9 @@
 //! for a detection.
 
 mod child;
-mod hunt;
+mod mutant_run;
 mod table;
 
 pub(crate) use child::run as run_child;
-pub(crate) use hunt::{Found, Hunt};
-pub(crate) use table::{Figures, markdown};
+pub(crate) use mutant_run::{Detection, MutantRun};
+pub(crate) use table::{Summary, markdown};

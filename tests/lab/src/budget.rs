@@ -32,7 +32,7 @@ const PACED_GETS: &str = "get --rate 1000 --distribution uniform";
 /// virtual machine can change by a third between two measurements.
 const PAIRS: usize = 5;
 /// Timeout for a restarted store to become healthy.
-const RESTART_LIMIT: Duration = Duration::from_secs(60);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A measurement. Unless it says otherwise, it has three stores, one region, 64 callers and values
 /// of 100 bytes.
@@ -111,19 +111,19 @@ pub(crate) async fn measure(settings: &Settings) -> Outcome<Report> {
         run.gets(&cluster).await?;
         run.puts(&cluster, &mut layout).await?;
     }
-    if run.wants(Row::Awake) {
-        run.awake().await?;
+    if run.is_selected(Row::Awake) {
+        run.awake_regions().await?;
     }
-    if run.wants(Row::ColdGet) {
+    if run.is_selected(Row::ColdGet) {
         run.cold_get().await?;
     }
-    if run.wants(Row::Shards) {
+    if run.is_selected(Row::Shards) {
         run.shards().await?;
     }
-    if run.wants(Row::Stores) {
+    if run.is_selected(Row::Stores) {
         run.stores().await?;
     }
-    if run.wants(Row::Idle) {
+    if run.is_selected(Row::Idle) {
         idle::measure(settings, &mut run.report).await?;
     }
     Ok(run.report)
@@ -141,7 +141,7 @@ impl Run<'_> {
     /// Measures the reads of one region.
     async fn gets(&mut self, cluster: &Cluster) -> Outcome<()> {
         let mut has_keys = false;
-        if self.wants(Row::Get) {
+        if self.is_selected(Row::Get) {
             self.bench("get", cluster, "get").await?;
             has_keys = true;
         }
@@ -156,7 +156,7 @@ impl Run<'_> {
                 16,
             ),
         ] {
-            if !self.wants(row) {
+            if !self.is_selected(row) {
                 continue;
             }
             if !std::mem::replace(&mut has_keys, true) {
@@ -177,7 +177,7 @@ impl Run<'_> {
             (Row::Put64, "put, 64 regions", 64, "put"),
             (Row::Put1000, "put, 1,000 regions", 1_000, "put"),
         ] {
-            if self.wants(row) {
+            if self.is_selected(row) {
                 layout.split_into(regions).await?;
                 let cost = self.bench(name, cluster, workload).await?;
                 self.check(row, &cost);
@@ -186,7 +186,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn awake(&mut self) -> Outcome<()> {
+    async fn awake_regions(&mut self) -> Outcome<()> {
         let (one, many) = (self.cluster(3, 1).await?, self.cluster(3, 1_000).await?);
         let loads = [
             ("get, 1,000 a second", &one, PACED_GETS),
@@ -205,7 +205,7 @@ impl Run<'_> {
             })
             .await?;
         let name = "1,000 awake regions: cores above one region";
-        self.report.limit(name, Some(above), 0.08);
+        self.report.record_limit(name, Some(above), 0.08);
         Ok(())
     }
 
@@ -242,7 +242,7 @@ impl Run<'_> {
         }
         cluster.start_all()?;
         for address in cluster.stores() {
-            wait_until_healthy(&address, RESTART_LIMIT).await?;
+            wait_until_healthy(&address, RESTART_TIMEOUT).await?;
         }
         let after = self.bench("the same after a restart", &cluster, "put");
         for (name, cost) in [
@@ -250,7 +250,8 @@ impl Run<'_> {
             ("busiest of 4 shards, after a restart: %", after.await?),
         ] {
             let share = cost.activity.busiest_share(is_shard, SHARDS);
-            self.report.limit(name, share.map(|it| 100.0 * it), 40.0);
+            self.report
+                .record_limit(name, share.map(|it| 100.0 * it), 40.0);
         }
         Ok(())
     }
@@ -267,7 +268,7 @@ impl Run<'_> {
             })
             .await?;
         let name = "CPU time of a put, 9 stores / 3";
-        self.report.limit(name, Some(ratio), 1.2);
+        self.report.record_limit(name, Some(ratio), 1.2);
         Ok(())
     }
 
@@ -319,7 +320,7 @@ impl Run<'_> {
             _ => &[],
         };
         for &(name, measured, limit) in limits {
-            self.report.limit(name, measured, limit);
+            self.report.record_limit(name, measured, limit);
         }
     }
 
@@ -334,7 +335,7 @@ impl Run<'_> {
         Ok(cost)
     }
 
-    fn wants(&self, row: Row) -> bool {
+    fn is_selected(&self, row: Row) -> bool {
         self.settings.rows.contains(&row)
     }
 }

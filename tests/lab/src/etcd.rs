@@ -15,11 +15,11 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
-use crate::processes::{Processes, Tell, until};
+use crate::processes::{CommandLogger, Processes, retry_until_ready};
 
 use messages::{PutRequest, PutResponse, StatusRequest, StatusResponse};
 
-pub(crate) const REMEDY: &str = "etcd comes with `apt install etcd-server`, or with \
+pub(crate) const INSTALL_HINT: &str = "etcd comes with `apt install etcd-server`, or with \
     `micromamba create -p DIR -c conda-forge etcd` and then `--etcd DIR/bin/etcd`.";
 
 const MEMBERS: usize = 3;
@@ -30,7 +30,7 @@ pub(crate) struct Etcd {
     /// Connections to the leader, shared by the callers.
     connections: Vec<Channel>,
     /// Number of times that a connection was handed out.
-    turn: AtomicUsize,
+    next_connection: AtomicUsize,
 }
 
 impl Etcd {
@@ -40,7 +40,7 @@ impl Etcd {
         program: &Path,
         dir: &Path,
         connection_count: usize,
-        tell: Tell,
+        tell: CommandLogger,
     ) -> Result<Etcd, String> {
         let mut processes = Processes::new(dir)?;
         let ports = free_ports(2 * MEMBERS).map_err(|error| error.to_string())?;
@@ -64,7 +64,7 @@ impl Etcd {
                 .args(["--logger", "zap", "--log-level", "warn"]);
             processes.start(command, tell)?;
         }
-        let address = until(async || leader(clients).await).await;
+        let address = retry_until_ready(async || leader(clients).await).await;
         let address =
             address.map_err(|problem| format!("{}\netcd: {problem}", processes.logs()))?;
         let mut connections = Vec::new();
@@ -74,13 +74,13 @@ impl Etcd {
         Ok(Etcd {
             processes,
             connections,
-            turn: AtomicUsize::new(0),
+            next_connection: AtomicUsize::new(0),
         })
     }
 
     /// Returns each connection to the leader in turn.
     pub(crate) fn connection(&self) -> Channel {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        let turn = self.next_connection.fetch_add(1, Ordering::Relaxed);
         self.connections[turn % self.connections.len()].clone()
     }
 }

@@ -27,7 +27,7 @@ const RECORD_BYTES: usize = 128;
 /// Unmeasured duration of a load.
 const WARM_UP: Duration = Duration::from_millis(200);
 /// Timeout for an acknowledgement.
-const REPLY_LIMIT: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of a load.
 #[derive(Clone, Copy, Debug)]
@@ -47,7 +47,7 @@ pub(crate) fn measure(callers: usize, duration: Duration) -> io::Result<Speed> {
     let followers = [start(&[])?, start(&[])?];
     let (_leader, port) = start(&followers.each_ref().map(|(_, port)| *port))?;
     let mut leader = connect(port)?;
-    leader.set_read_timeout(Some(REPLY_LIMIT))?;
+    leader.set_read_timeout(Some(REPLY_TIMEOUT))?;
     let (records, mut replies) = (vec![b'r'; callers * RECORD_BYTES], vec![0; callers]);
     let (mut in_flight, mut latencies) = (VecDeque::new(), Vec::new());
     let mut now = Instant::now();

@@ -1,17 +1,17 @@
 //! Counts the instructions of fixed workloads with callgrind (valgrind). Unlike timings, the counts
 //! are stable on a busy machine, so they can be compared with a stored baseline.
 
-mod works;
+mod workloads;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-pub(crate) use works::WORKS;
+pub(crate) use workloads::WORKLOADS;
 
 /// The reason why instructions could not be counted.
 #[derive(Debug)]
-pub(crate) enum Uncounted {
+pub(crate) enum CountError {
     /// valgrind cannot be run.
     NoValgrind,
     /// valgrind failed or reported no count. Holds its standard error.
@@ -20,7 +20,7 @@ pub(crate) enum Uncounted {
 
 /// A workload of one kind of operation.
 #[derive(Clone, Copy)]
-pub(crate) struct Work {
+pub(crate) struct Workload {
     /// The workload's name in the baseline file.
     pub name: &'static str,
     /// Number of operations to count.
@@ -29,7 +29,7 @@ pub(crate) struct Work {
     run: fn(u32),
 }
 
-impl Work {
+impl Workload {
     /// Runs the workload in this process.
     pub(crate) fn run(&self) {
         (self.run)(self.operations);
@@ -47,7 +47,7 @@ fn counted(work: impl FnOnce()) {
 ///
 /// # Errors
 /// valgrind cannot be run, or it reported no count.
-pub(crate) fn count(program: &Path, work: &Work) -> Result<u64, Uncounted> {
+pub(crate) fn count(program: &Path, work: &Workload) -> Result<u64, CountError> {
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .args([
@@ -57,7 +57,7 @@ pub(crate) fn count(program: &Path, work: &Work) -> Result<u64, Uncounted> {
         .arg(program)
         .args(["instructions", work.name])
         .output()
-        .map_err(|_| Uncounted::NoValgrind)?;
+        .map_err(|_| CountError::NoValgrind)?;
     let told = String::from_utf8_lossy(&output.stderr);
     let collected = told
         .lines()
@@ -67,9 +67,9 @@ pub(crate) fn count(program: &Path, work: &Work) -> Result<u64, Uncounted> {
         Some(instructions) if output.status.success() && instructions > 0 => {
             Ok(instructions / u64::from(work.operations))
         }
-        _ => Err(Uncounted::Failed(told.into_owned())),
+        _ => Err(CountError::Failed(told.into_owned())),
     }
 }
 
 /// Instruction counts by workload name.
-pub(crate) type Stored = BTreeMap<String, u64>;
+pub(crate) type InstructionCounts = BTreeMap<String, u64>;

@@ -12,10 +12,10 @@ use tinykv_cluster::Site;
 
 /// Timeout for a system to respond after it starts.
 const START_TIME_MAX: Duration = Duration::from_secs(60);
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A callback that receives the command lines of third-party programs.
-pub(crate) type Tell = fn(String);
+pub(crate) type CommandLogger = fn(String);
 
 /// Processes that share a temporary directory. Dropping this value kills them and removes the
 /// directory.
@@ -60,7 +60,11 @@ impl Processes {
         self.dir.path()
     }
 
-    pub(crate) fn start(&mut self, mut command: Command, tell: Tell) -> Result<(), String> {
+    pub(crate) fn start(
+        &mut self,
+        mut command: Command,
+        tell: CommandLogger,
+    ) -> Result<(), String> {
         tell(format!("{command:?}"));
         let mut start = || {
             let log = File::create(self.log(self.children.len()))?;
@@ -101,11 +105,11 @@ impl Drop for Processes {
 }
 
 /// Retries `look` until it succeeds or `START_TIME_MAX` elapses.
-pub(crate) async fn until<T>(
+pub(crate) async fn retry_until_ready<T>(
     mut look: impl AsyncFnMut() -> Result<T, String>,
 ) -> Result<T, String> {
     let end = Instant::now() + START_TIME_MAX;
-    let mut looks = interval(LOOK_INTERVAL);
+    let mut looks = interval(POLL_INTERVAL);
     loop {
         looks.tick().await;
         match look().await {

@@ -39,14 +39,14 @@ pub(crate) fn run(work: impl Future<Output = Result<(), String>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    ended(match runtime {
+    exit_code(match runtime {
         Ok(runtime) => runtime.block_on(work),
         Err(error) => Err(error.to_string()),
     })
 }
 
 /// Converts a result to an exit code, and prints the error if there is one.
-pub(crate) fn ended(result: Result<(), String>) -> ExitCode {
+pub(crate) fn exit_code(result: Result<(), String>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
@@ -60,7 +60,7 @@ pub(crate) fn ended(result: Result<(), String>) -> ExitCode {
 ///
 /// # Errors
 /// The ledger cannot be written.
-pub(crate) fn tell<T: Serialize>(
+pub(crate) fn report_results<T: Serialize>(
     kind: &str,
     report: &T,
     ledger: Option<&Path>,

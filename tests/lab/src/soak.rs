@@ -42,29 +42,29 @@ type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The results of a run.
 struct Findings {
-    figures: Value,
+    measurements: Value,
     /// Descriptions of the targets that were missed.
-    broken: Vec<String>,
+    missed_targets: Vec<String>,
 }
 
 impl Findings {
     fn new(figures: Value) -> Findings {
         Findings {
-            figures,
-            broken: Vec::new(),
+            measurements: figures,
+            missed_targets: Vec::new(),
         }
     }
 
     fn expect(mut self, kept: bool, promise: &str) -> Findings {
         if !kept {
-            self.broken.push(promise.to_owned());
+            self.missed_targets.push(promise.to_owned());
         }
         self
     }
 }
 
 pub(crate) fn main(args: Args) -> ExitCode {
-    program::ended(run(&args).map_err(|error| error.to_string()))
+    program::exit_code(run(&args).map_err(|error| error.to_string()))
 }
 
 fn run(args: &Args) -> Outcome<()> {
@@ -79,10 +79,10 @@ fn run(args: &Args) -> Outcome<()> {
         Run::Volume(volume) => ("soak_volume", volume::run(dir()?.path(), volume)?),
         Run::Fill(fill) => return reopen::fill(&args.dir, fill),
     };
-    println!("{:#}", findings.figures);
-    ledger::append_if_asked(kind, &findings.figures)?;
-    match findings.broken.is_empty() {
+    println!("{:#}", findings.measurements);
+    ledger::append_if_asked(kind, &findings.measurements)?;
+    match findings.missed_targets.is_empty() {
         true => Ok(()),
-        false => Err(format!("not kept: {}", findings.broken.join("; ")).into()),
+        false => Err(format!("not kept: {}", findings.missed_targets.join("; ")).into()),
     }
 }

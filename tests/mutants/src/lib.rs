@@ -43,12 +43,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The one-based position of the planted mutant, or zero if none is planted.
 #[cfg(feature = "planted")]
-static PLANTED: LazyLock<AtomicUsize> = LazyLock::new(|| AtomicUsize::new(planted_from_outside()));
+static PLANTED: LazyLock<AtomicUsize> = LazyLock::new(|| AtomicUsize::new(planted_from_env()));
 
 /// Returns the position of the mutant that `TINYKV_MUTANT` plants at startup, or zero if the
 /// variable is unset.
 #[cfg(feature = "planted")]
-fn planted_from_outside() -> usize {
+fn planted_from_env() -> usize {
     let Ok(name) = std::env::var("TINYKV_MUTANT") else {
         return 0;
     };

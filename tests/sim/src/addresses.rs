@@ -19,7 +19,7 @@ pub(super) enum Listener {
     Own(StoreId),
     /// A store of another cluster, in the worst case: it equals this store of ours in all but the
     /// cluster's id. Our store plays its part, and gets the message with the two ids exchanged.
-    Twin(StoreId),
+    Foreign(StoreId),
 }
 
 /// The addresses of all stores, and each process's knowledge of them.
@@ -82,7 +82,7 @@ impl Addresses {
         if self.listeners.get(&old) == Some(&Listener::Own(store)) {
             match random.chance(3) {
                 true => self.listeners.remove(&old),
-                false => self.listeners.insert(old, Listener::Twin(store)),
+                false => self.listeners.insert(old, Listener::Foreign(store)),
             };
         }
         self.moves += 1;
@@ -146,14 +146,14 @@ impl Addresses {
 
     fn load(&mut self, store: StoreId) {
         let saved = self.saved.get(&store).cloned().unwrap_or_default();
-        self.known.insert(store, KnownAddresses::listed(saved));
+        self.known.insert(store, KnownAddresses::from_list(saved));
     }
 }
 
 impl Listener {
     /// Returns the simulated process that gets the message.
     pub(super) fn process(self) -> StoreId {
-        let (Listener::Own(id) | Listener::Twin(id)) = self;
+        let (Listener::Own(id) | Listener::Foreign(id)) = self;
         id
     }
 }

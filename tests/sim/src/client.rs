@@ -7,12 +7,12 @@
 //! the operations recorded for the checker.
 //!
 //! The client's guarantees are checked from outside: no call outlives its deadline (K5), no read
-//! ends as undetermined (K3), and no undetermined write is resent (K2). With `fates`, the stores
+//! ends as undetermined (K3), and no undetermined write is resent (K2). With `proposed_writes`, the stores
 //! detect a second proposal of a write that may have been applied. The checker verifies that a
 //! write reported as not applied is never visible (K1).
 
-mod fates;
 mod message;
+mod proposed_writes;
 mod task;
 mod together;
 
@@ -29,23 +29,23 @@ use tinykv_replica::StoreId;
 
 use tinykv_checker::{Operation, Outcome};
 
-use self::task::{GoesOn, Span, Task};
+use self::task::{ShouldContinue, Span, Task};
 use super::envelope::CLUSTER;
-use super::workload::Wanted;
+use super::workload::ClientOperation;
 
-pub(super) use self::fates::Fates;
-pub(super) use self::message::{Answered, Asked, Mark, Method, Packet};
+pub(super) use self::message::{Asked, AttemptId, Method, Packet, StoreResponse};
+pub(super) use self::proposed_writes::ProposedWrites;
 
 /// Total time limit of a call.
 const DEADLINE: Duration = Duration::from_secs(2);
 
 /// A suffix that makes a key sort above every key of the run with the same prefix, but below the
 /// next prefix.
-const JUST_ABOVE: &[u8] = b"\x7f\x7f";
+const MAX_KEY_SUFFIX: &[u8] = b"\x7f\x7f";
 
 /// The next action that a client needs from the simulator.
 #[derive(Debug)]
-pub(super) enum Next {
+pub(super) enum NextAction {
     /// Send a request to a store, and wake the client after `remind`.
     Send {
         to: StoreId,
@@ -61,14 +61,14 @@ pub(super) enum Next {
     /// Wake the client after `remind`.
     Wait { attempt: u64, remind: Duration },
     /// The client's task has finished.
-    Finished(Finished),
+    Finished(TaskResult),
     /// No action is needed.
     Nothing,
 }
 
 /// The result of a client's task.
 #[derive(Debug, Default)]
-pub(super) struct Finished {
+pub(super) struct TaskResult {
     /// All reads and writes of the task, for the checker.
     pub(super) operations: Vec<Operation>,
     /// Whether the task was a scan.
@@ -88,11 +88,11 @@ pub(super) struct Client {
     routes: Routes,
     attempt: u64,
     calls: u64,
-    open: Option<Open>,
+    open: Option<ActiveTask>,
 }
 
 /// A task in progress and its current call.
-struct Open {
+struct ActiveTask {
     task: Task,
     call: Call,
     /// The time at which the call began.
@@ -100,7 +100,7 @@ struct Open {
     stage: Stage,
     /// Whether an attempt ended without proof that it was not applied.
     in_doubt: bool,
-    finished: Finished,
+    finished: TaskResult,
 }
 
 /// The event that a call is waiting for.
@@ -132,10 +132,10 @@ impl Client {
     }
 
     /// Starts a task.
-    pub(super) fn begin(&mut self, now: Duration, wanted: Wanted) -> Next {
-        let finished = Finished {
+    pub(super) fn begin(&mut self, now: Duration, wanted: ClientOperation) -> NextAction {
+        let finished = TaskResult {
             succeeded: true,
-            ..Finished::default()
+            ..TaskResult::default()
         };
         self.next_call(now, Task::new(wanted), finished)
     }
@@ -146,12 +146,12 @@ impl Client {
         now: Duration,
         attempt: u64,
         response: pdpb::GetRegionResponse,
-    ) -> Next {
+    ) -> NextAction {
         let Some(open) = self.open.as_mut().filter(|_| attempt == self.attempt) else {
-            return Next::Nothing;
+            return NextAction::Nothing;
         };
         let Stage::Locating = open.stage else {
-            return Next::Nothing;
+            return NextAction::Nothing;
         };
         let region = response.region;
         let route = region.and_then(|region| wire::route(region, response.leader.as_ref()));
@@ -159,19 +159,19 @@ impl Client {
             message: "ask somebody else".to_owned(),
         });
         open.call.on_located(&mut self.routes, located, now);
-        self.go_on(now)
+        self.advance(now)
     }
 
     /// Handles a store's response.
-    pub(super) fn on_answer(&mut self, now: Duration, attempt: u64, answer: &Bytes) -> Next {
-        self.on_ended(now, attempt, |_, method| method.verdict(answer))
+    pub(super) fn on_answer(&mut self, now: Duration, attempt: u64, answer: &Bytes) -> NextAction {
+        self.on_attempt_ended(now, attempt, |_, method| method.verdict(answer))
     }
 
     /// Handles a broken connection to the store. `sent` is whether the request had already been
     /// sent.
-    pub(super) fn on_broken(&mut self, now: Duration, attempt: u64, sent: bool) -> Next {
+    pub(super) fn on_broken(&mut self, now: Duration, attempt: u64, sent: bool) -> NextAction {
         let cause = "it broke".to_owned();
-        self.on_ended(now, attempt, |_, _| {
+        self.on_attempt_ended(now, attempt, |_, _| {
             Err(match sent {
                 true => Failure::Lost { cause },
                 false => Failure::NotSent { cause },
@@ -188,19 +188,19 @@ impl Client {
     }
 
     /// Handles the expiry of a timer that the client requested.
-    pub(super) fn on_reminder(&mut self, now: Duration, attempt: u64) -> Next {
+    pub(super) fn on_timer(&mut self, now: Duration, attempt: u64) -> NextAction {
         let Some(open) = self.open.as_mut().filter(|_| attempt == self.attempt) else {
-            return Next::Nothing;
+            return NextAction::Nothing;
         };
         match &open.stage {
-            Stage::Waiting => self.go_on(now),
+            Stage::Waiting => self.advance(now),
             Stage::Locating => {
                 let cause = "no answer in time".to_owned();
                 let failure = LookupFailure::Unreachable { cause };
                 open.call.on_located(&mut self.routes, Err(failure), now);
-                self.go_on(now)
+                self.advance(now)
             }
-            Stage::Sent { .. } => self.on_ended(now, attempt, |target, _| {
+            Stage::Sent { .. } => self.on_attempt_ended(now, attempt, |target, _| {
                 Err(Failure::TimedOut {
                     after: target.timeout,
                 })
@@ -209,59 +209,59 @@ impl Client {
     }
 
     /// Handles the end of the attempt in flight.
-    fn on_ended(
+    fn on_attempt_ended(
         &mut self,
         now: Duration,
         attempt: u64,
-        verdict: impl FnOnce(&Target, Method) -> Result<Answered, Failure>,
-    ) -> Next {
+        verdict: impl FnOnce(&Target, Method) -> Result<StoreResponse, Failure>,
+    ) -> NextAction {
         let Some(open) = self.open.as_mut().filter(|_| attempt == self.attempt) else {
-            return Next::Nothing;
+            return NextAction::Nothing;
         };
         let stage = std::mem::replace(&mut open.stage, Stage::Waiting);
         let Stage::Sent { target, method } = stage else {
             open.stage = stage;
-            return Next::Nothing;
+            return NextAction::Nothing;
         };
         match verdict(&target, method) {
             Err(failure) => {
                 open.finished.across_split |= matches!(failure, Failure::EpochNotMatch { .. });
-                open.in_doubt |= is_doubt(&failure);
+                open.in_doubt |= is_undetermined(&failure);
                 open.call.on_failure(&mut self.routes, &failure, now);
-                self.go_on(now)
+                self.advance(now)
             }
             Ok(told) => {
                 open.call.on_success(&mut self.routes);
-                self.on_told(now, &target, told)
+                self.on_success(now, &target, told)
             }
         }
     }
 
     /// Records a successful call and starts the task's next call, if any.
-    fn on_told(&mut self, now: Duration, target: &Target, told: Answered) -> Next {
+    fn on_success(&mut self, now: Duration, target: &Target, told: StoreResponse) -> NextAction {
         let Some((mut task, mut finished, span)) = self.close(now) else {
-            return Next::Nothing;
+            return NextAction::Nothing;
         };
         let is_one = matches!(task, Task::One { .. } | Task::Together(_));
-        let operations = task.on_told(told, &target.route, span, &self.keys);
+        let operations = task.on_response(told, &target.route, span, &self.keys);
         finished.operations.extend(operations);
         match is_one {
-            true => Next::Finished(finished),
+            true => NextAction::Finished(finished),
             false => self.next_call(now, task, finished),
         }
     }
 
     /// Ends the current call, and returns its task, the results so far and the call's time span.
-    fn close(&mut self, now: Duration) -> Option<(Task, Finished, Span)> {
+    fn close(&mut self, now: Duration) -> Option<(Task, TaskResult, Span)> {
         let span = self.span(now);
         let open = self.open.take()?;
         Some((open.task, open.finished, span))
     }
 
     /// Records a failed call, and then continues or ends the task.
-    fn on_error(&mut self, now: Duration, error: &Error) -> Next {
+    fn on_error(&mut self, now: Duration, error: &Error) -> NextAction {
         let Some((mut task, mut finished, span)) = self.close(now) else {
-            return Next::Nothing;
+            return NextAction::Nothing;
         };
         let outcome = match error.is_undetermined() {
             true => Outcome::Unknown,
@@ -276,8 +276,8 @@ impl Client {
         let (operations, goes_on) = task.on_failed(&outcome, span, &self.keys);
         finished.operations.extend(operations);
         match goes_on {
-            GoesOn::Yes => self.next_call(now, task, finished),
-            GoesOn::No => Next::Finished(Finished {
+            ShouldContinue::Yes => self.next_call(now, task, finished),
+            ShouldContinue::No => NextAction::Finished(TaskResult {
                 is_scan: task.is_scan(),
                 ..finished
             }),
@@ -285,17 +285,17 @@ impl Client {
     }
 
     /// Starts the task's next call, or finishes the task if none remains.
-    fn next_call(&mut self, now: Duration, task: Task, finished: Finished) -> Next {
+    fn next_call(&mut self, now: Duration, task: Task, finished: TaskResult) -> NextAction {
         let Some(point) = task.point() else {
             let is_scan = task.is_scan();
-            return Next::Finished(Finished {
+            return NextAction::Finished(TaskResult {
                 is_scan,
                 ..finished
             });
         };
         self.calls += 1;
         let seed = self.random.next_u64();
-        self.open = Some(Open {
+        self.open = Some(ActiveTask {
             call: Call::new(task.access(), point, now, DEADLINE, seed),
             task,
             begin: now,
@@ -303,21 +303,21 @@ impl Client {
             in_doubt: false,
             finished,
         });
-        self.go_on(now)
+        self.advance(now)
     }
 
     /// Executes the steps of the current call until it has to wait or gives up.
-    fn go_on(&mut self, now: Duration) -> Next {
+    fn advance(&mut self, now: Duration) -> NextAction {
         self.attempt += 1;
         let attempt = self.attempt;
-        let mark = Mark {
+        let mark = AttemptId {
             client: self.id,
             call: self.calls,
             attempt,
         };
         loop {
             let Some(open) = &mut self.open else {
-                return Next::Nothing;
+                return NextAction::Nothing;
             };
             let deadline = open.call.deadline();
             assert!(now <= deadline, "K5: a call goes on after its deadline");
@@ -326,11 +326,11 @@ impl Client {
                 Step::Wait { until } => {
                     open.stage = Stage::Waiting;
                     let remind = until.saturating_sub(now);
-                    return Next::Wait { attempt, remind };
+                    return NextAction::Wait { attempt, remind };
                 }
                 Step::Locate { point, timeout } => {
                     open.stage = Stage::Locating;
-                    return Next::Locate {
+                    return NextAction::Locate {
                         key: key_of(&point),
                         attempt,
                         remind: timeout,
@@ -351,10 +351,10 @@ impl Client {
                         "K2: a write of unknown fate is sent again: {:?}",
                         open.task
                     );
-                    let asked = open.task.asked(&target.route);
+                    let asked = open.task.build_request(&target.route);
                     let method = asked.method();
                     let packet = asked.packet(mark, wire::context(&target, CLUSTER));
-                    let next = Next::Send {
+                    let next = NextAction::Send {
                         to: StoreId(target.peer.store.0),
                         packet,
                         remind: target.timeout,
@@ -378,7 +378,7 @@ impl Client {
 
 /// Returns whether a write that ended with this failure may have been applied. This restates the
 /// guarantees (K1, K2) independently of the production client.
-fn is_doubt(failure: &Failure) -> bool {
+fn is_undetermined(failure: &Failure) -> bool {
     match failure {
         Failure::NotLeader { .. }
         | Failure::EpochNotMatch { .. }
@@ -403,9 +403,9 @@ fn key_of(point: &Point) -> Bytes {
         Point::Below(limit) => limit,
     };
     let below = match limit.split_last() {
-        None => JUST_ABOVE.to_vec(),
+        None => MAX_KEY_SUFFIX.to_vec(),
         Some((0, before)) => before.to_vec(),
-        Some((last, before)) => [before, &[last - 1], JUST_ABOVE].concat(),
+        Some((last, before)) => [before, &[last - 1], MAX_KEY_SUFFIX].concat(),
     };
     Bytes::from(below)
 }

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use prost::Message;
 use tinykv_env::Prng;
 use tinykv_node::transport::{
-    Admitted, Destination, Refused, Roster, SnapshotHeader, WIRE_VERSION, check, decode_messages,
-    decode_snapshot_header, destination_of, encode_messages, encode_snapshot_header, may_come,
-    seal,
+    Destination, HelloOutcome, Rejection, SnapshotHeader, StoreRegistry, WIRE_VERSION, check,
+    check_stream_message, decode_messages, decode_snapshot_header, destination_of, encode_messages,
+    encode_snapshot_header, frame_payload,
 };
-use tinykv_process::identity::{Identity, Role, STARTS_MAX, Start, Starts};
+use tinykv_process::identity::{Identity, Role, STARTS_MAX, Start, StartHistory};
 use tinykv_proto::peer::{Frame, Hello};
 use tinykv_replica::{PeerMessage, StoreId};
 
@@ -39,26 +39,26 @@ pub(super) struct Envelope {
 /// A cache of the hello that each process sends to each other process. A hello changes only when
 /// its sender restarts.
 #[derive(Debug, Default)]
-pub(super) struct Hellos {
-    said: BTreeMap<(StoreId, StoreId), Arc<Hello>>,
+pub(super) struct HelloCache {
+    cached: BTreeMap<(StoreId, StoreId), Arc<Hello>>,
 }
 
-impl Hellos {
+impl HelloCache {
     fn of(&mut self, message: &PeerMessage, (life, address): (u64, &str)) -> Arc<Hello> {
         let ends = (message.from.store, message.to.store);
-        let known = self.said.get(&ends);
+        let known = self.cached.get(&ends);
         if let Some(known) = known.filter(|known| known.from_start_number == life) {
             return Arc::clone(known);
         }
         let hello = Arc::new(hello(message, life, address));
-        self.said.insert(ends, Arc::clone(&hello));
+        self.cached.insert(ends, Arc::clone(&hello));
         hello
     }
 }
 
 /// The result of opening an envelope.
 #[derive(Debug)]
-pub(super) enum Opened {
+pub(super) enum OpenResult {
     /// The accepted messages, and whether the sender has restarted since its last message.
     Messages {
         messages: Vec<PeerMessage>,
@@ -75,14 +75,14 @@ impl Envelope {
     pub(super) fn seal(
         message: &PeerMessage,
         sender: (u64, &str),
-        hellos: &mut Hellos,
+        hellos: &mut HelloCache,
     ) -> Envelope {
         let payload = encode_messages(std::slice::from_ref(message));
         Envelope {
             to: message.to.store,
             role: role(message),
             hello: hellos.of(message, sender),
-            frame: seal(payload),
+            frame: frame_payload(payload),
         }
     }
 
@@ -94,13 +94,13 @@ impl Envelope {
     /// Directs the envelope to the process that has the receiver's address.
     pub(super) fn direct_to(&mut self, listener: Listener) {
         self.to = listener.process();
-        if let Listener::Twin(_) = listener {
+        if let Listener::Foreign(_) = listener {
             Arc::make_mut(&mut self.hello).cluster_id = FOREIGN_CLUSTER;
         }
     }
 
     /// Corrupts the envelope in a random way.
-    pub(super) fn garble(&mut self, random: &mut Prng) {
+    pub(super) fn corrupt(&mut self, random: &mut Prng) {
         let mut payload = self.frame.payload.to_vec();
         let place = random.below(payload.len() as u64) as usize;
         match random.below(4) {
@@ -109,7 +109,7 @@ impl Envelope {
                 self.frame.payload = payload.into();
             }
             // Truncate the payload, but keep the checksum valid.
-            1 => self.frame = seal(self.frame.payload.slice(..place)),
+            1 => self.frame = frame_payload(self.frame.payload.slice(..place)),
             2 => Arc::make_mut(&mut self.hello).cluster_id = FOREIGN_CLUSTER,
             _ => Arc::make_mut(&mut self.hello).from_incarnation ^= 1,
         }
@@ -124,24 +124,24 @@ impl Envelope {
     /// messages. `registered` is the receiver's record of the sender.
     pub(super) fn open(
         &self,
-        roster: &Roster,
+        roster: &StoreRegistry,
         life: u64,
         registered: Option<&Destination>,
-    ) -> Opened {
+    ) -> OpenResult {
         let here = identity(self.to, self.role, life);
         let (guest, restarted) = match roster.admit(&here, &self.hello, registered) {
-            Ok(Admitted::Known(guest)) => (guest, false),
-            Ok(Admitted::Restarted(guest)) => (guest, true),
-            Err(refused) => return Opened::Refused(probe(&refused)),
+            Ok(HelloOutcome::Known(guest)) => (guest, false),
+            Ok(HelloOutcome::Restarted(guest)) => (guest, true),
+            Err(refused) => return OpenResult::Refused(refusal_probe(&refused)),
         };
         if let Err(refused) = check(&guest, &self.frame) {
-            return Opened::Refused(probe(&refused));
+            return OpenResult::Refused(refusal_probe(&refused));
         }
         match decode_messages(&self.frame.payload) {
-            Err(error) => Opened::Refused(probe(&error.into())),
+            Err(error) => OpenResult::Refused(refusal_probe(&error.into())),
             Ok(mut messages) => {
-                messages.retain(|message| may_come(self.to, &guest, message).is_ok());
-                Opened::Messages {
+                messages.retain(|message| check_stream_message(self.to, &guest, message).is_ok());
+                OpenResult::Messages {
                     messages,
                     restarted,
                     introduced: destination_of(&self.hello, registered),
@@ -152,18 +152,18 @@ impl Envelope {
 }
 
 /// Encodes and decodes a snapshot's header: the message and region state that precede its data.
-pub(super) fn through_the_wire(header: &SnapshotHeader) -> SnapshotHeader {
+pub(super) fn round_trip_snapshot_header(header: &SnapshotHeader) -> SnapshotHeader {
     let bytes = encode_snapshot_header(header);
     decode_snapshot_header(&bytes).expect("what was just encoded can be decoded")
 }
 
-fn probe(refused: &Refused) -> &'static str {
+fn refusal_probe(refused: &Rejection) -> &'static str {
     match refused {
-        Refused::OtherCluster { .. } => "foreign_refused",
-        Refused::Outdated { .. } | Refused::Superseded { .. } => "outdated_start_refused",
-        Refused::OtherStore { .. } => "hello_for_another_store_refused",
-        Refused::Checksum { .. } => "broken_seal_refused",
-        Refused::Malformed(_) => "truncated_refused",
+        Rejection::OtherCluster { .. } => "foreign_refused",
+        Rejection::Outdated { .. } | Rejection::Superseded { .. } => "outdated_start_refused",
+        Rejection::OtherStore { .. } => "hello_for_another_store_refused",
+        Rejection::Checksum { .. } => "broken_seal_refused",
+        Rejection::Malformed(_) => "truncated_refused",
         _ => "refused_for_another_reason",
     }
 }
@@ -209,7 +209,7 @@ pub(super) fn incarnation(store: StoreId) -> u64 {
 }
 
 /// Returns the start history that a process's data directory holds in the given lifetime.
-pub(super) fn starts(store: StoreId, life: u64) -> Starts {
+pub(super) fn starts(store: StoreId, life: u64) -> StartHistory {
     let earliest = life.saturating_sub(STARTS_MAX as u64 - 1).max(1);
     let process = |number| (store.0 << 32) | number;
     let starts = (earliest..=life).map(|number| Start {
@@ -230,7 +230,7 @@ pub(super) fn destination(store: StoreId) -> Destination {
 }
 
 /// Encodes and decodes a message, as a healthy connection does.
-pub(super) fn travelled<M: Message + Default>(message: &M) -> M {
+pub(super) fn round_trip<M: Message + Default>(message: &M) -> M {
     let bytes = message.encode_to_vec();
     M::decode(bytes.as_slice()).expect("what was encoded can be decoded")
 }

@@ -8,13 +8,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_env::Prng;
-use tinykv_node::transport::{heartbeat_from_proto, heartbeat_to_proto, is_backlog, overtake};
+use tinykv_node::transport::{
+    heartbeat_from_proto, heartbeat_to_proto, is_backlog, split_for_control_lane,
+};
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Event, Heartbeat, PeerMessage, SnapshotSend, StoreId};
 
 use super::addresses::{Addresses, Listener};
-use super::client::{Fates, Packet};
-use super::envelope::{Envelope, Hellos, travelled};
+use super::client::{Packet, ProposedWrites};
+use super::envelope::{Envelope, HelloCache, round_trip};
 use super::faults::Fault;
 use super::feeds::{Feeds, Source};
 use super::host::Work;
@@ -24,11 +26,11 @@ use super::placement::{Question, Reply};
 use super::report::Report;
 use super::schedule::Schedule;
 use super::trace::Trace;
-use super::transactions::Errand;
+use super::transactions::RelayedCall;
 use super::units::UnitSettings;
 
 /// Delay until the other side detects a broken connection.
-pub(super) const NOTICE_DELAY: Duration = Duration::from_millis(5);
+pub(super) const DISCONNECT_DELAY: Duration = Duration::from_millis(5);
 
 /// An event in the simulator's schedule.
 #[derive(Debug)]
@@ -45,7 +47,7 @@ pub(super) enum SimEvent {
         data: Vec<(Bytes, Bytes)>,
     },
     /// A heartbeat between stores arrives.
-    Hear {
+    StoreHeartbeat {
         to: StoreId,
         from: StoreId,
         heartbeat: Heartbeat,
@@ -71,23 +73,23 @@ pub(super) enum SimEvent {
         key: Bytes,
     },
     /// A request arrives at a member of the placement group.
-    Ask(Box<Asked>),
+    PlacementCall(Box<PlacementCall>),
     /// A response or order from placement arrives at its recipient.
     PlacementResponse(Box<PlacementResponse>),
     /// A client requests timestamps.
-    Draw { client: usize },
+    RequestTimestamps { client: usize },
     /// The cluster bootstrap takes its next step.
-    Found,
+    Bootstrap,
     /// The stalled-disk drill takes its next step.
     Drill,
     /// The network drill takes its next step.
     NetworkDrill,
     /// A client's timer expires.
-    Remind { client: usize, attempt: u64 },
+    ClientTimer { client: usize, attempt: u64 },
     /// A client starts its next task.
     Begin { client: usize },
     /// A new placement process sends a join request.
-    Knock { newcomer: usize },
+    RequestJoin { newcomer: usize },
     /// A fault is injected.
     Fault { kind: &'static str, fault: Fault },
     /// A stopped process restarts.
@@ -95,13 +97,13 @@ pub(super) enum SimEvent {
     /// A full disk regains free space.
     FreeDisk { at: StoreId },
     /// The operating system stops failing a process's calls.
-    Relent { at: StoreId },
+    EndSyscallFaults { at: StoreId },
     /// A process's leader priority returns to normal.
-    Willing { at: StoreId },
+    RestorePriority { at: StoreId },
     /// Process `at` detects that its connection to `store` broke.
     Unreachable { at: StoreId, store: StoreId },
     /// The simulator checks whether the healed cluster has converged.
-    Look,
+    CheckConvergence,
 }
 
 /// The connection that a message between peers takes. Only data queues up on a thin link.
@@ -113,7 +115,7 @@ enum Lane {
 
 /// A request or report to placement.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct PlacementCall {
     pub(super) to: StoreId,
     pub(super) from: Caller,
     /// The sender's number for this call.
@@ -185,17 +187,17 @@ pub(super) struct Context {
     pub(super) report: Report,
     pub(super) invariants: Invariants,
     /// The outcomes of the clients' writes.
-    pub(super) fates: Fates,
+    pub(super) proposed_writes: ProposedWrites,
     pub(super) trace: Trace,
     /// The store that most recently became leader of each group.
-    led: BTreeMap<GroupId, StoreId>,
+    last_leaders: BTreeMap<GroupId, StoreId>,
     /// The number of each process's current lifetime.
-    pub(super) lives: BTreeMap<StoreId, u64>,
-    hellos: Hellos,
+    pub(super) lifetimes: BTreeMap<StoreId, u64>,
+    hellos: HelloCache,
     /// The backup storage, which outlives all stores.
-    pub(super) backups: tinykv_backup::Place,
+    pub(super) backups: tinykv_backup::Location,
     /// Pending calls that the bank makes on behalf of stores.
-    pub(super) errands: Vec<Errand>,
+    pub(super) relayed_calls: Vec<RelayedCall>,
     /// The stores' settings, if the seed runs units.
     pub(super) units: Option<UnitSettings>,
     /// The watchers, if the seed has any.
@@ -214,15 +216,15 @@ impl Context {
                 ..Report::default()
             },
             invariants: Invariants::default(),
-            fates: Fates::default(),
+            proposed_writes: ProposedWrites::default(),
             trace: Trace::new(keep_trace),
-            led: BTreeMap::new(),
-            lives: BTreeMap::new(),
-            hellos: Hellos::default(),
-            errands: Vec::new(),
+            last_leaders: BTreeMap::new(),
+            lifetimes: BTreeMap::new(),
+            hellos: HelloCache::default(),
+            relayed_calls: Vec::new(),
             units: None,
             feeds: None,
-            backups: tinykv_backup::Place::in_memory(),
+            backups: tinykv_backup::Location::in_memory(),
         }
     }
 
@@ -260,13 +262,13 @@ impl Context {
         term: Term,
         peer: PeerId,
     ) -> Result<(), String> {
-        if !self.led.contains_key(&group)
+        if !self.last_leaders.contains_key(&group)
             && let Some(parent) = self.invariants.parent(group)
-            && self.led.get(&parent) == Some(&store)
+            && self.last_leaders.get(&parent) == Some(&store)
         {
             self.report.probe("child_elected_beside_parent_leader");
         }
-        self.led.insert(group, store);
+        self.last_leaders.insert(group, store);
         self.invariants.on_leader(group, term, peer)
     }
 
@@ -280,7 +282,7 @@ impl Context {
             return Ok(());
         }
         self.report.probe("message_overtook_a_backlog");
-        let (overtaking, in_order) = overtake(message.clone());
+        let (overtaking, in_order) = split_for_control_lane(message.clone());
         self.transmit(&overtaking, Lane::Control);
         if let Some(message) = in_order {
             self.transmit(&message, Lane::Data);
@@ -298,7 +300,7 @@ impl Context {
         if delays.is_empty() {
             return;
         }
-        let life = self.lives.get(&from).copied().unwrap_or(0);
+        let life = self.lifetimes.get(&from).copied().unwrap_or(0);
         let mut sealed = Envelope::seal(message, (life, self.addresses.of(from)), &mut self.hellos);
         sealed.direct_to(listener);
         let queued = match lane {
@@ -309,8 +311,8 @@ impl Context {
         };
         for delay in delays {
             let mut envelope = sealed.clone();
-            if self.network.garbles(&mut self.random) {
-                envelope.garble(&mut self.random);
+            if self.network.should_corrupt(&mut self.random) {
+                envelope.corrupt(&mut self.random);
                 self.report.fault("garble");
             }
             self.schedule
@@ -351,8 +353,9 @@ impl Context {
     /// Sends a liveness heartbeat from one store to another.
     pub(super) fn send_heartbeat(&mut self, from: StoreId, to: StoreId, heartbeat: Heartbeat) {
         for delay in self.send_connected(from, to) {
-            let heartbeat = heartbeat_from_proto(travelled(&heartbeat_to_proto(heartbeat.clone())));
-            let hear = SimEvent::Hear {
+            let heartbeat =
+                heartbeat_from_proto(round_trip(&heartbeat_to_proto(heartbeat.clone())));
+            let hear = SimEvent::StoreHeartbeat {
                 to,
                 from,
                 heartbeat,
@@ -406,11 +409,11 @@ impl Context {
             to,
             delivered,
         };
-        self.after(NOTICE_DELAY, from, life, Work::Post(Box::new(event)));
+        self.after(DISCONNECT_DELAY, from, life, Work::Post(Box::new(event)));
     }
 
     /// Sends a store's response to a client. The network may drop it.
-    pub(super) fn answer(&mut self, from: StoreId, packet: Packet) {
+    pub(super) fn send_response(&mut self, from: StoreId, packet: Packet) {
         let address = client_address(packet.mark.client);
         let delays = self.network.send(from.0, address, &mut self.random);
         if let Some(delay) = delays.first() {
@@ -419,21 +422,28 @@ impl Context {
     }
 
     /// Sends a request to a member of the placement group. The network may drop it.
-    pub(super) fn ask(&mut self, from: Caller, to: StoreId, call: u64, question: Question) {
+    pub(super) fn send_to_placement(
+        &mut self,
+        from: Caller,
+        to: StoreId,
+        call: u64,
+        question: Question,
+    ) {
         let delays = self.network.send(from.address(), to.0, &mut self.random);
         if let Some(delay) = delays.first() {
-            let asked = Asked {
+            let asked = PlacementCall {
                 to,
                 from,
                 call,
                 question: question.over_the_wire(),
             };
-            self.schedule.after(*delay, SimEvent::Ask(Box::new(asked)));
+            self.schedule
+                .after(*delay, SimEvent::PlacementCall(Box::new(asked)));
         }
     }
 
     /// Sends a response or order from a member of the placement group.
-    pub(super) fn tell(&mut self, by: StoreId, to: Caller, call: u64, reply: Reply) {
+    pub(super) fn send_from_placement(&mut self, by: StoreId, to: Caller, call: u64, reply: Reply) {
         let delays = self.network.send(by.0, to.address(), &mut self.random);
         if let Some(delay) = delays.first() {
             let told = PlacementResponse {

@@ -8,7 +8,7 @@ use super::network::Cut;
 
 /// An operating system error, and the calls of a process that fail with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct SyscallFault {
     pub(super) error: SystemError,
     pub(super) calls: Calls,
 }
@@ -24,8 +24,8 @@ pub(super) enum Calls {
     OneIn(u64),
 }
 
-impl From<Refusal> for tinykv_env::Fault {
-    fn from(refusal: Refusal) -> tinykv_env::Fault {
+impl From<SyscallFault> for tinykv_env::Fault {
+    fn from(refusal: SyscallFault) -> tinykv_env::Fault {
         match refusal.calls {
             Calls::Nth(n) => tinykv_env::Fault::nth(refusal.error, n),
             Calls::FromNth(n) => tinykv_env::Fault::from_nth(refusal.error, n),
@@ -80,7 +80,7 @@ pub(super) enum Fault {
     /// Temporarily fail system calls of a process.
     Refuse {
         process: usize,
-        refusal: Refusal,
+        refusal: SyscallFault,
         for_: Duration,
     },
     /// Fail one of a process's next syncs.
@@ -110,7 +110,7 @@ impl AdminCall {
 
 /// Properties of the network and the machines that can be disabled in addition to the scheduled
 /// faults.
-const STANDING: [&str; 15] = [
+const AMBIENT_KINDS: [&str; 15] = [
     "vanish",
     "new_address",
     "thin_link",
@@ -130,11 +130,13 @@ const STANDING: [&str; 15] = [
 
 /// Returns all kinds of faults that can be disabled.
 pub(super) fn kinds() -> impl Iterator<Item = &'static str> {
-    striking().filter(|kind| *kind != "heal").chain(STANDING)
+    scheduled_kinds()
+        .filter(|kind| *kind != "heal")
+        .chain(AMBIENT_KINDS)
 }
 
 /// Returns the kinds of scheduled faults, including healing.
-pub(super) fn striking() -> impl Iterator<Item = &'static str> {
+pub(super) fn scheduled_kinds() -> impl Iterator<Item = &'static str> {
     WEIGHTS.iter().map(|(kind, _)| *kind)
 }
 
@@ -168,7 +170,7 @@ const WEIGHTS: [(&str, u64); 24] = [
 ];
 
 /// The kinds of system call failure. Each seed enables at least one.
-const REFUSALS: [&str; 3] = ["no_descriptors", "no_memory", "no_quota"];
+const SYSCALL_FAULTS: [&str; 3] = ["no_descriptors", "no_memory", "no_quota"];
 
 /// The fault generator of a seed.
 #[derive(Debug)]
@@ -183,15 +185,15 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn draw(mut random: Prng) -> Plan {
+    pub(super) fn generate(mut random: Prng) -> Plan {
         let mut kinds = Vec::new();
         for (kind, weight) in WEIGHTS {
             if !random.chance(3) {
                 kinds.extend((0..weight).map(|_| kind));
             }
         }
-        if !REFUSALS.iter().any(|refusal| kinds.contains(refusal)) {
-            kinds.extend(random.pick(&REFUSALS));
+        if !SYSCALL_FAULTS.iter().any(|refusal| kinds.contains(refusal)) {
+            kinds.extend(random.pick(&SYSCALL_FAULTS));
         }
         let pause = (random.between(50, 300), random.between(400, 2_000));
         Plan {
@@ -275,15 +277,17 @@ impl Plan {
                 slack: self.random.below(128 << 10),
                 for_: Duration::from_millis(self.random.between(100, 2_000)),
             },
-            "no_descriptors" => self.refuse(
+            "no_descriptors" => self.syscall_fault(
                 process,
                 &[
                     SystemError::ProcessDescriptors,
                     SystemError::MachineDescriptors,
                 ],
             ),
-            "no_memory" => self.refuse(process, &[SystemError::Memory, SystemError::Busy]),
-            "no_quota" => self.refuse(process, &[SystemError::DiskFull, SystemError::QuotaFull]),
+            "no_memory" => self.syscall_fault(process, &[SystemError::Memory, SystemError::Busy]),
+            "no_quota" => {
+                self.syscall_fault(process, &[SystemError::DiskFull, SystemError::QuotaFull])
+            }
             "sync_error" => Fault::SyncError {
                 process,
                 syncs: self.random.between(1, 20),
@@ -300,7 +304,7 @@ impl Plan {
         }
     }
 
-    fn refuse(&mut self, process: usize, errors: &[SystemError]) -> Fault {
+    fn syscall_fault(&mut self, process: usize, errors: &[SystemError]) -> Fault {
         let error = self.random.pick(errors).copied();
         let calls = match self.random.below(3) {
             0 => Calls::Nth(self.random.between(1, 40)),
@@ -309,7 +313,7 @@ impl Plan {
         };
         Fault::Refuse {
             process,
-            refusal: Refusal {
+            refusal: SyscallFault {
                 error: error.unwrap_or(SystemError::Memory),
                 calls,
             },

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use tinykv_backup::Place;
+use tinykv_backup::Location;
 use tinykv_command::journal::Family;
 use tinykv_command::value::PlacementTime;
 use tinykv_env::Prng;
@@ -28,11 +28,11 @@ use tinykv_keys::KeyView;
 use tinykv_machine::{journal, probe};
 use tinykv_proto::pdpb::FeedSettings;
 use tinykv_raft::Term;
-use tinykv_replica::{Observed, Region};
+use tinykv_replica::{ObservedEntry, Region};
 
 use super::event::Context;
 use super::transactions::Net;
-use applied::Applied;
+use applied::AppliedWrites;
 use journals::Journals;
 use transcript::Transcript;
 
@@ -44,7 +44,7 @@ const LAST_BURSTS: u32 = 4;
 
 /// The time after healing from which the watchers of other clients stop once they have caught up. Their
 /// renewals are writes, so with a short `watch_keep_ms` the replicas may never be equal all at once.
-const WATCHING_AFTER_HEALING: Duration = Duration::from_secs(9);
+const WATCH_TIME_AFTER_HEALING: Duration = Duration::from_secs(9);
 
 /// The clients whose writes a seed's watchers receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub(super) struct Feeds {
 
 #[derive(Default)]
 struct State {
-    applied: Applied,
+    applied: AppliedWrites,
     journals: Journals,
     /// The transcripts of the open watches, by watcher.
     open: BTreeMap<usize, Transcript>,
@@ -128,7 +128,7 @@ impl Feeds {
     }
 
     /// Runs the watchers until the seed ends, or until they have received the last writes.
-    pub(super) async fn run(self: Arc<Self>, place: Place) {
+    pub(super) async fn run(self: Arc<Self>, place: Location) {
         let watchers = join_all((0..self.watchers).map(|number| self.run_watcher(number)));
         tokio::select! {
             biased;
@@ -139,7 +139,7 @@ impl Feeds {
         self.state().is_over = true;
     }
 
-    async fn run_writers(&self, place: &Place) {
+    async fn run_writers(&self, place: &Location) {
         self.write_until_healed(place).await;
         for _ in 0..LAST_BURSTS {
             self.write_burst().await;
@@ -155,7 +155,7 @@ impl Feeds {
         while !self.net.is_closing() {
             self.net.sleep(Duration::from_secs(1)).await;
         }
-        self.net.sleep(WATCHING_AFTER_HEALING).await;
+        self.net.sleep(WATCH_TIME_AFTER_HEALING).await;
         self.await_watchers().await;
     }
 
@@ -172,7 +172,7 @@ impl Feeds {
     pub(super) fn on_applied(
         &self,
         now: Duration,
-        observed: &Observed,
+        observed: &ObservedEntry,
         led: Option<Term>,
     ) -> Result<(), String> {
         let mut state = self.state();
@@ -190,7 +190,7 @@ impl Feeds {
     }
 
     /// Describes the work that remains after healing, if there is any.
-    pub(super) fn problem(&self) -> Option<String> {
+    pub(super) fn pending_work(&self) -> Option<String> {
         if self.state().is_over {
             return None;
         }
@@ -200,7 +200,7 @@ impl Feeds {
     }
 
     /// Describes a record among a region's pairs if its journal has to end within the run.
-    pub(super) fn problem_of_records(&self, pairs: &[(Bytes, Bytes)]) -> Option<String> {
+    pub(super) fn leftover_record(&self, pairs: &[(Bytes, Bytes)]) -> Option<String> {
         if self.source != Source::Writers || self.settings.keep_ms == KEEP_MS_DEFAULT {
             return None;
         }
@@ -256,12 +256,12 @@ impl Feeds {
 
     async fn pause(&self, ms_max: u64) {
         self.net
-            .sleep(Duration::from_micros(self.net.below(ms_max * 1_000)))
+            .sleep(Duration::from_micros(self.net.random_below(ms_max * 1_000)))
             .await;
     }
 
     fn pick<T: Clone>(&self, items: &[T]) -> T {
-        items[self.net.below(items.len() as u64) as usize].clone()
+        items[self.net.random_below(items.len() as u64) as usize].clone()
     }
 }
 

@@ -26,20 +26,20 @@ use tinykv_lsm::{Lsm, LsmError, LsmOptions};
 use tinykv_node::regions::directory::Directory;
 use tinykv_node::storage::fatal_errors::is_resource_shortage;
 use tinykv_node::storage::flushed::FlushedIndexes;
-use tinykv_node::transport::{Destination, Roster};
+use tinykv_node::transport::{Destination, StoreRegistry};
 use tinykv_placement::core::MemberResolver;
 use tinykv_raft::{GroupId, LogIndex, PeerId, Term};
 use tinykv_replica::{
-    Destroy, EntryFetch, Event, Factory, LeaseCell, LogWrite, LsmReader, Outcome, PersistToken,
-    RegionEpoch, RegionState, ShardConfig, SnapshotInstall, StateMachine, StoreId, StoreLiveness,
-    ValueFetch, WaiterId,
+    DestroyRequest, EntryFetch, Event, Factory, LeaseCell, LogWrite, LsmReader, Outcome,
+    PersistToken, RegionEpoch, RegionState, ShardConfig, SnapshotInstall, StateMachine, StoreId,
+    StoreLiveness, ValueFetch, WaiterId,
 };
 use tinykv_store::feed::Tails;
 use tinykv_wal::{Wal, WalError, WalOptions};
 
 use super::envelope::destination;
 use super::event::Context;
-use super::invariants::Asked;
+use super::invariants::ReadStart;
 use super::setup::Setup;
 use super::store::FIRST_STORE;
 
@@ -62,7 +62,7 @@ pub(super) struct Host<S: StateMachine> {
     /// The number of the current lifetime, incremented on every start and stop. Work scheduled for
     /// an earlier lifetime is ignored.
     pub(super) life: u64,
-    pub(super) running: Option<Running<S>>,
+    pub(super) running: Option<ProcessState<S>>,
     pub(super) options: EngineOptions,
     pub(super) config: ShardConfig,
     /// One in this many lease renewals is withheld from readers, which must then ask the shard; 0
@@ -81,7 +81,7 @@ pub(super) struct Host<S: StateMachine> {
 }
 
 /// The in-memory state of a process, which is lost when it stops.
-pub(super) struct Running<S: StateMachine> {
+pub(super) struct ProcessState<S: StateMachine> {
     /// Whether the disk held no groups and no tombstones when the process started.
     pub(super) is_new: bool,
     pub(super) engine: Engine,
@@ -99,7 +99,7 @@ pub(super) struct Running<S: StateMachine> {
     /// The regions in service on this host.
     pub(super) regions: BTreeMap<GroupId, Arc<RegionState>>,
     /// Read index requests that the shard has not answered yet, with the state at the time of each.
-    reads: BTreeMap<WaiterId, (GroupId, Asked)>,
+    reads: BTreeMap<WaiterId, (GroupId, ReadStart)>,
     /// The regions as seen by the process's services.
     pub(super) directory: Arc<Directory>,
     /// The ends of the journals at which reads wait.
@@ -119,7 +119,7 @@ pub(super) struct Running<S: StateMachine> {
     /// Whether the log is waiting for space.
     log_is_stuck: bool,
     /// The processes that have contacted this one, with their start numbers.
-    roster: Roster,
+    roster: StoreRegistry,
     /// The liveness of other stores, on which hibernating groups rely.
     liveness: StoreLiveness,
     /// The published leases that other stores extend.
@@ -128,7 +128,7 @@ pub(super) struct Running<S: StateMachine> {
 
 /// A disk fault that may have lost acknowledged data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Hurt {
+pub(super) enum DataLossFault {
     /// A sync failed, and the process wrote a marker and exited (D4).
     FailedSync,
     /// A bit in the log was flipped below the watermark (D6).
@@ -153,7 +153,7 @@ pub(super) enum HostError {
     /// A sync failed, and the process exits without retrying it (D4).
     SyncFailed,
     /// The process cannot start for lack of space, descriptors or memory.
-    Lacking,
+    OutOfResources,
     /// An invariant was violated.
     Violation(String),
 }
@@ -194,12 +194,12 @@ pub(super) enum Work {
 pub(super) enum Job {
     Install(Box<SnapshotInstall>),
     /// Deletes the data of a removed peer.
-    Destroy(Box<Destroy>),
+    Destroy(Box<DestroyRequest>),
 }
 
 impl<S: StateMachine> Host<S> {
     pub(super) fn new(id: StoreId, random: &mut Prng) -> Host<S> {
-        let clock = Clock::draw(random);
+        let clock = Clock::generate(random);
         let mut config = ShardConfig::new(id, 0);
         config.log_bytes_max = random.between(2, 64) << 10;
         config.log_bytes_silent_max = config.log_bytes_max / 2;
@@ -222,7 +222,7 @@ impl<S: StateMachine> Host<S> {
                 fails_in_jobs: random.chance(2),
                 job_ios_max: 20,
                 failing_sync: None,
-                hurt: None,
+                data_loss: None,
             },
             life: 0,
             running: None,
@@ -260,9 +260,9 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Disables the machine's faults that `setup` does not allow.
-    pub(super) fn limited(mut self, setup: &Setup) -> Host<S> {
+    pub(super) fn restricted_to(mut self, setup: &Setup) -> Host<S> {
         if !setup.allows("drift") {
-            self.computer.clock.steady();
+            self.computer.clock.remove_drift();
         }
         self.computer.fails_in_joint &= setup.allows("joint");
         self.computer.fails_in_jobs &= setup.allows("crash_in_job");
@@ -273,7 +273,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Returns the current reading of the machine's monotonic clock.
-    pub(super) fn local(&self, context: &Context) -> Duration {
+    pub(super) fn local_time(&self, context: &Context) -> Duration {
         self.computer.clock.local(context.now())
     }
 
@@ -294,21 +294,21 @@ impl<S: StateMachine> Host<S> {
             .invariants
             .rounds
             .on_clock(self.id, self.computer.clock);
-        context.lives.insert(self.id, self.life);
+        context.lifetimes.insert(self.id, self.life);
         if self.life > 1 && self.computer.fails_in_jobs && context.random.chance(4) {
             // Crash during recovery, so that the next recovery may start from a partial one.
             context.report.fault("crash_in_start");
             self.computer
                 .crash_at_io(context.random.between(1, 40), self.computer.crash_mode);
         }
-        let now = self.local(context);
+        let now = self.local_time(context);
         let recovered = self.recover(context, now, factory);
         if let Err(error) = &recovered {
             context.detail(format_args!("store {} cannot start: {error}", self.id));
         }
         let effects = recovered.map_err(|error| match self.engine_failure(&error) {
             Some(failure) => failure,
-            None => HostError::Lacking,
+            None => HostError::OutOfResources,
         })?;
         let first = Duration::from_millis(context.random.below(50));
         context.after(first, self.id, self.life, Work::Tick);
@@ -317,7 +317,7 @@ impl<S: StateMachine> Host<S> {
             self.execute(context, number, effects)?;
         }
         // Recovery has recorded any damage.
-        self.computer.hurt = None;
+        self.computer.data_loss = None;
         Ok(())
     }
 
@@ -345,7 +345,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Allocates an id for a request to the shard.
-    pub(super) fn waiter(&mut self) -> Option<WaiterId> {
+    pub(super) fn next_waiter_id(&mut self) -> Option<WaiterId> {
         let running = self.running.as_mut()?;
         running.next_waiter += 1;
         Some(WaiterId(running.next_waiter))
@@ -365,19 +365,19 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Returns whether the process is down or may have lost acknowledged data.
-    pub(super) fn is_hurt(&self) -> bool {
-        self.running.is_none() || self.broke_its_word()
+    pub(super) fn is_down_or_damaged(&self) -> bool {
+        self.running.is_none() || self.has_data_loss()
     }
 
     /// Returns whether the disk has a data-loss fault that the process has detected or soon will.
-    pub(super) fn broke_its_word(&self) -> bool {
-        self.computer.hurt.is_some()
+    pub(super) fn has_data_loss(&self) -> bool {
+        self.computer.data_loss.is_some()
             || self.computer.failing_sync.is_some()
-            || !self.damaged().is_empty()
+            || !self.damaged_groups().is_empty()
     }
 
     /// Returns the groups whose replica on this host is damaged.
-    pub(super) fn damaged(&self) -> Vec<u64> {
+    pub(super) fn damaged_groups(&self) -> Vec<u64> {
         let Some(running) = &self.running else {
             return Vec::new();
         };

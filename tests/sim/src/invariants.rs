@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tinykv_raft::{Configuration, EntryId, GroupId, LogIndex, PeerId, Term};
-use tinykv_replica::{Observed, PeerMessage, ReadGrant, Region, StoreId};
+use tinykv_replica::{ObservedEntry, PeerMessage, ReadGrant, Region, StoreId};
 
 use super::placement::GROUP;
 use durable::Durable;
-pub(super) use durable::Found;
+pub(super) use durable::RecoveredLog;
 use placement::Placement;
 use rounds::Rounds;
 
@@ -64,7 +64,7 @@ pub(super) struct Progress {
 
 /// The time of a read request, and the group's commit index and configuration at that time.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct ReadStart {
     at: Duration,
     committed: LogIndex,
     configuration: Option<Configuration>,
@@ -72,7 +72,7 @@ pub(super) struct Asked {
 
 /// A leader's term and configuration, as seen by its own store.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Leading<'a> {
+pub(super) struct Leadership<'a> {
     pub(super) term: Term,
     pub(super) configuration: &'a Configuration,
 }
@@ -105,7 +105,11 @@ impl Invariants {
 
     /// Checks that every replica always applies the same entry at an index, with the same effect
     /// (R4).
-    pub(super) fn on_applied(&mut self, store: StoreId, observed: &Observed) -> Result<(), String> {
+    pub(super) fn on_applied(
+        &mut self,
+        store: StoreId,
+        observed: &ObservedEntry,
+    ) -> Result<(), String> {
         let EntryId { term, index } = observed.entry;
         let committed = self.committed.entry(observed.group).or_default();
         *committed = (*committed).max(observed.entry);
@@ -217,7 +221,7 @@ impl Invariants {
     }
 
     /// Records that a store has given up its lease.
-    pub(super) fn on_lease_void(&mut self, store: StoreId, group: GroupId) {
+    pub(super) fn on_lease_released(&mut self, store: StoreId, group: GroupId) {
         self.leases.remove(&(group, store));
     }
 
@@ -298,7 +302,7 @@ impl Invariants {
     /// Checks an outgoing message. A leader must hold no lease when it transfers leadership (R12).
     /// For D1, D6 and R5, see [`Durable::on_send`].
     pub(super) fn on_send(&mut self, now: Duration, message: &PeerMessage) -> Result<(), String> {
-        if durable::hands_over(message) {
+        if durable::is_leader_transfer(message) {
             let lease = self.leases.get(&(message.group, message.from.store));
             if lease.is_some_and(|lease| lease.until > now) {
                 return Err(format!(
@@ -313,14 +317,14 @@ impl Invariants {
     }
 
     /// Captures a group's state when a read is requested, to check the read index later.
-    pub(super) fn asked(
+    pub(super) fn read_start(
         &self,
         now: Duration,
         group: GroupId,
         configuration: Option<Configuration>,
-    ) -> Asked {
+    ) -> ReadStart {
         let committed = self.committed.get(&group);
-        Asked {
+        ReadStart {
             at: now,
             committed: committed.map_or(LogIndex(0), |entry| entry.index),
             configuration,
@@ -335,9 +339,9 @@ impl Invariants {
         &self,
         group: GroupId,
         grant: &ReadGrant,
-        asked: &Asked,
+        asked: &ReadStart,
         applied: LogIndex,
-        leading: Option<Leading<'_>>,
+        leading: Option<Leadership<'_>>,
         term_at: Option<Term>,
     ) -> Result<(), String> {
         if grant.index < asked.committed || grant.index > applied {
@@ -346,7 +350,7 @@ impl Invariants {
                 grant.index
             ));
         }
-        let Some(Leading {
+        let Some(Leadership {
             term,
             configuration,
         }) = leading
@@ -407,7 +411,7 @@ impl Invariants {
     }
 }
 
-fn fingerprint(observed: &Observed) -> u64 {
+fn fingerprint(observed: &ObservedEntry) -> u64 {
     let events = observed.events.iter();
     fnv(events.flat_map(|event| event.key.iter().copied().chain([event.kind as u8])))
 }

@@ -197,18 +197,18 @@ const OPERATIONS_MIN: f64 = 50.0;
 ///
 /// # Errors
 /// Returns a sentence that names the missing coverage.
-pub fn judge_batch(total: &Report, profile: Profile) -> Result<(), String> {
+pub fn check_coverage(total: &Report, profile: Profile) -> Result<(), String> {
     let rarely = MUST_HIT_RARELY
         .iter()
         .filter(|_| total.seeds >= LARGE_BATCH_MIN);
     let not_hit = |probe: &&str| !total.probes.contains_key(probe);
     let not_fired = |fault: &&str| !total.faults.contains_key(fault);
     let probes = MUST_HIT.iter().chain(rarely).copied();
-    let faults = faults::striking().chain(MUST_FIRE);
+    let faults = faults::scheduled_kinds().chain(MUST_FIRE);
     let missing: Vec<&str> = probes
         .filter(not_hit)
         .chain(faults.filter(not_fired))
-        .filter(|_| profile.has_everything())
+        .filter(|_| profile.expects_full_coverage())
         .collect();
     if !missing.is_empty() {
         return Err(format!(

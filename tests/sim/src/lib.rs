@@ -85,7 +85,7 @@
 //! | R11 | liveness after healing; `placement/checks`: a leader knows its peers' addresses |
 //! | R12 | `I::on_send`: a leader that transfers leadership has no lease |
 //! | M1 | `I::on_region`, `check_routes`, the tiling at the end |
-//! | M2 | `I::on_region`; at apply time, K6 in `watched` |
+//! | M2 | `I::on_region`; at apply time, K6 in `observed_machine` |
 //! | M3 | `I::on_lease`, in true time, including hibernating groups |
 //! | M4 | M1, R4 and the comparison at the end; `L::on_lease`: no renewal during a split |
 //! | M5 | M1, R4 and the comparison at the end; M3: a target's lease covers the keys of its merged source |
@@ -101,14 +101,14 @@
 //! | C7 | `invariants/support`: a bound peer does not vote, and a lease relies only on bound peers; M3 at each renewal |
 //! | D1 | `D::on_send`: an acknowledgement or a vote is durable before it is sent |
 //! | D3, L1 | `D::on_recovered` |
-//! | D4 | `World::settle`: a process whose sync failed has exited; `Host::engine_failure`: no other error ends a process |
+//! | D4 | `World::on_work_result`: a process whose sync failed has exited; `Host::engine_failure`: no other error ends a process |
 //! | D5, D6 | `Host::recover`: damage is detected, and a crash is not reported as damage; `D::on_recovered`: discarded entries never reappear; `D::on_send`: peers that were damaged or lost neither vote nor acknowledge |
 //! | D8 | liveness once space is available again; the checker: writes rejected meanwhile had no effect |
 //! | D9 | `placement::member`: a member with its log may participate; `world::members`: a process exits if and only if it was removed |
 //! | K1 | the checker: a rejected write is never visible |
 //! | K4 | `host/work`: an expired proposal is rejected immediately; the checker |
 //! | K2 | `client::fates` |
-//! | K6 | `watched` |
+//! | K6 | `observed_machine` |
 //! | U1, U2 | `units/history`: one serial order explains all replies and the final state |
 //! | U3 | `units/calls`: no unit meets damage; `units/records` at the end |
 //! | U4, U6 | `units/clients` |
@@ -138,6 +138,7 @@ mod invariants;
 mod judge;
 mod minimize;
 mod network;
+mod observed_machine;
 mod placement;
 mod process;
 mod report;
@@ -148,13 +149,12 @@ mod store;
 mod trace;
 mod transactions;
 mod units;
-mod watched;
 mod workload;
 mod world;
 
-pub use judge::{BATCH_MIN, judge_batch};
-pub use minimize::{Smallest, minimize};
-pub use network::{Address, Cut, Network, Weather};
+pub use judge::{BATCH_MIN, check_coverage};
+pub use minimize::{MinimalFailure, minimize};
+pub use network::{Address, Conditions, Cut, Network};
 pub use report::Report;
 pub use schedule::Schedule;
 pub use setup::{Profile, Setup};
@@ -170,7 +170,7 @@ pub struct Outcome {
     /// The full trace, if it was requested.
     pub trace: Option<String>,
     /// Number of scheduled faults that came due, including those that had no target.
-    pub struck: u64,
+    pub faults_due: u64,
 }
 
 /// Runs one seed with all of its faults enabled.

@@ -8,31 +8,35 @@ use super::{Outcome, run_with};
 
 /// Searches for the smallest setup with which the seed fails in the same way as with `setup`.
 /// Returns `None` if the seed does not fail.
-pub fn minimize(seed: u64, setup: &Setup, progress: &mut dyn FnMut(&str)) -> Option<Smallest> {
+pub fn minimize(
+    seed: u64,
+    setup: &Setup,
+    progress: &mut dyn FnMut(&str),
+) -> Option<MinimalFailure> {
     let first = run_with(seed, setup, false);
     let violation = first.violation.clone()?;
     let mut search = Search {
         seed,
         class: class_of(&violation).to_owned(),
-        best: Smallest {
+        best: MinimalFailure {
             setup: setup.clone(),
             violation,
             runs: 1,
         },
-        struck: first.struck,
+        faults_due: first.faults_due,
         progress,
     };
-    search.kinds();
-    search.clients();
-    search.faults();
-    search.phase();
-    search.kinds();
+    search.shrink_kinds();
+    search.shrink_clients();
+    search.shrink_faults();
+    search.shrink_phase();
+    search.shrink_kinds();
     Some(search.best)
 }
 
 /// The smallest failing run found for a seed.
 #[derive(Clone, Debug)]
-pub struct Smallest {
+pub struct MinimalFailure {
     /// The reduced setup.
     pub setup: Setup,
     /// The violation that the reduced setup produces.
@@ -44,9 +48,9 @@ pub struct Smallest {
 struct Search<'a> {
     seed: u64,
     class: String,
-    best: Smallest,
+    best: MinimalFailure,
     /// Number of scheduled faults in the smallest failing run so far.
-    struck: u64,
+    faults_due: u64,
     progress: &'a mut dyn FnMut(&str),
 }
 
@@ -60,21 +64,23 @@ impl Search<'_> {
         }
         self.best.runs += 1;
         let Outcome {
-            violation, struck, ..
+            violation,
+            faults_due: struck,
+            ..
         } = run_with(self.seed, &setup, false);
         match violation {
             Some(violation) if class_of(&violation) == self.class => {
                 (self.progress)(&setup.arguments());
                 self.best.setup = setup;
                 self.best.violation = violation;
-                self.struck = struck;
+                self.faults_due = struck;
                 true
             }
             _ => false,
         }
     }
 
-    fn kinds(&mut self) {
+    fn shrink_kinds(&mut self) {
         for kind in Setup::kinds() {
             self.attempt(|setup| {
                 setup.without.insert(kind);
@@ -82,7 +88,7 @@ impl Search<'_> {
         }
     }
 
-    fn clients(&mut self) {
+    fn shrink_clients(&mut self) {
         let (_, most) = self.best.setup.profile.clients();
         for count in 1..most {
             if self.attempt(|setup| setup.clients = Some(count)) {
@@ -92,8 +98,8 @@ impl Search<'_> {
     }
 
     /// Finds the shortest failing prefix of the fault sequence by bisection.
-    fn faults(&mut self) {
-        let (mut passes, mut fails) = (None, self.struck);
+    fn shrink_faults(&mut self) {
+        let (mut passes, mut fails) = (None, self.faults_due);
         while fails > passes.map_or(0, |passes: u64| passes + 1) {
             let middle = passes.map_or(0, |passes| passes + 1).midpoint(fails - 1);
             match self.attempt(|setup| setup.faults = Some(middle)) {
@@ -103,7 +109,7 @@ impl Search<'_> {
         }
     }
 
-    fn phase(&mut self) {
+    fn shrink_phase(&mut self) {
         let whole = self.best.setup.safety_phase().as_millis() as u64;
         let (mut passes, mut fails) = (0, whole);
         while fails - passes > 50 {

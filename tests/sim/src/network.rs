@@ -15,7 +15,7 @@ pub type Address = u64;
 
 /// Network conditions: fault rates and delays.
 #[derive(Clone, Copy, Debug)]
-pub struct Weather {
+pub struct Conditions {
     /// One in this many messages is lost; 0 disables loss.
     pub loss_one_in: u64,
     /// One in this many messages arrives twice; 0 disables duplication.
@@ -35,9 +35,9 @@ pub struct Weather {
     pub delay_max: Duration,
 }
 
-impl Weather {
+impl Conditions {
     /// A fast network without faults.
-    pub const FAIR: Weather = Weather {
+    pub const HEALTHY: Conditions = Conditions {
         loss_one_in: 0,
         double_one_in: 0,
         late_one_in: 0,
@@ -50,7 +50,7 @@ impl Weather {
 
     /// Chooses random network conditions. Each kind of fault is enabled in some seeds and disabled
     /// in others.
-    pub fn draw(random: &mut Prng) -> Weather {
+    pub fn generate(random: &mut Prng) -> Conditions {
         let mut some = |least: u64, most: u64| match random.chance(2) {
             true => random.between(least, most),
             false => 0,
@@ -59,7 +59,7 @@ impl Weather {
         let (replay_one_in, garble_one_in) = (some(20, 400), some(20, 400));
         let delay_min = Duration::from_micros(random.between(50, 1_000));
         let delay_max = delay_min + Duration::from_micros(random.between(100, 10_000));
-        Weather {
+        Conditions {
             loss_one_in,
             double_one_in,
             late_one_in,
@@ -76,9 +76,9 @@ impl Weather {
     }
 
     /// Returns these conditions without the faults that `setup` disables.
-    pub(super) fn limited(self, setup: &Setup) -> Weather {
+    pub(super) fn restricted_to(self, setup: &Setup) -> Conditions {
         let limit = |kind: &str, one_in: u64| if setup.allows(kind) { one_in } else { 0 };
-        Weather {
+        Conditions {
             loss_one_in: limit("loss", self.loss_one_in),
             double_one_in: limit("double", self.double_one_in),
             late_one_in: limit("late", self.late_one_in),
@@ -146,7 +146,7 @@ impl Cut {
 /// The state of all links, and the current network conditions.
 #[derive(Clone, Debug)]
 pub struct Network {
-    weather: Weather,
+    conditions: Conditions,
     /// Directed links that drop all messages.
     cut: BTreeSet<(Address, Address)>,
     /// The time at which each thin link will have sent the data in its queue.
@@ -159,9 +159,9 @@ pub struct Network {
 
 impl Network {
     /// Creates a network with all links intact.
-    pub fn new(weather: Weather) -> Network {
+    pub fn new(weather: Conditions) -> Network {
         Network {
-            weather,
+            conditions: weather,
             cut: BTreeSet::new(),
             busy_until: BTreeMap::new(),
             lost: 0,
@@ -175,13 +175,13 @@ impl Network {
         if from == to {
             return vec![Duration::ZERO];
         }
-        if self.is_cut(from, to) || random.chance(self.weather.loss_one_in) {
+        if self.is_cut(from, to) || random.chance(self.conditions.loss_one_in) {
             self.lost += 1;
             return Vec::new();
         }
-        let copies = 1 + usize::from(random.chance(self.weather.double_one_in));
+        let copies = 1 + usize::from(random.chance(self.conditions.double_one_in));
         let mut delays: Vec<Duration> = (0..copies).map(|_| self.delay(random)).collect();
-        if random.chance(self.weather.replay_one_in) {
+        if random.chance(self.conditions.replay_one_in) {
             self.replayed += 1;
             delays.push(Duration::from_millis(random.between(200, 4_000)));
         }
@@ -190,7 +190,7 @@ impl Network {
 
     /// Queues data on a link, and returns the time until it has been sent.
     pub fn enqueue(&mut self, link: (Address, Address), bytes: u64, now: Duration) -> Duration {
-        let Some(micros) = (bytes * 1_000_000).checked_div(self.weather.bytes_per_s) else {
+        let Some(micros) = (bytes * 1_000_000).checked_div(self.conditions.bytes_per_s) else {
             return Duration::ZERO;
         };
         let busy_until = self.busy_until.entry(link).or_default();
@@ -209,10 +209,10 @@ impl Network {
     }
 
     /// Restores all links, and switches to `weather` if it is given.
-    pub fn heal(&mut self, weather: Option<Weather>) {
+    pub fn heal(&mut self, weather: Option<Conditions>) {
         self.cut.clear();
         self.busy_until.clear();
-        self.weather = weather.unwrap_or(self.weather);
+        self.conditions = weather.unwrap_or(self.conditions);
     }
 
     /// Cuts links between `addresses`, which are shuffled first. For [`Cut::Leader`], the order is
@@ -267,17 +267,17 @@ impl Network {
     }
 
     /// Decides at random whether a message between peers is corrupted in transit.
-    pub fn garbles(&self, random: &mut Prng) -> bool {
-        random.chance(self.weather.garble_one_in)
+    pub fn should_corrupt(&self, random: &mut Prng) -> bool {
+        random.chance(self.conditions.garble_one_in)
     }
 
     fn delay(&self, random: &mut Prng) -> Duration {
-        let Weather {
+        let Conditions {
             delay_min,
             delay_max,
             late_one_in,
             ..
-        } = self.weather;
+        } = self.conditions;
         let micros = |delay: Duration| delay.as_micros() as u64;
         let delay = Duration::from_micros(random.between(micros(delay_min), micros(delay_max)));
         if !random.chance(late_one_in) {
@@ -292,12 +292,12 @@ impl Network {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cut, Network, Weather};
+    use super::{Conditions, Cut, Network};
     use tinykv_env::Prng;
 
     #[test]
     fn a_cut_link_drops_messages_in_one_direction_only() {
-        let (mut network, mut random) = (Network::new(Weather::FAIR), Prng::new(1));
+        let (mut network, mut random) = (Network::new(Conditions::HEALTHY), Prng::new(1));
         network.cut(1, 2);
         assert!(network.send(1, 2, &mut random).is_empty());
         assert_eq!(network.send(2, 1, &mut random).len(), 1);
@@ -309,7 +309,7 @@ mod tests {
     #[test]
     fn every_network_condition_occurs_across_seeds() {
         let draws: Vec<_> = (0..50)
-            .map(|seed| Weather::draw(&mut Prng::new(seed)))
+            .map(|seed| Conditions::generate(&mut Prng::new(seed)))
             .collect();
         assert!(draws.iter().any(|weather| weather.loss_one_in > 0));
         assert!(draws.iter().any(|weather| weather.loss_one_in == 0));
@@ -321,7 +321,8 @@ mod tests {
         let addresses = [1, 2, 3, 4, 5];
         for cut in Cut::ALL {
             for seed in 0..20 {
-                let (mut network, mut random) = (Network::new(Weather::FAIR), Prng::new(seed));
+                let (mut network, mut random) =
+                    (Network::new(Conditions::HEALTHY), Prng::new(seed));
                 network.partition(cut, &addresses, &mut random);
                 let is_cut = |a: &u64| addresses.iter().any(|b| network.is_cut(*a, *b));
                 assert!(addresses.iter().any(is_cut), "{cut:?}, seed {seed}");
@@ -331,7 +332,7 @@ mod tests {
 
     #[test]
     fn each_node_in_a_ring_reaches_two_neighbours() {
-        let (mut network, mut random) = (Network::new(Weather::FAIR), Prng::new(1));
+        let (mut network, mut random) = (Network::new(Conditions::HEALTHY), Prng::new(1));
         let addresses = [1, 2, 3, 4, 5];
         network.partition(Cut::Ring, &addresses, &mut random);
         for a in addresses {

@@ -13,7 +13,7 @@ use tinykv_raft::GroupId;
 
 pub(super) use contacts::Contacts;
 pub(super) use member::{Member, url_of};
-pub(super) use message::{Question, Reply, located, request};
+pub(super) use message::{Question, Reply, lookup_response, request};
 
 /// The id of the placement members' Raft group.
 pub(super) const GROUP: GroupId = GroupId(1);

@@ -34,7 +34,7 @@ pub(super) trait AnyHost {
     /// Returns whether the process considers its disk stalled.
     fn is_stalled(&self) -> bool;
     /// Handles a heartbeat from another store.
-    fn hear(&mut self, context: &mut Context, from: StoreId, heartbeat: Heartbeat);
+    fn on_heartbeat(&mut self, context: &mut Context, from: StoreId, heartbeat: Heartbeat);
     /// Handles a broken connection to another process.
     fn on_unreachable(&mut self, context: &mut Context, gone: StoreId);
     /// Delivers an envelope from a peer. Messages with entries are dropped while the log is waiting

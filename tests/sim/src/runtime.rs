@@ -84,12 +84,12 @@ impl<S: StateMachine> Runtime<S> {
                 return;
             }
             for syscall in syscalls {
-                self.grant(context, host, from, note, syscall);
+                self.handle_syscall(context, host, from, note, syscall);
             }
         }
     }
 
-    fn grant(
+    fn handle_syscall(
         &mut self,
         context: &mut Context,
         host: &mut Host<S>,
@@ -111,13 +111,13 @@ impl<S: StateMachine> Runtime<S> {
                 note(context, &event);
                 host.post(context, event);
             }
-            Syscall::Look(look) => {
+            Syscall::Inspect(look) => {
                 if let Some(running) = &host.running {
                     look(&running.shards);
                 }
             }
             Syscall::Request(event, done) => {
-                if let Some(waiter) = host.waiter() {
+                if let Some(waiter) = host.next_waiter_id() {
                     self.requests.insert(waiter, done);
                     let event = event(waiter);
                     note(context, &event);
@@ -127,11 +127,13 @@ impl<S: StateMachine> Runtime<S> {
             Syscall::Call(member, question, done) => {
                 self.calls.retain(|_, (_, done)| !done.is_closed());
                 self.calls.insert(self.last, (member, done));
-                context.ask(from, member, self.last, question);
+                context.send_to_placement(from, member, self.last, question);
             }
-            Syscall::Tell(member, question) => context.ask(from, member, 0, question),
-            Syscall::CallLeader(errand) => context.errands.push(errand),
-            Syscall::Answer(packet) => context.answer(host.id, packet),
+            Syscall::Notify(member, question) => {
+                context.send_to_placement(from, member, 0, question)
+            }
+            Syscall::CallLeader(errand) => context.relayed_calls.push(errand),
+            Syscall::Answer(packet) => context.send_response(host.id, packet),
             Syscall::Fail(problem) => self.problem = Some(problem),
             Syscall::Probe(name) => context.report.probe(name),
         }
@@ -171,7 +173,7 @@ impl<S: StateMachine> Runtime<S> {
 
 /// Sets the clocks that production code reads to those of its machine.
 pub(super) fn set_clocks<S: StateMachine>(env: &SimEnv, context: &Context, host: &Host<S>) {
-    env.advance(host.local(context).saturating_sub(env.now()));
+    env.advance(host.local_time(context).saturating_sub(env.now()));
     env.set_wall_clock(Duration::from_millis(
         host.computer.clock.wall_ms(context.now()),
     ));

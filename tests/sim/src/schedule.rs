@@ -13,7 +13,7 @@ use std::time::Duration;
 pub struct Schedule<E> {
     now: Duration,
     scheduled: u64,
-    queue: BinaryHeap<Scheduled>,
+    queue: BinaryHeap<QueueEntry>,
     /// The events, stored outside the heap because they are too large to move around.
     events: Vec<Option<E>>,
     /// The free slots in `events`.
@@ -21,11 +21,11 @@ pub struct Schedule<E> {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Scheduled {
+struct QueueEntry {
     at: Duration,
     number: u64,
     /// The event's slot in `events`.
-    place: usize,
+    slot: usize,
 }
 
 impl<E> Schedule<E> {
@@ -58,10 +58,10 @@ impl<E> Schedule<E> {
                 self.events.len() - 1
             }
         };
-        self.queue.push(Scheduled {
+        self.queue.push(QueueEntry {
             at: self.now + delay,
             number: self.scheduled,
-            place,
+            slot: place,
         });
     }
 
@@ -78,8 +78,8 @@ impl<E> Schedule<E> {
                     next.at
                 );
                 self.now = next.at;
-                self.free.push(next.place);
-                self.events[next.place].take()
+                self.free.push(next.slot);
+                self.events[next.slot].take()
             }
             _ => {
                 self.now = self.now.max(until);
@@ -95,23 +95,23 @@ impl<E> Default for Schedule<E> {
     }
 }
 
-impl Ord for Scheduled {
+impl Ord for QueueEntry {
     /// Orders in reverse, so that the max-heap yields the earliest event.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.number).cmp(&(self.at, self.number))
     }
 }
 
-impl PartialOrd for Scheduled {
+impl PartialOrd for QueueEntry {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Scheduled {
+impl PartialEq for QueueEntry {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other) == Ordering::Equal
     }
 }
 
-impl Eq for Scheduled {}
+impl Eq for QueueEntry {}

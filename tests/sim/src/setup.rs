@@ -48,7 +48,7 @@ impl Profile {
     }
 
     /// Returns whether a batch with this profile is expected to hit every probe and fault.
-    pub(super) fn has_everything(self) -> bool {
+    pub(super) fn expects_full_coverage(self) -> bool {
         self != Profile::Three
     }
 }

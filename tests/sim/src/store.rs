@@ -1,11 +1,11 @@
 //! A simulated store: a [`Host`] of regions that runs the production code for reporting to
-//! placement ([`life`]) and serving clients ([`calls`]).
+//! placement ([`running`]) and serving clients ([`calls`]).
 
 mod calls;
-mod collection;
-mod life;
+mod gc;
 mod link;
 mod platform;
+mod running;
 mod space;
 mod writes;
 
@@ -16,54 +16,54 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_env::SimEnv;
 use tinykv_machine::apply::StoreMachine;
-use tinykv_node::storage::leader_priority::Shortage;
+use tinykv_node::storage::leader_priority::ShortageDetector;
 use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, AdminRequest, Event, Region, StoreId, WaiterId};
 use tinykv_store::regions::reporting::orphans::is_orphan;
-use tinykv_store::regions::splitting::{Places, SplitReason};
+use tinykv_store::regions::splitting::{SplitPoints, SplitReason};
 use tinykv_transaction::Timestamp;
 
-use self::collection::Collection;
-use self::life::Life;
+use self::gc::GcState;
 use self::link::Link;
-use super::client::Mark;
+use self::running::RunningStore;
+use super::client::AttemptId;
 use super::event::Context;
 use super::host::{Host, HostError, Work};
+use super::observed_machine::ObservedMachine;
 use super::placement::{Contacts, Reply};
 use super::process::{AnyHost, Process};
-use super::watched::Watched;
 
 pub(super) use self::space::shortage;
 
 /// The interval at which a process checks its own condition.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A leader's time limit for an order from the simulator.
 const ORDER_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// One store of the cluster.
 pub(super) struct Store {
-    pub(super) host: Host<Watched<StoreMachine>>,
+    pub(super) host: Host<ObservedMachine<StoreMachine>>,
     /// Client writes that the shard has yet to answer.
-    writes: BTreeMap<WaiterId, Mark>,
+    writes: BTreeMap<WaiterId, AttemptId>,
     /// The connection to placement, if the cluster has a placement group.
     link: Arc<Link>,
     /// The clocks for the reporting code, and a fault-free disk for the store's identity.
     env: SimEnv,
     /// The production services, present while the process runs.
-    life: Option<Life>,
-    is_founded: bool,
+    life: Option<RunningStore>,
+    is_bootstrapped: bool,
     /// Whether placement removed the store, and its process has exited permanently.
     pub(super) has_left: bool,
     /// Whether the simulator has reported which peers were created after the log was damaged.
     knows_new_peers: bool,
-    shortage: Shortage,
-    collection: Arc<Collection>,
+    shortage: ShortageDetector,
+    collection: Arc<GcState>,
 }
 
 impl Store {
     /// Creates a store that reports to the given placement members.
-    pub(super) fn new(host: Host<Watched<StoreMachine>>, members: Contacts) -> Store {
+    pub(super) fn new(host: Host<ObservedMachine<StoreMachine>>, members: Contacts) -> Store {
         let env = SimEnv::new(host.id.0);
         env.set_capacity(Some(1 << 40));
         Store {
@@ -72,7 +72,7 @@ impl Store {
             link: Arc::new(Link::new(members)),
             env,
             life: None,
-            is_founded: false,
+            is_bootstrapped: false,
             has_left: false,
             knows_new_peers: false,
             shortage: shortage(),
@@ -81,7 +81,7 @@ impl Store {
     }
 
     /// Delivers the shard's responses, and runs the store's tasks until all are blocked.
-    fn settle(&mut self, context: &mut Context) -> Result<(), HostError> {
+    fn run_until_blocked(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.host.running else {
             return Ok(());
         };
@@ -93,7 +93,7 @@ impl Store {
             return Ok(());
         };
         for group in changed {
-            life.reporting.changed_regions.note(group);
+            life.reporting.changed_regions.mark_changed(group);
         }
         if let Some(failure) = life.run(context, &mut self.host) {
             context.trace(format_args!("store {} leaves: {failure}", self.host.id));
@@ -104,7 +104,7 @@ impl Store {
             return Err(self.host.failure(&problem));
         }
         for (waiter, mark) in life.platform.writes.take_proposed() {
-            let proposed = context.fates.on_proposed(mark);
+            let proposed = context.proposed_writes.on_proposed(mark);
             proposed.map_err(HostError::Violation)?;
             self.writes.insert(waiter, mark);
         }
@@ -116,7 +116,7 @@ impl Store {
 
     /// Starts reporting to the bootstrapped cluster, now and after every restart.
     pub(super) fn join(&mut self, context: &mut Context) -> Result<(), HostError> {
-        self.is_founded = true;
+        self.is_bootstrapped = true;
         if let Some(life) = &mut self.life
             && !self.link.is_empty()
         {
@@ -125,11 +125,11 @@ impl Store {
                 self.host.config.log_was_damaged,
             );
         }
-        self.settle(context)
+        self.run_until_blocked(context)
     }
 
     /// Handles a response or order from a placement member.
-    pub(super) fn on_told(
+    pub(super) fn on_placement_response(
         &mut self,
         context: &mut Context,
         by: StoreId,
@@ -137,13 +137,13 @@ impl Store {
         reply: Reply,
     ) -> Result<(), HostError> {
         match (reply, &mut self.life) {
-            (Reply::Members(members), _) => self.link.hear(&members),
+            (Reply::Members(members), _) => self.link.on_response(&members),
             (Reply::Order(order), _) => self.link.on_order(by, order),
-            (Reply::Failed { .. }, _) if call == 0 => self.link.turn_away(by),
+            (Reply::Failed { .. }, _) if call == 0 => self.link.skip_member(by),
             (reply, Some(life)) => life.runtime.on_reply(call, reply),
             (_, None) => {}
         }
-        self.settle(context)
+        self.run_until_blocked(context)
     }
 
     /// Handles a broken connection to a placement member.
@@ -152,16 +152,16 @@ impl Store {
         context: &mut Context,
         member: StoreId,
     ) -> Result<(), HostError> {
-        self.link.turn_away(member);
+        self.link.skip_member(member);
         if let Some(life) = &mut self.life {
             life.runtime.on_member_gone(member);
         }
-        self.settle(context)
+        self.run_until_blocked(context)
     }
 
     /// Sets the list of placement members, as the store's settings would.
     pub(super) fn set_contacts(&mut self, members: Vec<StoreId>) {
-        self.link.learn(members);
+        self.link.set_members(members);
     }
 
     /// Requests a split of the region at `keys`, with ids allocated by placement.
@@ -172,9 +172,9 @@ impl Store {
         let splitter = Arc::clone(&life.reporting.splitter);
         let (group, epoch) = (region.id, region.epoch);
         life.runtime.spawn(async move {
-            let (places, reason) = (Places::At(keys), SplitReason::Admin);
+            let (places, reason) = (SplitPoints::At(keys), SplitReason::Admin);
             if let Err(problem) = splitter.split(group, Some(epoch), places, reason).await {
-                splitter.complain(group, &problem);
+                splitter.log_failure(group, &problem);
             }
         });
     }
@@ -184,8 +184,8 @@ impl Store {
         let request = AdminRequest {
             group,
             action,
-            deadline: self.host.local(context) + ORDER_TIME_MAX,
-            waiter: self.host.waiter(),
+            deadline: self.host.local_time(context) + ORDER_TIME_MAX,
+            waiter: self.host.next_waiter_id(),
         };
         self.host.post(context, Event::Admin(request));
     }
@@ -194,7 +194,7 @@ impl Store {
     /// may have erased peers, and neither placement nor the simulator has supplied that
     /// information.
     pub(super) fn wants_new_peers(&self) -> bool {
-        let is_alone = self.life.is_some() && (self.link.is_empty() || !self.is_founded);
+        let is_alone = self.life.is_some() && (self.link.is_empty() || !self.is_bootstrapped);
         is_alone && !self.knows_new_peers && self.host.config.log_was_damaged
     }
 
@@ -227,14 +227,14 @@ impl Store {
     }
 
     /// Runs the periodic check of the process's condition, and schedules the next one.
-    fn look(&mut self, context: &mut Context) {
-        let interval = self.host.computer.clock.true_time(LOOK_INTERVAL);
+    fn check_condition(&mut self, context: &mut Context) {
+        let interval = self.host.computer.clock.true_time(CHECK_INTERVAL);
         context.after(interval, self.host.id, self.host.life, Work::Report);
-        self.host.follow_space(context, &mut self.shortage);
-        self.refresh_collection(context);
+        self.host.check_space(context, &mut self.shortage);
+        self.refresh_gc(context);
         if let Some(life) = &mut self.life {
-            life.look(context, &self.host, &self.shortage);
-            if life.reporting.cluster.cleared_here() > Timestamp::ZERO {
+            life.refresh_condition(context, &self.host, &self.shortage);
+            if life.reporting.cluster.resolved_locally() > Timestamp::ZERO {
                 context.report.probe("history_cleared");
             }
         }
@@ -251,21 +251,22 @@ impl Process for Store {
         self.life = None;
         self.knows_new_peers = false;
         self.shortage = shortage();
-        self.reset_collection();
+        self.reset_gc();
         self.host
-            .start(context, || Box::new(|_| Watched(StoreMachine)))?;
+            .start(context, || Box::new(|_| ObservedMachine(StoreMachine)))?;
         let running = self.host.running.as_ref();
-        self.life = running.map(|it| Life::new(&self.host, it, &self.env, &self.link, context));
-        context.after(LOOK_INTERVAL, self.host.id, self.host.life, Work::Report);
-        match self.is_founded {
+        self.life =
+            running.map(|it| RunningStore::new(&self.host, it, &self.env, &self.link, context));
+        context.after(CHECK_INTERVAL, self.host.id, self.host.life, Work::Report);
+        match self.is_bootstrapped {
             true => self.join(context),
-            false => self.settle(context),
+            false => self.run_until_blocked(context),
         }
     }
 
     fn work(&mut self, context: &mut Context, work: Work) -> Result<(), HostError> {
         match work {
-            Work::Report => self.look(context),
+            Work::Report => self.check_condition(context),
             Work::Timer(number) => {
                 let life = self.life.as_mut();
                 if !life.is_some_and(|life| life.runtime.on_timer(number)) {
@@ -274,11 +275,11 @@ impl Process for Store {
             }
             Work::Maintenance => {
                 self.host.work(context, Work::Maintenance)?;
-                self.check_collection(context)?;
+                self.check_gc(context)?;
             }
             work => self.host.work(context, work)?,
         }
-        self.settle(context)
+        self.run_until_blocked(context)
     }
 
     fn end(&mut self) {

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tinykv_env::Prng;
 
-use super::{Network, Profile, Report, Schedule, Trace, Weather, judge_batch, run};
+use super::{Conditions, Network, Profile, Report, Schedule, Trace, check_coverage, run};
 
 /// Returns the trace hash of a simulation that only passes messages, to test the event loop alone.
 fn toy_trace(seed: u64) -> u64 {
     let mut random = Prng::new(seed);
-    let mut network = Network::new(Weather::draw(&mut random));
+    let mut network = Network::new(Conditions::generate(&mut random));
     let mut schedule = Schedule::new();
     let mut trace = Trace::new(false);
     for node in 0..5u64 {
@@ -80,5 +80,5 @@ fn sample_seeds_run_without_violations() {
 
 #[test]
 fn a_seed_batch_without_coverage_is_rejected() {
-    assert!(judge_batch(&Report::default(), Profile::Quick).is_err());
+    assert!(check_coverage(&Report::default(), Profile::Quick).is_err());
 }

@@ -16,9 +16,9 @@ mod backups;
 mod client_host;
 mod commit;
 mod net;
+mod pessimistic;
 mod program;
 mod races;
-mod reserve;
 mod teller;
 mod two_phases;
 
@@ -65,7 +65,7 @@ pub(super) struct Bank {
     timers: BTreeMap<u64, oneshot::Sender<()>>,
     last_timer: u64,
     /// Pending timestamp requests, by the time at which they were sent.
-    draws: Vec<(u64, oneshot::Sender<u64>)>,
+    timestamp_requests: Vec<(u64, oneshot::Sender<u64>)>,
 }
 
 /// A dropped transaction spawns its rollback, which would keep the network alive from its own queue.
@@ -92,12 +92,12 @@ impl Bank {
             answers: BTreeMap::new(),
             timers: BTreeMap::new(),
             last_timer: 0,
-            draws: Vec::new(),
+            timestamp_requests: Vec::new(),
         }
     }
 
     /// Leaves out the backups and all tellers except one that chases changes of regions.
-    pub(super) fn only_chasing(mut self) -> Bank {
+    pub(super) fn only_region_races(mut self) -> Bank {
         self.tellers = 0;
         self
     }
@@ -127,7 +127,7 @@ impl Bank {
                 .is_none_or(|it| it.source == Source::Clients)
     }
 
-    pub(super) fn open(&mut self, place: tinykv_backup::Place) {
+    pub(super) fn open(&mut self, place: tinykv_backup::Location) {
         if let Some(feeds) = self.feeds.clone() {
             self.tasks.spawn(feeds.run(place.clone()));
         }
@@ -140,7 +140,7 @@ impl Bank {
         if self.tellers == 0 {
             self.tellers = 1;
             let ends = [0, self.keys.len() - 1].map(|at| self.keys[at].clone());
-            return self.tasks.spawn(self.teller().chase_merges(ends));
+            return self.tasks.spawn(self.teller().race_merges(ends));
         }
         let (findings, found) = mpsc::channel();
         self.findings = Some(found);
@@ -160,7 +160,7 @@ impl Bank {
             // This race needs otherwise idle stores, because every read advances its store's latest
             // version.
             self.tellers += 1;
-            self.tasks.spawn(self.teller().chase_changes());
+            self.tasks.spawn(self.teller().race_region_changes());
         } else {
             self.tellers += 1;
             self.tasks.spawn(self.teller().run_program());
@@ -192,29 +192,32 @@ impl Bank {
 
     /// Makes a call on behalf of a store, because simulated stores have no client connections of
     /// their own.
-    pub(super) fn run_errand(&mut self, errand: Errand) {
+    pub(super) fn run_relayed_call(&mut self, errand: RelayedCall) {
         let (net, application) = (Arc::clone(&self.net), self.application.clone());
         self.tasks.spawn(async move {
             match errand {
-                Errand::Transactional(key, call, done) => {
-                    relay(net.call_as(&text(&key), *call), done).await
+                RelayedCall::Transactional(key, call, done) => {
+                    relay(net.call_as_store(&text(&key), *call), done).await
                 }
-                Errand::Pages(key, request, limit, done) => {
+                RelayedCall::Pages(key, request, limit, done) => {
                     let application = application.expect("only units have pages");
                     relay(application.forward(key, *request, limit), done).await
                 }
-                Errand::Raw(key, request, limit, done) if let Some(application) = &application => {
+                RelayedCall::Raw(key, request, limit, done)
+                    if let Some(application) = &application =>
+                {
                     relay(application.relay(key, *request, limit), done).await
                 }
                 // Drop the call, so that the coordinator stalls between two steps and others must
                 // finish its work.
-                Errand::Raw(..) if !net.is_closing() && net.chance(30) => {}
-                Errand::Raw(key, request, _, done) => {
+                RelayedCall::Raw(..) if !net.is_closing() && net.chance(30) => {}
+                RelayedCall::Raw(key, request, _, done) => {
                     // A failed call stalls the store like a dropped one, so none may fail once all
                     // faults are healed.
                     let call = async {
                         loop {
-                            let call = net.call_by(KeyView::Raw, key.clone(), (*request).clone());
+                            let call =
+                                net.call_with_view(KeyView::Raw, key.clone(), (*request).clone());
                             match call.await {
                                 Err(_) if net.is_closing() => {}
                                 response => return response.ok(),
@@ -260,27 +263,28 @@ impl Bank {
     }
 
     pub(super) fn await_timestamp(&mut self, asked: u64, done: oneshot::Sender<u64>) {
-        self.draws.retain(|(_, done)| !done.is_closed());
-        self.draws.push((asked, done));
+        self.timestamp_requests
+            .retain(|(_, done)| !done.is_closed());
+        self.timestamp_requests.push((asked, done));
     }
 
     pub(super) fn on_timestamp(&mut self, asked: u64, timestamp: u64) {
-        let mut draws = self.draws.iter();
+        let mut draws = self.timestamp_requests.iter();
         if let Some(index) = draws.position(|(at, _)| *at == asked) {
-            let _gave_up_waiting = self.draws.swap_remove(index).1.send(timestamp);
+            let _gave_up_waiting = self.timestamp_requests.swap_remove(index).1.send(timestamp);
         }
     }
 
     /// Describes the audit's remaining work, or returns `None` if it is complete.
-    pub(super) fn problem(&self) -> Option<String> {
+    pub(super) fn pending_work(&self) -> Option<String> {
         if let Some(application) = &self.application {
-            return application.problem();
+            return application.pending_work();
         }
         if !self.has_tellers() || self.history.is_audited() {
             return None;
         }
-        let at_work = self.tellers - self.history.left();
-        let open = self.history.open_one();
+        let at_work = self.tellers - self.history.finished_clients();
+        let open = self.history.find_undecided();
         Some(format!(
             "{at_work} tellers are at work, and this transaction is open: {open:?}"
         ))
@@ -306,7 +310,7 @@ impl Bank {
 }
 
 /// A call that the bank makes on behalf of a store. Calls for raw keys have a time limit.
-pub(super) enum Errand {
+pub(super) enum RelayedCall {
     Transactional(Bytes, Box<RegionCall>, oneshot::Sender<RegionAnswer>),
     Raw(
         Bytes,

@@ -37,7 +37,7 @@ use commands::Topic;
 use history::History;
 
 pub(super) use commands::KEYS;
-pub(super) use records::problem_of_records;
+pub(super) use records::find_record_problem;
 
 /// The settings of all stores in a seed with units.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +75,7 @@ struct State {
 
 impl UnitSettings {
     /// Chooses sizes that mostly make even small collections deep, and often stage their pages.
-    pub(super) fn draw(random: &mut Prng) -> UnitSettings {
+    pub(super) fn generate(random: &mut Prng) -> UnitSettings {
         UnitSettings {
             page_bytes: if random.chance(6) { PAGE_BYTES } else { 64 },
             stage_bytes: if random.chance(2) { 1 << 20 } else { 200 },
@@ -94,16 +94,16 @@ impl UnitSettings {
 impl Application {
     pub(super) fn new(net: Arc<Net>) -> Application {
         Application {
-            topics: Topic::draw(&net),
+            topics: Topic::random_mix(&net),
             net,
             state: Mutex::default(),
         }
     }
 
     /// Runs the clients until the faults are healed, and then reads all keys.
-    pub(super) async fn run(self: Arc<Self>, place: tinykv_backup::Place) {
-        let workers = join_all((0..3 + self.net.below(2)).map(|_| self.work()));
-        let waiters = join_all((0..=self.net.below(2)).map(|_| self.await_signals()));
+    pub(super) async fn run(self: Arc<Self>, place: tinykv_backup::Location) {
+        let workers = join_all((0..3 + self.net.random_below(2)).map(|_| self.work()));
+        let waiters = join_all((0..=self.net.random_below(2)).map(|_| self.await_signals()));
         let others = async { futures::join!(self.send_signals(), self.write_raw()) };
         futures::join!(
             workers,
@@ -118,7 +118,7 @@ impl Application {
     }
 
     /// Describes the work that remains after healing, if there is any.
-    pub(super) fn problem(&self) -> Option<String> {
+    pub(super) fn pending_work(&self) -> Option<String> {
         let state = self.state();
         if !state.are_signals_over {
             return Some("U4: an element is not pushed, or its waiter sleeps".to_owned());
@@ -145,15 +145,15 @@ impl Application {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn time_below(&self, ms: u64) -> Duration {
-        Duration::from_micros(self.net.below(ms * 1_000))
+    fn random_duration(&self, ms: u64) -> Duration {
+        Duration::from_micros(self.net.random_below(ms * 1_000))
     }
 
     async fn pause(&self, ms_max: u64) {
-        self.net.sleep(self.time_below(ms_max)).await;
+        self.net.sleep(self.random_duration(ms_max)).await;
     }
 
     fn pick<T: Copy>(&self, items: &[T]) -> T {
-        items[self.net.below(items.len() as u64) as usize]
+        items[self.net.random_below(items.len() as u64) as usize]
     }
 }

@@ -22,7 +22,7 @@ use super::report::Report;
 
 /// An operation for a client to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum ClientOperation {
     /// Atomic operations on keys in any regions.
     Together(BTreeMap<String, Action>),
     One {
@@ -46,20 +46,20 @@ pub(super) enum Wanted {
     },
 }
 
-impl Wanted {
-    pub(super) fn get(key: &str) -> Wanted {
-        Wanted::one(key, Action::Get)
+impl ClientOperation {
+    pub(super) fn get(key: &str) -> ClientOperation {
+        ClientOperation::one(key, Action::Get)
     }
 
-    pub(super) fn one(key: &str, action: Action) -> Wanted {
-        Wanted::One {
+    pub(super) fn one(key: &str, action: Action) -> ClientOperation {
+        ClientOperation::One {
             key: key.to_owned(),
             action,
         }
     }
 
-    pub(super) fn scan_all() -> Wanted {
-        Wanted::Scan {
+    pub(super) fn scan_all() -> ClientOperation {
+        ClientOperation::Scan {
             from: String::new(),
             upto: String::new(),
             direction: Direction::Forward,
@@ -74,7 +74,7 @@ pub(super) trait Workload {
     fn allow_transactions(&mut self) {}
 
     /// Returns a client's next operation.
-    fn next(&mut self, client: usize, now: Duration) -> Wanted;
+    fn next(&mut self, client: usize, now: Duration) -> ClientOperation;
 
     /// Returns the pause before a client's next operation.
     fn pause(&mut self, client: usize, now: Duration) -> Duration;
@@ -84,10 +84,10 @@ pub(super) trait Workload {
 }
 
 /// Chooses a random generator.
-pub(super) fn draw(keys: &Keys, clients: usize, random: &mut Prng) -> Box<dyn Workload> {
+pub(super) fn generate(keys: &Keys, clients: usize, random: &mut Prng) -> Box<dyn Workload> {
     match random.below(5) {
-        0..3 => Box::new(mixed::Mixed::draw(keys.clone(), clients, random.fork())),
-        _ => Box::new(scripted::Scripted::draw(
+        0..3 => Box::new(mixed::Mixed::generate(keys.clone(), clients, random.fork())),
+        _ => Box::new(scripted::Scripted::generate(
             keys.clone(),
             clients,
             random.fork(),
@@ -104,11 +104,11 @@ pub(super) struct Keys {
 }
 
 /// A key that sorts after all registers and before all lists.
-const BEHIND_REGISTERS: &str = "l";
+const REGISTERS_END: &str = "l";
 
 impl Keys {
     /// Generates between five and ten keys, multiplied by `times`.
-    pub(super) fn draw(times: u64, random: &mut Prng) -> Keys {
+    pub(super) fn generate(times: u64, random: &mut Prng) -> Keys {
         let mut some = |first: char, count: u64| -> Vec<String> {
             let count = random.between(count, count * 2) * times;
             (0..count).map(|it| format!("{first}{it:02}")).collect()
@@ -134,26 +134,26 @@ impl Keys {
 }
 
 /// Returns a write that suits the key's type. `tag` must be unique within the run.
-pub(super) fn write_to(key: &str, tag: String) -> Wanted {
+pub(super) fn write_to(key: &str, tag: String) -> ClientOperation {
     let action = match key.as_bytes().first() {
         Some(b'l') => Action::Append(tag + ";"),
         Some(b'm') => Action::Increment(1),
         _ => Action::Put(tag),
     };
-    Wanted::one(key, action)
+    ClientOperation::one(key, action)
 }
 
 /// The value that a client last saw in each register, used as the expected value of a
 /// compare-and-swap.
 #[derive(Debug, Default)]
-struct Seen(BTreeMap<String, Option<Value>>);
+struct LastSeenValues(BTreeMap<String, Option<Value>>);
 
-impl Seen {
+impl LastSeenValues {
     fn get(&self, key: &str) -> Option<Value> {
         self.0.get(key).cloned().flatten()
     }
 
-    fn note(&mut self, operation: &Operation) {
+    fn record(&mut self, operation: &Operation) {
         let seen = match (&operation.action, &operation.outcome) {
             (Action::Put(new), Outcome::Done)
             | (Action::CompareAndSwap { new, .. }, Outcome::Swapped { swapped: true, .. }) => {

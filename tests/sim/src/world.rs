@@ -1,12 +1,12 @@
 //! Runs one seed from start to finish: the cluster, its clients and its faults.
 
 mod admin_call;
+mod bootstrap;
 mod clients;
 mod convergence;
 mod drill;
 mod faults;
 mod focus;
-mod founding;
 mod hosts;
 mod members;
 mod network_drill;
@@ -31,21 +31,21 @@ use super::client::{Client, Packet};
 use super::event::{Context, SimEvent};
 use super::faults::Plan;
 use super::feeds::Source;
-use super::host::{Host, HostError, Hurt, Work};
-use super::network::{Network, Weather};
+use super::host::{DataLossFault, Host, HostError, Work};
+use super::network::{Conditions, Network};
+use super::observed_machine::ObservedMachine;
 use super::placement::{Contacts, Member};
 use super::process::{AnyHost, Process};
 use super::setup::Setup;
 use super::store::{FIRST_STORE, Store, store_id};
 use super::transactions::Bank;
 use super::units::{self, UnitSettings};
-use super::watched::Watched;
 use super::workload::{self, Keys, Workload};
 
-use self::convergence::{Healed, LIVENESS_LIMIT};
+use self::bootstrap::{BootstrapState, Ids};
+use self::convergence::{LIVENESS_LIMIT, LivenessPhase};
 use self::drill::Drill;
 use self::focus::Focus;
-use self::founding::{Founding, Ids};
 use self::members::Newcomer;
 use self::network_drill::NetworkDrill;
 use self::size::Size;
@@ -54,7 +54,7 @@ use self::size::Size;
 const SUCCEEDED_MIN: u64 = 9;
 
 /// Time limit for bootstrapping a cluster on a fault-free network.
-const FOUNDING_MAX: Duration = Duration::from_secs(10);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of events in a run, far above what the longest run needs.
 const EVENTS_MAX: u64 = 5_000_000;
@@ -86,44 +86,44 @@ pub(super) struct World {
     /// All keys of the run.
     keys: Vec<String>,
     ids: Ids,
-    founding: Founding,
+    bootstrap: BootstrapState,
     setup: Setup,
     size: Size,
     /// Each region's membership version when a peer's removal was last requested. While the region
     /// remains at that version, it may be about to lose a voter.
     removals: BTreeMap<GroupId, u64>,
     /// Number of scheduled faults that have come due.
-    struck: u64,
+    faults_due: u64,
     history: Vec<Operation>,
     /// Number of writes in the liveness phase.
     last_writes: u64,
     safety_until: Duration,
     /// The progress and deadline of the liveness phase, set once the faults are healed.
-    healed: Option<Healed>,
+    healed: Option<LivenessPhase>,
 }
 
 impl World {
     pub(super) fn new(seed: u64, setup: &Setup, keep_trace: bool) -> World {
         let mut random = Prng::new(seed);
-        let mut size = Size::draw(setup.profile, &mut random);
-        let drill = Drill::draw(seed, setup, &mut random);
+        let mut size = Size::generate(setup.profile, &mut random);
+        let drill = Drill::for_seed(seed, setup, &mut random);
         let network_drill = NetworkDrill::of(seed, setup);
         let is_drill = drill.is_some() || network_drill.is_some();
         let setup = &if is_drill {
-            Drill::calm(setup)
+            Drill::without_other_faults(setup)
         } else {
             setup.clone()
         };
-        let mut weather = Weather::draw(&mut random).limited(setup);
+        let mut weather = Conditions::generate(&mut random).restricted_to(setup);
         if is_drill {
             size.members = network_drill
                 .as_ref()
                 .map_or(size.members, NetworkDrill::members);
-            (size.stores, weather) = (3, Weather::FAIR);
+            (size.stores, weather) = (3, Conditions::HEALTHY);
         }
         let focus = Focus::of(seed, setup.profile);
         if let Some(focus) = focus {
-            (size, weather) = (focus.resize(size), Weather::FAIR);
+            (size, weather) = (focus.resize(size), Conditions::HEALTHY);
         }
         let has_units = focus::has_units(seed, setup.profile);
         if has_units || focus::has_only_feeds(seed, setup.profile) {
@@ -142,11 +142,11 @@ impl World {
         let members: Vec<Member> = member_ids
             .iter()
             .map(|id| {
-                let host = Host::new(*id, &mut random).limited(setup);
+                let host = Host::new(*id, &mut random).restricted_to(setup);
                 Member::founder(host, &member_ids)
             })
             .collect();
-        let kinds = Keys::draw(size.keys_times, &mut random);
+        let kinds = Keys::generate(size.keys_multiplier, &mut random);
         let keys = kinds.all();
         let (fewest, most) = setup.profile.clients();
         let mut clients: Vec<Client> = (0..random.between(fewest, most) as usize)
@@ -159,25 +159,25 @@ impl World {
         let has_bank = !members.is_empty() && !is_drill && random.chance(2);
         let mut new_bank = || Bank::new(clients.len(), keys.clone(), random.fork());
         let bank = match focus {
-            Some(Focus::CommitAfterMerge) => Some(new_bank().only_chasing()),
+            Some(Focus::CommitAfterMerge) => Some(new_bank().only_region_races()),
             _ => has_bank.then(new_bank),
         };
-        let mut workload = workload::draw(&kinds, clients.len(), &mut random);
+        let mut workload = workload::generate(&kinds, clients.len(), &mut random);
         if bank.is_some() {
             workload.allow_transactions();
         }
         let plan = match focus {
             Some(focus) => Plan::frequent(focus.faults(), random.fork()),
-            None => Plan::draw(random.fork()),
+            None => Plan::generate(random.fork()),
         };
         let world = World {
-            context: Context::new(Network::new(Weather::FAIR), random, keep_trace),
+            context: Context::new(Network::new(Conditions::HEALTHY), random, keep_trace),
             ids: Ids::after(FIRST_STORE + count as u64),
-            founding: Founding::new(weather),
+            bootstrap: BootstrapState::new(weather),
             setup: setup.clone(),
             size,
             removals: BTreeMap::new(),
-            struck: 0,
+            faults_due: 0,
             stores,
             members,
             newcomers: Vec::new(),
@@ -193,7 +193,7 @@ impl World {
             keys,
             history: Vec::new(),
             last_writes: 0,
-            safety_until: FOUNDING_MAX,
+            safety_until: BOOTSTRAP_TIMEOUT,
             healed: None,
         };
         let world = if has_units { world.with_units() } else { world };
@@ -226,7 +226,7 @@ impl World {
     /// Replaces all clients and their keys with those of [`units`].
     fn with_units(mut self) -> World {
         let random = &mut self.context.random;
-        self.context.units = Some(UnitSettings::draw(random));
+        self.context.units = Some(UnitSettings::generate(random));
         self.clients.clear();
         self.keys = units::KEYS.map(str::to_owned).into();
         self.bank = Some(Bank::new(0, Vec::new(), random.fork()).only_units());
@@ -235,7 +235,7 @@ impl World {
 
     /// Runs the seed from the bootstrap to the final checks. Returns the first violation, if any.
     pub(super) fn run(&mut self) -> Option<String> {
-        self.live().err().or_else(|| self.judge().err())
+        self.run_events().err().or_else(|| self.check_run().err())
     }
 
     /// Consumes the world and returns the run's outcome.
@@ -250,16 +250,16 @@ impl World {
             report,
             violation,
             trace: self.context.trace.text().map(str::to_owned),
-            struck: self.struck,
+            faults_due: self.faults_due,
         }
     }
 
-    fn live(&mut self) -> Result<(), String> {
-        self.found()?;
+    fn run_events(&mut self) -> Result<(), String> {
+        self.start_bootstrap()?;
         loop {
             if self.healed.is_none() && self.context.now() >= self.safety_until {
-                if !self.founding.is_done() {
-                    return Err(format!("not founded within {FOUNDING_MAX:?}"));
+                if !self.bootstrap.is_done() {
+                    return Err(format!("not founded within {BOOTSTRAP_TIMEOUT:?}"));
                 }
                 self.heal()?;
             }
@@ -277,15 +277,19 @@ impl World {
             if self.context.report.events > EVENTS_MAX {
                 return Err(format!("more than {EVENTS_MAX} events: it runs in circles"));
             }
-            self.happen(event)?;
-            self.run_errands();
-            if self.healed.as_ref().is_some_and(Healed::is_whole) {
+            self.on_event(event)?;
+            self.run_relayed_calls();
+            if self
+                .healed
+                .as_ref()
+                .is_some_and(LivenessPhase::has_converged)
+            {
                 return Ok(());
             }
         }
     }
 
-    fn judge(&mut self) -> Result<(), String> {
+    fn check_run(&mut self) -> Result<(), String> {
         let succeeded = self.context.report.succeeded;
         if succeeded < SUCCEEDED_MIN {
             return Err(format!(
@@ -308,18 +312,18 @@ impl World {
         })
     }
 
-    fn happen(&mut self, event: SimEvent) -> Result<(), String> {
+    fn on_event(&mut self, event: SimEvent) -> Result<(), String> {
         match event {
             SimEvent::Work { at, life, work } => self.work(at, life, work)?,
             SimEvent::Deliver { envelope } => {
                 let (host, context) = self.host_and_context(envelope.to);
                 host.deliver(context, &envelope);
             }
-            SimEvent::Hear {
+            SimEvent::StoreHeartbeat {
                 to,
                 from,
                 heartbeat,
-            } => self.hear(to, from, heartbeat),
+            } => self.deliver_heartbeat(to, from, heartbeat),
             SimEvent::Snapshot {
                 from,
                 life,
@@ -344,8 +348,8 @@ impl World {
                 attempt,
                 key,
             } => self.locate(client, attempt, key),
-            SimEvent::Remind { client, attempt } => self.on_reminder(client, attempt),
-            SimEvent::Begin { client } => self.begin(client),
+            SimEvent::ClientTimer { client, attempt } => self.on_client_timer(client, attempt),
+            SimEvent::Begin { client } => self.begin_task(client),
             SimEvent::Fault { kind, fault } => self.on_fault(kind, fault),
             SimEvent::Restart { at, life } => {
                 let host = self.host(at);
@@ -355,17 +359,17 @@ impl World {
                 }
             }
             SimEvent::FreeDisk { at } => self.host(at).computer().env.set_capacity(None),
-            SimEvent::Relent { at } => drop(self.host(at).computer().env.clear_faults()),
-            SimEvent::Willing { at } => self.become_willing(at),
+            SimEvent::EndSyscallFaults { at } => drop(self.host(at).computer().env.clear_faults()),
+            SimEvent::RestorePriority { at } => self.restore_priority(at),
             SimEvent::Unreachable { at, store } => self.on_unreachable(at, store)?,
-            SimEvent::Ask(asked) => self.on_question(*asked)?,
-            SimEvent::PlacementResponse(told) => self.on_told(*told)?,
-            SimEvent::Knock { newcomer } => self.knock(newcomer),
-            SimEvent::Draw { client } => self.draw(client),
-            SimEvent::Found => self.go_on_founding(),
+            SimEvent::PlacementCall(asked) => self.on_placement_call(*asked)?,
+            SimEvent::PlacementResponse(told) => self.on_placement_response(*told)?,
+            SimEvent::RequestJoin { newcomer } => self.request_join(newcomer),
+            SimEvent::RequestTimestamps { client } => self.request_timestamps(client),
+            SimEvent::Bootstrap => self.step_bootstrap(),
             SimEvent::Drill => self.step_drill()?,
             SimEvent::NetworkDrill => self.step_network_drill()?,
-            SimEvent::Look => self.look()?,
+            SimEvent::CheckConvergence => self.check_convergence()?,
         }
         Ok(())
     }
@@ -383,7 +387,7 @@ impl World {
         let received = host.receive_snapshot(context, send, data);
         let delivered = matches!(received, Ok(true));
         context.snapshot_sent(from, life, group, to.id, delivered);
-        self.settle(to.store, received.map(|_| ()))
+        self.on_work_result(to.store, received.map(|_| ()))
     }
 
     /// Runs work for one lifetime of a process, or defers it while the process is paused.
@@ -400,23 +404,23 @@ impl World {
         }
         let (process, context) = self.process_and_context(at);
         let outcome = process.work(context, work);
-        self.settle(at, outcome)
+        self.on_work_result(at, outcome)
     }
 
     /// Delivers a heartbeat between stores, or defers it while the receiver is paused.
-    fn hear(&mut self, to: StoreId, from: StoreId, heartbeat: Heartbeat) {
+    fn deliver_heartbeat(&mut self, to: StoreId, from: StoreId, heartbeat: Heartbeat) {
         let now = self.context.now();
         let (host, context) = self.host_and_context(to);
         let paused_until = host.computer().paused_until;
         if paused_until > now {
-            let hear = SimEvent::Hear {
+            let hear = SimEvent::StoreHeartbeat {
                 to,
                 from,
                 heartbeat,
             };
             context.schedule.after(paused_until - now, hear);
         } else {
-            host.hear(context, from, heartbeat);
+            host.on_heartbeat(context, from, heartbeat);
         }
     }
 
@@ -439,7 +443,7 @@ impl World {
             return Ok(());
         }
         let outcome = store.on_call(&mut self.context, (to, listener), packet);
-        self.settle(at, outcome)
+        self.on_work_result(at, outcome)
     }
 
     fn post(&mut self, to: StoreId, event: Event) {
@@ -449,14 +453,18 @@ impl World {
 
     /// Handles the result of a process's work. A process that crashed is stopped, and restarts
     /// later.
-    fn settle(&mut self, at: StoreId, outcome: Result<(), HostError>) -> Result<(), String> {
+    fn on_work_result(
+        &mut self,
+        at: StoreId,
+        outcome: Result<(), HostError>,
+    ) -> Result<(), String> {
         let host = self.host(at);
         match outcome {
             Ok(()) if host.is_running() && host.computer().sync_has_failed() => Err(format!(
                 "D4: a sync of store {at} failed, and the process goes on"
             )),
             Ok(()) => {
-                self.let_leave(at);
+                self.stop_permanently(at);
                 Ok(())
             }
             Err(HostError::Violation(what)) => Err(what),
@@ -468,11 +476,11 @@ impl World {
             }
             Err(HostError::SyncFailed) => {
                 self.context.report.probe("ended_after_a_failed_sync");
-                self.host(at).computer().hurt = Some(Hurt::FailedSync);
+                self.host(at).computer().data_loss = Some(DataLossFault::FailedSync);
                 self.crash(at, CrashMode::KeepAll);
                 Ok(())
             }
-            Err(HostError::Lacking) => {
+            Err(HostError::OutOfResources) => {
                 self.context.report.probe("start_refused_by_the_system");
                 self.crash(at, CrashMode::KeepAll);
                 Ok(())
@@ -516,12 +524,12 @@ fn store_host(
     focus: Option<Focus>,
     setup: &Setup,
     random: &mut Prng,
-) -> Host<Watched<StoreMachine>> {
+) -> Host<ObservedMachine<StoreMachine>> {
     let mut host = Host::new(store_id(index), random);
     if focus == Some(Focus::SnapshotAfterSplit) {
         host.provoke_snapshots();
     }
-    let mut host = host.limited(setup);
+    let mut host = host.restricted_to(setup);
     if setup.allows("sleep") {
         host.config.hibernate_after_ticks = size.hibernate_after;
     }

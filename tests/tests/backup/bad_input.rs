@@ -10,38 +10,38 @@ use super::{cluster, files, fill};
 async fn invalid_locations_and_damaged_backups_are_refused() {
     let (cluster, other) = (cluster(1).await, cluster(1).await);
     fill(&cluster, 1).await;
-    cluster.refused("backup create .", "which is no backup");
-    cluster.refused("backup create store-1.log/b", "check the path");
-    cluster.refused("backup schedule store-1.log/b --every 1h", "check the path");
-    cluster.refused("backup create ftp://b", "give a directory, s3://");
-    cluster.refused(
+    cluster.assert_refused("backup create .", "which is not a backup");
+    cluster.assert_refused("backup create store-1.log/b", "check the path");
+    cluster.assert_refused("backup schedule store-1.log/b --every 1h", "check the path");
+    cluster.assert_refused("backup create ftp://b", "give a directory, s3://");
+    cluster.assert_refused(
         "backup schedule s3://b?secret=x --every 1h",
         "takes no credentials",
     );
     let credentials = "AWS_ENDPOINT_URL=http://127.0.0.1:1\nAWS_WEB_IDENTITY_TOKEN_FILE=token";
     fs::write(cluster.log_dir().join("credentials"), credentials).expect("written");
-    cluster.refused("backup create s3://b", "AWS_ROLE_ARN");
-    cluster.refused("restore nowhere", "nowhere/TINYKV is missing");
+    cluster.assert_refused("backup create s3://b", "AWS_ROLE_ARN");
+    cluster.assert_refused("restore nowhere", "nowhere/TINYKV is missing");
     // `SCAN` stores its cursor in the cluster, and the backup must not count it as a key.
     let mut redis = Connection::open(&cluster.resp()[0]).expect("a connection");
     redis.call(&["SCAN", "0"]).expect("a page");
     let made = cluster.json("backup create b --wait");
     assert_eq!(made["keys"], 500);
     let url = &made["url"];
-    other.refused(
+    other.assert_refused(
         &format!("backup create {}", url.as_str().expect("a URL")),
         "backups of another cluster",
     );
-    cluster.refused("restore b yesterday", "has no backup `yesterday`");
-    cluster.refused("restore b --prefix k12x", "begins with `k12x`");
-    cluster.refused("restore b --prefix k123 --to=", "the key is empty");
+    cluster.assert_refused("restore b yesterday", "has no backup `yesterday`");
+    cluster.assert_refused("restore b --prefix k12x", "begins with `k12x`");
+    cluster.assert_refused("restore b --prefix k123 --to=", "the key is empty");
 
     let file = files(&cluster, "b/data").remove(4);
     let mut contents = fs::read(&file).expect("read");
     contents[1_000] ^= 1;
     fs::write(&file, contents).expect("written");
     for line in ["restore b --to new/", "backup verify b"] {
-        cluster.refused(line, &format!("{} is damaged", file.display()));
+        cluster.assert_refused(line, &format!("{} is damaged", file.display()));
     }
     assert_eq!(cluster.json("backup list b")[0]["is_damaged"], true);
     let error = cluster.json("backup schedule")["error"].to_string();
@@ -53,7 +53,7 @@ async fn invalid_locations_and_damaged_backups_are_refused() {
     cluster.json("backup keep b --last 1 --yes");
 
     fs::remove_file(&file).expect("removed");
-    cluster.refused(
+    cluster.assert_refused(
         "restore b --to new/",
         &format!("{} is missing", file.display()),
     );
@@ -67,8 +67,8 @@ async fn invalid_locations_and_damaged_backups_are_refused() {
         ("", "is damaged"),
     ] {
         fs::write(&manifest, contents).expect("written");
-        cluster.refused("restore b", sentence);
-        cluster.refused("backup keep b --last 1 --yes", sentence);
+        cluster.assert_refused("restore b", sentence);
+        cluster.assert_refused("backup keep b --last 1 --yes", sentence);
     }
     assert_eq!(files(&cluster, "b/data").len(), 5);
 }

@@ -54,21 +54,23 @@ async fn a_backup_outlasts_an_outage_and_needs_no_deletes() {
 
     // A schedule that cannot remove old backups is reported as a problem until it is cancelled.
     cluster.json(&format!("backup schedule {URL} --every 1h --keep 1"));
-    cluster.until(&["backup", "schedule"], |it| it.contains("older ones stay"));
+    cluster.poll_until(&["backup", "schedule"], |it| {
+        it.contains("older backups were not removed")
+    });
     for command in ["status", "doctor"] {
         let output = cluster.ctl(&[command]);
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(
-            !output.status.success() && text.contains("older ones stay"),
+            !output.status.success() && text.contains("older backups were not removed"),
             "{text}"
         );
     }
-    cluster.refused(
+    cluster.assert_refused(
         "backup schedule elsewhere --off",
         "the schedule is for s3://",
     );
     cluster.json(&format!("backup schedule {URL} --off"));
-    cluster.until(&["status"], |_| true);
+    cluster.poll_until(&["status"], |_| true);
 }
 
 async fn serve(

@@ -19,7 +19,7 @@ async fn each_process_is_killed_during_a_backup() {
         cluster.start(node).expect("started");
         scenario::wait(&mut cluster).await.expect("whole again");
         // The command is rejected while the first backup is in progress.
-        cluster.until(&["backup", "create", "b", "--wait"], |_| true);
+        cluster.poll_until(&["backup", "create", "b", "--wait"], |_| true);
         assert_eq!(cluster.json("restore b --dry-run")["equal"], 500);
     }
     assert_all_whole(&cluster, "b");
@@ -48,8 +48,8 @@ async fn a_full_target_gets_no_manifest_and_keeps_its_files() {
         return skip("a full backup target", "mounting a small disk needs root");
     }
     fill(&cluster, 1).await;
-    cluster.refused("backup create b --wait", "No space left");
-    cluster.refused("restore b", "holds no whole backup");
+    cluster.assert_refused("backup create b --wait", "No space left");
+    cluster.assert_refused("restore b", "holds no complete backup");
     assert!(
         cluster.json("backup schedule")["error"]
             .to_string()

@@ -40,8 +40,8 @@ async fn write(cluster: &Cluster) -> JoinSet<()> {
             let _whole_or_not = transaction.commit().await;
         }
     });
-    cluster.until(&["get", "k4/chain", "k4/batch"], |_| true);
-    cluster.until(&["txn", "get", "k4/txn"], |_| true);
+    cluster.poll_until(&["get", "k4/chain", "k4/batch"], |_| true);
+    cluster.poll_until(&["txn", "get", "k4/txn"], |_| true);
     writers
 }
 
@@ -100,7 +100,7 @@ async fn a_clone_starts_from_a_consistent_snapshot_and_is_independent() {
         clone.checksum("k100", "k2").await.expect("read"),
         original.checksum("k100", "k2").await.expect("read")
     );
-    cluster.until(&["status"], |status| {
+    cluster.poll_until(&["status"], |status| {
         !status.contains(&made["cluster_id"].to_string())
     });
 
@@ -115,9 +115,9 @@ async fn a_clone_starts_from_a_consistent_snapshot_and_is_independent() {
     );
     assert_eq!(clone.count("k100", "k2").await.expect("read"), 100);
 
-    cluster.refused("clone create trial", "there is a clone `trial`");
-    cluster.refused("clone create ../up", "the name of a clone has");
-    cluster.refused(
+    cluster.assert_refused("clone create trial", "clone `trial` already exists");
+    cluster.assert_refused("clone create ../up", "the name of a clone must have");
+    cluster.assert_refused(
         "clone create far --port-offset 65000",
         "another --port-offset",
     );

@@ -29,7 +29,7 @@ async fn another_cluster_gets_keys_expiry_and_transactions() {
     target.json("put k100 other");
     target.json("txn put k05 other");
     let before = &target.json("txn gc --hold reader --for 1h")["at"];
-    target.refused(&restore, "this would overwrite 2 keys");
+    target.assert_refused(&restore, "this would overwrite 2 keys");
     assert_eq!(target.json("count")["count"], 1);
     assert_eq!(target.json(&format!("{restore} --yes"))["new"], 502);
     for question in ["checksum", "txn scan"] {
@@ -71,7 +71,7 @@ async fn later_backups_write_only_changes_and_removals_keep_the_rest() {
         (&10.into(), &9.into())
     );
     assert_eq!(files(&cluster, "b/data").len(), 6);
-    cluster.refused("backup keep b --last 1", "would remove 1 backup and 1 file");
+    cluster.assert_refused("backup keep b --last 1", "would remove 1 backup and 1 file");
     assert_eq!(
         cluster.json("backup keep b --last 1 --yes")["backups"][0],
         first["id"]
@@ -80,7 +80,7 @@ async fn later_backups_write_only_changes_and_removals_keep_the_rest() {
 
     assert!(cluster.json("backup schedule")["verified_age_ms"].is_null());
     assert_eq!(cluster.json("backup verify b")["keys"], 500);
-    cluster.until(&["status"], |status| {
+    cluster.poll_until(&["status"], |status| {
         !status.contains(r#""verified_age_ms": null"#)
     });
     assert_eq!(cluster.json("backup list b")[0]["is_verified"], true);
@@ -90,7 +90,7 @@ async fn later_backups_write_only_changes_and_removals_keep_the_rest() {
     assert!(metrics.contains("tinykv_backup_verified_timestamp_seconds 1"));
 
     cluster.json("backup schedule b --every 1s --keep 1");
-    cluster.until(&["backup", "list", "b"], |list| {
+    cluster.poll_until(&["backup", "list", "b"], |list| {
         !list.contains(&second["id"].to_string())
     });
     assert!(cluster.json("backup schedule --off")["schedule"].is_null());
@@ -101,7 +101,7 @@ async fn later_backups_write_only_changes_and_removals_keep_the_rest() {
 #[tokio::test]
 async fn the_sample_of_format_1_restores() {
     let cluster = cluster(1).await;
-    cluster.done(&[
+    cluster.ctl_ok(&[
         "restore",
         concat!(env!("CARGO_MANIFEST_DIR"), "/compat/backups/1"),
     ]);

@@ -34,9 +34,9 @@ async fn backups_handle_s3_refusals_and_outages() {
     let create = format!("backup create {URL} --wait");
     fill(&cluster, 1).await;
     set_credentials("tester", "wrong");
-    cluster.refused(&create, "check the credentials");
+    cluster.assert_refused(&create, "check the credentials");
     set_credentials("tester", SECRET);
-    cluster.refused("backup create s3://no-bucket", "bucket does not exist");
+    cluster.assert_refused("backup create s3://no-bucket", "bucket does not exist");
     cluster.json(&create);
     assert_eq!(cluster.json(&create)["written_bytes"], 0);
     assert_eq!(cluster.json(&format!("backup verify {URL}"))["keys"], 500);
@@ -50,9 +50,9 @@ async fn backups_handle_s3_refusals_and_outages() {
     fill(&cluster, 3).await;
     cluster.json(&format!("backup create {URL}"));
     server.kill().await.expect("killed");
-    cluster.refused(&format!("backup list {URL}"), "Connection refused");
+    cluster.assert_refused(&format!("backup list {URL}"), "Connection refused");
     let _server = minio(&program, cluster.log_dir(), &address).await;
-    cluster.until(&["backup", "create", URL, "--wait"], |_| true);
+    cluster.poll_until(&["backup", "create", URL, "--wait"], |_| true);
     assert_eq!(
         cluster.json(&format!("restore {URL} --dry-run"))["equal"],
         500

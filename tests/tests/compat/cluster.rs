@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use tinykv_cluster::resp::Connection;
-use tinykv_cluster::{Cluster, Planned, Site, free_ports, http, scenario};
+use tinykv_cluster::{Cluster, ProcessConfig, Site, free_ports, http, scenario};
 
 use super::{archive, binary, versions};
 
@@ -48,16 +48,16 @@ async fn opens(version: &Path) -> Result<(), String> {
         ]
     };
     if has_journals {
-        cluster.done(&watch("0"));
-        cluster.done(&["put", "item/new", "value"]);
-        cluster.done(&["delete", "item/new"]);
+        cluster.ctl_ok(&watch("0"));
+        cluster.ctl_ok(&["put", "item/new", "value"]);
+        cluster.ctl_ok(&["delete", "item/new"]);
     } else {
         let sample = version.with_file_name("backups/2");
         let told = cluster.ctl(&["restore", &sample.to_string_lossy()]).stderr;
         assert!(String::from_utf8_lossy(&told).contains("need cluster version 6"));
-        cluster.done(&["watch", "key", "--limit", "0"]);
-        cluster.refused("watch key --values", "cluster_version 6");
-        cluster.refused("config set watch_keep_ms 0", "cluster_version 6");
+        cluster.ctl_ok(&["watch", "key", "--limit", "0"]);
+        cluster.assert_refused("watch key --values", "cluster_version 6");
+        cluster.assert_refused("config set watch_keep_ms 0", "cluster_version 6");
     }
     compare(&cluster, &expected)?;
 
@@ -65,7 +65,7 @@ async fn opens(version: &Path) -> Result<(), String> {
     cluster.kill_all().map_err(|error| error.to_string())?;
     let cluster = scenario::start(cluster).await?;
     if has_journals {
-        let changes = cluster.done(&watch("2"));
+        let changes = cluster.ctl_ok(&watch("2"));
         assert_eq!(changes.matches("item/new").count(), 2, "{changes}");
     }
     compare(&cluster, &expected)
@@ -77,7 +77,7 @@ fn has_later_features(cluster: &Cluster, version: &Path) {
     if let Some(path) = sample("transactional.tsv.zst") {
         let expected = archive::read(&path).expect("its content");
         assert_eq!(
-            cluster.done(&["export", "--txn"]),
+            cluster.ctl_ok(&["export", "--txn"]),
             String::from_utf8_lossy(&expected)
         );
     }
@@ -117,7 +117,7 @@ fn a_backup_of_every_version_restores() {
         let mut cluster = Cluster::new(binary(), 1, 1).expect("a plan");
         cluster.start_stores(1);
         archive::unpack(&version.join("backup.tar.zst"), cluster.log_dir()).expect("an archive");
-        cluster.done(&[
+        cluster.ctl_ok(&[
             "restore",
             &cluster.log_dir().join("backup").to_string_lossy(),
         ]);
@@ -128,7 +128,7 @@ fn a_backup_of_every_version_restores() {
 
 /// Configures one process per data directory, on a free port. Their previous addresses are
 /// irrelevant.
-fn planned(data: &Path) -> std::io::Result<(Vec<Planned>, Vec<Planned>)> {
+fn planned(data: &Path) -> std::io::Result<(Vec<ProcessConfig>, Vec<ProcessConfig>)> {
     let entries = std::fs::read_dir(data)?.map(|entry| entry.map(|entry| entry.path()));
     let mut dirs = entries.collect::<Result<Vec<_>, _>>()?;
     dirs.sort();
@@ -136,7 +136,7 @@ fn planned(data: &Path) -> std::io::Result<(Vec<Planned>, Vec<Planned>)> {
     let planned = dirs
         .into_iter()
         .zip(ports.chunks(2))
-        .map(|(dir, ports)| Planned {
+        .map(|(dir, ports)| ProcessConfig {
             address: format!("127.0.0.1:{}", ports[0]),
             resp: (!is_placement(&dir)).then(|| format!("127.0.0.1:{}", ports[1])),
             site: Site {

@@ -32,7 +32,7 @@ async fn follow_advice(cluster: &Cluster, expected: &[&str]) -> Vec<String> {
             .split_whitespace()
             .skip(1)
             .take_while(|word| *word != "#");
-        cluster.done(&words.collect::<Vec<_>>());
+        cluster.ctl_ok(&words.collect::<Vec<_>>());
     }
     commands
 }
@@ -48,7 +48,12 @@ async fn the_advice_for_dead_stores_can_be_followed() {
     cluster.kill(Node::Store(1)).expect("killed");
     follow_advice(
         &cluster,
-        &["is disconnected", "is disconnected", "no majority"],
+        &[
+            "is disconnected",
+            "is disconnected",
+            "cut off",
+            "no majority",
+        ],
     )
     .await;
 
@@ -83,7 +88,7 @@ async fn regions_show_their_keys_and_why_they_cannot_be_split() {
         .collect();
     let file = cluster.log_dir().join("records.tsv");
     std::fs::write(&file, records.concat()).expect("a file");
-    cluster.done(&["import", &file.to_string_lossy()]);
+    cluster.ctl_ok(&["import", &file.to_string_lossy()]);
     until("the keys in memory", async || {
         let regions = cluster.json("region list");
         items(&regions)
@@ -93,22 +98,22 @@ async fn regions_show_their_keys_and_why_they_cannot_be_split() {
             == 400
     })
     .await;
-    let table = cluster.done(&["region", "list", "-o", "table"]);
+    let table = cluster.ctl_ok(&["region", "list", "-o", "table"]);
     assert!(
         table.contains("<raw keyspace 0>") && !table.contains("\\x"),
         "{table}"
     );
 
-    cluster.done(&["region", "split", "{tag}", "{tag~", "--wait"]);
+    cluster.ctl_ok(&["region", "split", "{tag}", "{tag~", "--wait"]);
     let id = number(&cluster.json("region find {tag}1")["id"]);
-    cluster.refused(
+    cluster.assert_refused(
         &format!("region split --region {id} --wait"),
         "have one tag",
     );
 
     // These keys are in two different regions.
     let before = items(&cluster.json("region list")).len();
-    cluster.done(&["region", "split", "a", "b", "t", "--wait"]);
+    cluster.ctl_ok(&["region", "split", "a", "b", "t", "--wait"]);
     assert_eq!(items(&cluster.json("region list")).len(), before + 3);
 }
 
@@ -116,8 +121,8 @@ async fn regions_show_their_keys_and_why_they_cannot_be_split() {
 async fn a_shorter_history_takes_effect_at_once() {
     let mut cluster = planned(1, 1);
     cluster.start_stores(1);
-    cluster.done(&["txn", "put", "key", "1"]);
-    cluster.done(&["config", "set", "gc_life_ms", "1000"]);
+    cluster.ctl_ok(&["txn", "put", "key", "1"]);
+    cluster.ctl_ok(&["config", "set", "gc_life_ms", "1000"]);
     // With the default setting, the next garbage collection would run in five minutes.
     until("a safe point of the last seconds", async || {
         cluster.ctl(&["txn", "scan", "--ago", "20s"]).status.code() == Some(1)

@@ -58,7 +58,7 @@ async fn the_id_in_an_error_leads_to_the_slow_log_and_to_a_trace() {
     cluster.start_stores(1);
     cluster.json("put secret hidden");
     // The store rejects a read at a future timestamp.
-    cluster.refused("txn get secret --at 9000000000000000000", "future");
+    cluster.assert_refused("txn get secret --at 9000000000000000000", "future");
     let error = client(&cluster)
         .increment("secret", 1)
         .await
@@ -118,7 +118,7 @@ async fn a_watcher_sees_each_write_once_through_a_split_and_a_crash() {
 async fn a_watcher_without_feeds_also_sees_each_write_once() {
     let mut cluster = planned(1, 3);
     cluster.start(Node::Placement(0)).expect("started");
-    cluster.until(&["config", "set", "watch_keep_ms", "0"], |_| true);
+    cluster.poll_until(&["config", "set", "watch_keep_ms", "0"], |_| true);
     watch_through_a_split_and_a_crash(cluster).await;
 }
 

@@ -33,7 +33,7 @@ async fn the_dashboard_shows_the_cluster_state() {
             .expect("forwarded")
             .contains(r#""count":6"#)
     );
-    let (status, sentence) = http::answer(&follower, "/dashboard/events?after=%3Cb%3E")
+    let (status, sentence) = http::get_with_status(&follower, "/dashboard/events?after=%3Cb%3E")
         .await
         .expect("an answer");
     assert!(

@@ -32,7 +32,7 @@ async fn scheduling_is_explained_through_a_load_a_join_and_a_drain() {
     .await
     .expect("it splits");
     let leaving = number(&cluster.json("store list")[0]["id"]);
-    cluster.refused(&format!("store drain {leaving}"), "");
+    cluster.assert_refused(&format!("store drain {leaving}"), "");
     let refused = |it: &Value| it["kind"] == "drain" && it["state"] == "refused";
     assert!(
         items(&cluster.json(&format!("explain store {leaving} --limit 999"))["decisions"])
@@ -131,7 +131,7 @@ async fn a_repair_that_no_store_can_take_is_explained() {
     let says =
         |command, text| String::from_utf8_lossy(&cluster.ctl(&[command]).stdout).contains(text);
     until("no majority", async || {
-        says("doctor", "6 regions without one") && says("status", "tinykv-ctl recover")
+        says("doctor", "6 regions without a majority") && says("status", "tinykv-ctl recover")
     })
     .await;
 }

@@ -183,20 +183,20 @@ async fn a_range_shows_its_values_and_commits_and_appears_in_status() {
     })
     .await;
     let other = "watch b --to d --position-file position";
-    cluster.refused(other, "transactional keys: add --txn");
-    cluster.refused(&format!("{other} --txn"), "another keyspace");
+    cluster.assert_refused(other, "transactional keys: add --txn");
+    cluster.assert_refused(&format!("{other} --txn"), "another keyspace");
 }
 
 #[tokio::test]
 async fn each_unusable_position_file_has_its_own_error_and_stays_as_it_is() {
     let cluster = started();
-    cluster.refused("watch b --to a", "the range is empty");
-    cluster.refused("watch k --position-file .", "not a regular file");
+    cluster.assert_refused("watch b --to a", "the range is empty");
+    cluster.assert_refused("watch k --position-file .", "not a regular file");
     assert_eq!(resumed(&cluster, 0).await, "");
     let path = cluster.log_dir().join("position");
     let saved = std::fs::read(&path).expect("a position");
-    cluster.refused(&format!("{RESUMABLE} --txn"), "raw keys: omit --txn");
-    cluster.refused(
+    cluster.assert_refused(&format!("{RESUMABLE} --txn"), "raw keys: omit --txn");
+    cluster.assert_refused(
         "watch \x1b --position-file position",
         "is for the prefix `k`, not the key `\\x1b`",
     );
@@ -209,13 +209,13 @@ async fn each_unusable_position_file_has_its_own_error_and_stays_as_it_is() {
     ] {
         let path = other.log_dir().join("position");
         std::fs::write(&path, content).expect("written");
-        other.refused(RESUMABLE, sentence);
+        other.assert_refused(RESUMABLE, sentence);
         assert_eq!(std::fs::read(path).expect("the file"), content);
     }
-    cluster.until(&["status"], |it| it.contains("journal_bytes"));
+    cluster.poll_until(&["status"], |it| it.contains("journal_bytes"));
     cluster.json("config set watch_keep_ms 200");
-    cluster.until(&["status"], |it| !it.contains("journal_bytes"));
-    cluster.refused(RESUMABLE, "is too old");
+    cluster.poll_until(&["status"], |it| !it.contains("journal_bytes"));
+    cluster.assert_refused(RESUMABLE, "is too old");
     assert_eq!(std::fs::read(path).expect("the file"), saved);
 }
 
@@ -236,7 +236,7 @@ async fn a_plain_watch_prints_the_same_with_and_without_feeds() {
             assert_eq!(watch.event().await, expected);
         }
     };
-    cluster.done(&["watch", "", "--limit", "0"]);
+    cluster.ctl_ok(&["watch", "", "--limit", "0"]);
     check().await;
     cluster.json("config set watch_keep_ms 0");
     until("the store forbids feeds", async || {

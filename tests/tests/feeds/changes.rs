@@ -31,10 +31,10 @@ async fn restore_and_import(site: &Site) -> Checked {
     let mut raw = site.raw.watch(Watch::prefix("r")).await?;
     let mut txn = site.txn.watch(Watch::prefix("r")).await?;
     std::fs::write(site.cluster.log_dir().join("in.tsv"), "r1\tx\nr2\ty\n")?;
-    site.cluster.done(&["import", "in.tsv"]);
-    site.cluster.done(&["import", "--txn", "in.tsv"]);
+    site.cluster.ctl_ok(&["import", "in.tsv"]);
+    site.cluster.ctl_ok(&["import", "--txn", "in.tsv"]);
     assert_eq!(site.cluster.json("backup create b --wait")["keys"], 4);
-    site.cluster.done(&["backup", "verify", "b"]);
+    site.cluster.ctl_ok(&["backup", "verify", "b"]);
     site.cluster.json("restore b --prefix r --to rr");
     for watcher in [&mut raw, &mut txn] {
         receive(watcher, &["r1=x", "r2=y", "rr1=x", "rr2=y"]).await?;

@@ -39,7 +39,7 @@ fn each_change_arrives_once_through_splits_merges_moves_and_kills() {
         rounds.next(site).await?;
 
         let survivor = leader(site).await?;
-        site.cluster.done(&["check"]);
+        site.cluster.ctl_ok(&["check"]);
         recover_from(site, survivor, rounds.count)?;
         rounds.next(site).await
     });
@@ -158,12 +158,12 @@ fn recover_from(site: &mut Site, survivor: Node, round: usize) -> Checked {
     }
     let dir = cluster.data_dir(survivor).display().to_string();
     let records = KEYS.map(|key| format!("{key}\t{round}\n")).concat();
-    assert_eq!(cluster.done(&["export", "--data-dir", &dir]), records);
+    assert_eq!(cluster.ctl_ok(&["export", "--data-dir", &dir]), records);
     assert_eq!(
-        cluster.done(&["export", "--txn", "--data-dir", &dir]),
+        cluster.ctl_ok(&["export", "--txn", "--data-dir", &dir]),
         records
     );
-    let report = cluster.done(&["recover", "--data-dir", &dir, "--yes"]);
+    let report = cluster.ctl_ok(&["recover", "--data-dir", &dir, "--yes"]);
     assert!(report.contains("\"recovered\": true"), "{report}");
     Ok(cluster.start(survivor)?)
 }

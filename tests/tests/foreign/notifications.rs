@@ -135,7 +135,7 @@ fn subscribers_outlast_a_store_and_are_closed_when_the_feed_ends() {
         strings("notify-keyspace-events lE")
     );
 
-    cluster.done(&["config", "set", "watch_keep_ms", "0"]);
+    cluster.ctl_ok(&["config", "set", "watch_keep_ms", "0"]);
     assert_eq!(count_until_closed(&mut steady), 0);
     let refusal = call(&mut writer, "subscribe __keyevent@0__:rpush");
     assert!(
@@ -149,7 +149,7 @@ fn subscribers_outlast_a_store_and_are_closed_when_the_feed_ends() {
 #[test]
 fn journals_end_with_the_last_subscription_or_the_setting() {
     let cluster = three_stores();
-    cluster.done(&["config", "set", "watch_keep_ms", "1000"]);
+    cluster.ctl_ok(&["config", "set", "watch_keep_ms", "1000"]);
     let mut writer = connect(&cluster, 0);
     let has_journals = async || {
         let counts = [0, 1, 2].map(|store| metric(&cluster, store, "tinykv_feed_regions"));

@@ -3,9 +3,9 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use tinykv_cluster::health::{wait_until_healthy, wait_until_whole};
+use tinykv_cluster::health::{wait_until_healthy, wait_until_replicated};
 use tinykv_cluster::resp::{Answer, Connection, command};
-use tinykv_cluster::{Cluster, Node, Planned, free_ports, http, scenario};
+use tinykv_cluster::{Cluster, Node, ProcessConfig, free_ports, http, scenario};
 
 use crate::{TIME_LIMIT, binary, within_limit};
 
@@ -115,10 +115,10 @@ fn a_paused_store_is_skipped_and_a_gap_closes_its_subscribers() {
 fn stores_join_and_restart_also_while_placement_is_down() {
     let mut ports = free_ports(8).expect("ports").into_iter();
     let mut address = || format!("127.0.0.1:{}", ports.next().expect("enough"));
-    let [member, stores @ ..] = [false, true, true, true, false].map(|has_resp| Planned {
+    let [member, stores @ ..] = [false, true, true, true, false].map(|has_resp| ProcessConfig {
         address: address(),
         resp: has_resp.then(&mut address),
-        ..Planned::default()
+        ..ProcessConfig::default()
     });
     let planned = Cluster::at(binary(), &std::env::temp_dir(), vec![member], stores.into());
     let mut cluster = planned.expect("a plan");
@@ -130,7 +130,7 @@ fn stores_join_and_restart_also_while_placement_is_down() {
     ] {
         cluster.start(node).expect("it starts");
     }
-    within_limit(wait_until_whole(&cluster.placements(), 3, TIME_LIMIT));
+    within_limit(wait_until_replicated(&cluster.placements(), 3, TIME_LIMIT));
     let mut publisher = connect(&cluster, 0);
     let mut steady = subscribe(&cluster, 1, "subscribe news");
     assert_reaches(&mut publisher, &mut [&mut steady]);

@@ -18,7 +18,7 @@ fn another_cluster_at_a_known_address_gets_no_call() {
             .reassign(Host::Own(first), Host::Neighbour(first))
             .expect("an address");
         other.start_stores(1);
-        other.done(&["put", "key", "other"]);
+        other.ctl_ok(&["put", "key", "other"]);
 
         assert_eq!(redis(cluster, 1, "GET key"), Answer::bulk("own"));
         assert_eq!(redis(cluster, 1, "SET order paid"), Answer::ok());
@@ -44,7 +44,7 @@ fn two_stores_exchange_their_addresses() {
             std::fs::rename(from, to).expect("moved");
         }
         cluster.start_all().expect("started");
-        cluster.until(&["status"], |_| true);
+        cluster.poll_until(&["status"], |_| true);
         assert_eq!(redis(cluster, 2, "INCR key"), Answer::Integer(2));
         assert_eq!([1, 0].map(|it| id_of(cluster, it)), ids);
     });
@@ -67,7 +67,7 @@ fn members_find_a_leader_that_returns_with_a_new_ip() {
         network.unplug(Host::Own(Node::Placement(0)));
         cluster.kill(Node::Placement(0)).expect("killed");
         network
-            .renumber(Host::Own(Node::Placement(0)))
+            .assign_new_ip(Host::Own(Node::Placement(0)))
             .expect("an address");
         cluster.start_all().expect("started");
         lead_placement(cluster, "placement-1");
@@ -82,7 +82,7 @@ fn stores_find_each_other_with_look_ups_of_five_seconds() {
         network.set_look_up_time(Duration::from_secs(5));
         for node in [1, 2].map(Node::Store) {
             cluster.kill(node).expect("killed");
-            network.renumber(Host::Own(node)).expect("an address");
+            network.assign_new_ip(Host::Own(node)).expect("an address");
         }
         cluster.start_all().expect("started");
         until(cluster, || {
@@ -97,7 +97,7 @@ fn commands_succeed_with_slow_look_ups_and_long_round_trips() {
         lead(cluster, "key", 1);
         network.set_look_up_time(Duration::from_secs(5));
         network.set_round_trip(Duration::from_millis(300));
-        cluster.done(&["put", "key", "1"]);
+        cluster.ctl_ok(&["put", "key", "1"]);
     });
 }
 

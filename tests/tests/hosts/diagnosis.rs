@@ -27,7 +27,7 @@ fn stores_cut_off_from_placement_are_not_reported_as_lost() {
         within_limit(operator::split(&cluster.placements(), &["m"], PATIENCE));
         separate(0);
         separate(1);
-        let status = until_printed(cluster, "status", "placement hears at most half");
+        let status = until_printed(cluster, "status", "placement hears from at most half");
         assert!(
             status.contains("runs, but does not reach placement") && !status.contains("recover"),
             "{status}"
@@ -45,7 +45,7 @@ fn doctor_names_a_zone_with_a_majority_and_a_refused_store() {
             "doctor",
             "no replicated region has its majority in zone=z1",
         );
-        cluster.done(&[
+        cluster.ctl_ok(&[
             "store",
             "label",
             &id_of(cluster, 1).to_string(),

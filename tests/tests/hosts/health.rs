@@ -29,7 +29,7 @@ fn a_store_is_ready_only_after_catching_up() {
         within_limit(scenario::stop(cluster, third));
         // One entry, which takes four seconds.
         set_random(cluster, "key", 5_000_000);
-        network.limit(Host::Own(third), 10);
+        network.limit_bandwidth(Host::Own(third), 10);
         let begin = tokio::time::Instant::now();
         cluster.start(third).expect("started");
         until_ready(cluster, third);
@@ -87,7 +87,10 @@ fn placements_leader_stays_ready_between_its_leases() {
         network.set_round_trip(Duration::from_millis(270));
         let begin = tokio::time::Instant::now();
         while begin.elapsed() < Duration::from_secs(1) {
-            let answer = within_limit(http::answer(cluster.address(Node::Placement(0)), "/readyz"));
+            let answer = within_limit(http::get_with_status(
+                cluster.address(Node::Placement(0)),
+                "/readyz",
+            ));
             assert_eq!(answer.0, 200, "{answer:?}");
         }
     });

@@ -66,7 +66,7 @@ fn a_large_value_on_slow_links_causes_no_election() {
         set_random(cluster, "key", 1);
         let before = elections();
         for store in [1, 2] {
-            network.limit(Host::Own(Node::Store(store)), 20);
+            network.limit_bandwidth(Host::Own(Node::Store(store)), 20);
         }
         set_random(cluster, "key", 6_000_000);
         assert_eq!(elections(), before, "{}", cluster.logs());
@@ -80,13 +80,13 @@ fn snapshots_cross_a_slow_link_once() {
         let mut cluster = network.cluster(binary(), Host::Own, 1, 2).expect("a plan");
         cluster.start_stores(1);
         pin_leaders(&cluster);
-        cluster.done(&["region", "split", "b", "--wait"]);
+        cluster.ctl_ok(&["region", "split", "b", "--wait"]);
         for key in ["a", "b"] {
             set_random(&cluster, key, BYTES);
         }
         // A ping waits behind the data for longer than its timeout.
         network.set_round_trip(Duration::from_millis(30));
-        network.limit(Host::Own(Node::Store(1)), 2);
+        network.limit_bandwidth(Host::Own(Node::Store(1)), 2);
         let cluster = within_limit(scenario::start(cluster));
         let sent = metric(&cluster, 0, "tinykv_snapshot_bytes_total") as usize;
         assert!(
@@ -103,7 +103,7 @@ fn the_first_batch_of_a_distant_client_spans_many_regions() {
         // One round trip for each region would take 12 s.
         let keys = Vec::from_iter((10..70).map(|it| Bytes::from(format!("key{it}"))));
         let placements = cluster.placements();
-        within_limit(operator::split_often(&placements, &keys, PATIENCE));
+        within_limit(operator::split_in_batches(&placements, &keys, PATIENCE));
         lead_placement(cluster, "placement-2");
         network.set_round_trip(Duration::from_millis(200));
         let pairs = Vec::from_iter(keys.iter().map(|it| (it.clone(), it.clone())));

@@ -42,8 +42,8 @@ fn collections_round_trip_through_a_backup_and_a_clone() {
         "RPOP k:list; SADD k:set more; HPERSIST k:hash FIELDS 1 f7; SET k:zset string; \
                      XACK k:stream g 599-1; DEL k:plain k:empty; SADD k:plain text",
     );
-    cluster.refused("restore b", "would overwrite 6 keys");
-    cluster.done(&["region", "split", "k:set", "--wait"]);
+    cluster.assert_refused("restore b", "would overwrite 6 keys");
+    cluster.ctl_ok(&["region", "split", "k:set", "--wait"]);
     assert_eq!(restore(&cluster, "--yes"), [1, 6, 3]);
     assert_eq!(contents(&mut redis), before);
     assert_eq!(export(&cluster), exported);
@@ -57,7 +57,7 @@ fn collections_round_trip_through_a_backup_and_a_clone() {
     assert_eq!(export(&cluster), exported);
 
     let clone = cluster.json("clone create trial")["placement"].clone();
-    let of_clone = cluster.done(&[
+    let of_clone = cluster.ctl_ok(&[
         "export",
         "--records",
         "jsonl",
@@ -68,13 +68,13 @@ fn collections_round_trip_through_a_backup_and_a_clone() {
 
     assert_eq!(restore(&cluster, "--prefix k:l --to z:l"), [1, 0, 0]);
     assert_eq!(run(&mut redis, "LRANGE z:list 0 -1")[0], before[0]);
-    cluster.done(&["check"]);
+    cluster.ctl_ok(&["check"]);
 }
 
 #[test]
 fn the_sample_of_format_2_restores() {
     let (cluster, _) = start(1);
-    cluster.done(&[
+    cluster.ctl_ok(&[
         "restore",
         concat!(env!("CARGO_MANIFEST_DIR"), "/compat/backups/2"),
     ]);
@@ -125,7 +125,7 @@ fn a_collection_may_fill_several_files_and_dumps() {
 #[test]
 fn a_consistent_backup_has_each_moved_element_once() {
     let (cluster, mut redis) = start(1);
-    cluster.done(&["region", "split", "k:b", "--wait"]);
+    cluster.ctl_ok(&["region", "split", "k:b", "--wait"]);
     let mut items: Vec<String> = (0..300).map(|it| format!("{it:0300}")).collect();
     run(
         &mut redis,

@@ -28,25 +28,25 @@ fn collections_round_trip_through_an_export() {
     assert!(exported.contains(r#"{"redis_db":3,"key":"k:list","type":"list","items":["a","b"]}"#));
     assert!(exported.contains(r#"["f7","7","2100-01-01T00:00:00.000Z"]"#));
     for name in ["all.tsv", "all.csv"] {
-        cluster.refused(&format!("export --file {name}"), "is a Redis stream");
+        cluster.assert_refused(&format!("export --file {name}"), "is a Redis stream");
         assert!(!cluster.log_dir().join(name).exists());
     }
     for name in ["all.jsonl", "all.json.zst"] {
-        cluster.done(&["export", "--file", name]);
-        cluster.done(&["del", "--prefix", "", "--yes"]);
+        cluster.ctl_ok(&["export", "--file", name]);
+        cluster.ctl_ok(&["del", "--prefix", "", "--yes"]);
         run(
             &mut redis,
             "SET k:list old; SADD k:set old; SADD k:plain old",
         );
-        cluster.done(&["import", name]);
+        cluster.ctl_ok(&["import", name]);
         assert_eq!(contents(&mut redis), before);
         assert_eq!(export(&cluster), exported);
     }
-    cluster.refused("import --txn all.jsonl", "cannot hold collections");
+    cluster.assert_refused("import --txn all.jsonl", "cannot hold collections");
 
     // The sixth record is the second of the list.
     run(&mut redis, "LTRIM k:list 0 99");
-    cluster.refused(
+    cluster.assert_refused(
         "import --skip 5 all.jsonl",
         "changed between two of its parts",
     );
@@ -55,7 +55,7 @@ fn collections_round_trip_through_an_export() {
     cluster.json("import --skip 5 all.jsonl");
     assert_eq!(export(&cluster), exported);
 
-    cluster.refused("get k:hash", "holds a Redis hash");
+    cluster.assert_refused("get k:hash", "holds a Redis hash");
     assert_eq!(
         cluster.json("del --dry-run k:hash k:plain none")["deleted"],
         2
@@ -84,7 +84,7 @@ fn collections_round_trip_through_an_export() {
     cluster.kill_all().expect("killed");
     let dir = cluster.data_dir(Node::Store(0)).to_string_lossy();
     assert_eq!(
-        cluster.done(&["export", "--records", "jsonl", "--data-dir", &dir]),
+        cluster.ctl_ok(&["export", "--records", "jsonl", "--data-dir", &dir]),
         exported
     );
 }

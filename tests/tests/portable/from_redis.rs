@@ -56,7 +56,7 @@ fn a_running_redis_is_imported() {
     }
 
     run(&mut redis, "SETRANGE huge 9000000 x; SET later 1 EX 1000");
-    cluster.refused(
+    cluster.assert_refused(
         &import,
         "`huge` of database 0: a value is longer than 8 MiB",
     );
@@ -65,8 +65,8 @@ fn a_running_redis_is_imported() {
         Answer::Integer(800..=1_030)
     ));
     run(&mut redis, "SELECT 16; SET a b");
-    cluster.refused(&import, "database 16 has keys");
-    cluster.refused(&format!("{import} --skip 1"), "--skip needs a file");
+    cluster.assert_refused(&import, "database 16 has keys");
+    cluster.assert_refused(&format!("{import} --skip 1"), "--skip needs a file");
     for (start, sentence) in [
         ("redis://", "a password is required"),
         ("redis://:secret@", "the login was refused"),

@@ -20,13 +20,13 @@ async fn each_security_misconfiguration_has_a_specific_error() {
         (
             "certs/process",
             "certs/admin",
-            "does not fit the certificate",
+            "does not match the certificate",
         ),
         ("certs/writer", "certs/writer", "run `chmod 600"),
         (
             "foreign/process",
             "foreign/process",
-            "is not of an authority in",
+            "was not issued by an authority in",
         ),
         ("certs/expired", "certs/expired", "is valid only from"),
     ] {

@@ -96,7 +96,7 @@ impl Secured {
     async fn restart_in_turn(&mut self, mode: &str) {
         for node in self.cluster.nodes() {
             self.cluster.signal(node, libc::SIGTERM).expect("it runs");
-            let status = self.cluster.end_of(node).await.expect("it ends");
+            let status = self.cluster.wait_for_exit(node).await.expect("it ends");
             assert!(status.success(), "{}", self.cluster.logs());
             self.set_tls(node, mode);
             self.cluster.start(node).expect("it starts");

@@ -175,7 +175,7 @@ fn status_names_old_locks() {
             LIFE,
         )
         .await;
-        cluster.until(&["status"], |status| {
+        cluster.poll_until(&["status"], |status| {
             status.contains("held 1 lock for over a minute")
         });
         Ok(())

@@ -17,7 +17,7 @@ pub(super) const PREFIX_END: &[u8] = b"tinykv-ctl/bench0";
 
 /// The exponent of YCSB's Zipfian distribution. With a million keys, 10% of them get over 80% of the
 /// requests.
-const SKEW: f64 = 0.99;
+const ZIPF_EXPONENT: f64 = 0.99;
 
 /// The distribution of requests over the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -45,7 +45,8 @@ impl Keys {
         Keys {
             distribution,
             count: AtomicU64::new(count),
-            ranks: Zipf::new(count as f64, SKEW).expect("one key at least, and a fixed exponent"),
+            ranks: Zipf::new(count as f64, ZIPF_EXPONENT)
+                .expect("one key at least, and a fixed exponent"),
         }
     }
 
@@ -78,7 +79,7 @@ pub(super) fn key(number: u64) -> Bytes {
 }
 
 /// Returns a random number generator seeded with the caller's index.
-pub(super) fn random(caller: usize) -> SmallRng {
+pub(super) fn seeded_rng(caller: usize) -> SmallRng {
     SmallRng::seed_from_u64(caller as u64)
 }
 
@@ -91,7 +92,7 @@ mod tests {
     /// Returns the percentage of requests for the hottest 10% of the keys, and the hottest key.
     fn drawn(distribution: Distribution) -> (u32, u64) {
         let keys = Keys::new(distribution, 1_000);
-        let mut random = random(1);
+        let mut random = seeded_rng(1);
         let mut times = BTreeMap::new();
         for _ in 0..100_000 {
             let key = keys.choose(&mut random);

@@ -12,8 +12,8 @@ use tinykv_client::{
 };
 use tokio::time::{Instant, sleep_until};
 
-use super::keys::{Keys, PREFIX_END, key, random};
-use super::measure::{Measured, kind, kind_of_transaction};
+use super::keys::{Keys, PREFIX_END, key, seeded_rng};
+use super::measure::{Measurements, error_kind, transaction_error_kind};
 use super::workload::{Operation, Workload};
 
 /// Size of the random pool from which values are sliced, in addition to the length of one value.
@@ -35,8 +35,8 @@ pub(super) struct Load {
     pub(super) values: Values,
     /// Number of keys per batch or scan.
     pub(super) length: u32,
-    pub(super) pace: Pace,
-    pub(super) measured: Mutex<Measured>,
+    pub(super) pace: Pacer,
+    pub(super) measurements: Mutex<Measurements>,
 }
 
 /// The source of values: random, and therefore incompressible, bytes.
@@ -49,7 +49,7 @@ pub(super) struct Values {
 impl Values {
     pub(super) fn new(length: usize) -> Values {
         let mut pool = vec![0; POOL_BYTES + length];
-        random(0).fill_bytes(&mut pool);
+        seeded_rng(0).fill_bytes(&mut pool);
         Values {
             pool: Bytes::from(pool),
             length,
@@ -64,16 +64,16 @@ impl Values {
 
 /// The schedule on which calls start.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct Pacer {
     /// The interval between calls, across all callers. With `None`, callers never wait.
     interval: Option<Duration>,
     begun: AtomicU64,
     start: Instant,
 }
 
-impl Pace {
-    pub(super) fn new(rate: Option<u32>) -> Pace {
-        Pace {
+impl Pacer {
+    pub(super) fn new(rate: Option<u32>) -> Pacer {
+        Pacer {
             interval: rate.map(|rate| Duration::from_secs(1) / rate.max(1)),
             begun: AtomicU64::new(0),
             start: Instant::now(),
@@ -82,7 +82,7 @@ impl Pace {
 
     /// Waits until the next call is due and returns its scheduled start time. The time is in the
     /// past if the caller is late, so queueing delay counts toward the call's latency.
-    async fn next(&self) -> Instant {
+    async fn wait_for_next(&self) -> Instant {
         let Some(interval) = self.interval else {
             return Instant::now();
         };
@@ -96,10 +96,10 @@ impl Pace {
 
 impl Load {
     /// Runs one caller, sending requests until `end`.
-    pub(super) async fn call(&self, clients: &Clients, caller: usize, end: Instant) {
-        let mut random = random(caller + 1);
+    pub(super) async fn run_caller(&self, clients: &Clients, caller: usize, end: Instant) {
+        let mut random = seeded_rng(caller + 1);
         loop {
-            let begun = self.pace.next().await;
+            let begun = self.pace.wait_for_next().await;
             if Instant::now() >= end {
                 return;
             }
@@ -107,18 +107,18 @@ impl Load {
             let done = match &clients.transactions {
                 None => {
                     let done = self.perform(&clients.plain, operation, &mut random).await;
-                    done.map_err(|error| kind(&error))
+                    done.map_err(|error| error_kind(&error))
                 }
                 Some(client) => {
                     let done = self.transact(client, operation, &mut random).await;
-                    done.map_err(|error| kind_of_transaction(&error))
+                    done.map_err(|error| transaction_error_kind(&error))
                 }
             };
             let took = begun.elapsed();
-            let mut measured = self.measured.lock();
+            let mut measured = self.measurements.lock();
             match done {
-                Ok(()) => measured.succeeded(operation, took),
-                Err(kind) => measured.failed(kind),
+                Ok(()) => measured.record_success(operation, took),
+                Err(kind) => measured.record_failure(kind),
             }
         }
     }
@@ -154,7 +154,7 @@ impl Load {
             }
             Operation::BatchPut => {
                 let pairs = self.batch(random, |random, key| (key, self.values.choose(random)));
-                client.batch_put(pairs).await.map_err(first)?;
+                client.batch_put(pairs).await.map_err(first_error)?;
             }
             Operation::BatchGet => {
                 client.batch_get(self.batch(random, |_, key| key)).await?;
@@ -211,7 +211,7 @@ impl Load {
 }
 
 /// Returns the error of the first failed part of a batch.
-fn first(error: BatchError) -> Error {
+fn first_error(error: BatchError) -> Error {
     let mut failed = error.failed.into_iter();
     failed.next().expect("a batch fails for a part of it").error
 }

@@ -10,11 +10,11 @@ use tinykv_client::{Error, Reason, TransactionError};
 use super::workload::Operation;
 
 /// Significant digits of the latency histograms, which gives a precision of 1%.
-const DIGITS: u8 = 2;
+const SIGNIFICANT_DIGITS: u8 = 2;
 
 /// The measurements since the last report.
 #[derive(Debug, Default)]
-pub(super) struct Measured {
+pub(super) struct Measurements {
     latencies: BTreeMap<Operation, Histogram<u64>>,
     errors: BTreeMap<&'static str, u64>,
 }
@@ -37,19 +37,20 @@ pub(super) struct Failures {
     pub(super) count: u64,
 }
 
-impl Measured {
-    pub(super) fn succeeded(&mut self, operation: Operation, took: Duration) {
+impl Measurements {
+    pub(super) fn record_success(&mut self, operation: Operation, took: Duration) {
         let histogram = self.latencies.entry(operation);
-        let histogram = histogram.or_insert_with(|| Histogram::new(DIGITS).expect("two digits"));
+        let histogram =
+            histogram.or_insert_with(|| Histogram::new(SIGNIFICANT_DIGITS).expect("two digits"));
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         histogram.record(micros).expect("it grows as it needs");
     }
 
-    pub(super) fn failed(&mut self, kind: &'static str) {
+    pub(super) fn record_failure(&mut self, kind: &'static str) {
         *self.errors.entry(kind).or_default() += 1;
     }
 
-    pub(super) fn add(&mut self, other: Measured) {
+    pub(super) fn add(&mut self, other: Measurements) {
         for (operation, histogram) in other.latencies {
             match self.latencies.get_mut(&operation) {
                 Some(known) => known.add(&histogram).expect("both grow as they need"),
@@ -96,9 +97,9 @@ impl Measured {
 }
 
 /// Returns a machine-readable name for the kind of a transaction error.
-pub(super) fn kind_of_transaction(error: &TransactionError) -> &'static str {
+pub(super) fn transaction_error_kind(error: &TransactionError) -> &'static str {
     match error {
-        TransactionError::Call(error) => kind(error),
+        TransactionError::Call(error) => error_kind(error),
         TransactionError::WriteConflict { .. } => "conflict",
         TransactionError::Locked { .. } => "locked",
         _ => "refused",
@@ -106,7 +107,7 @@ pub(super) fn kind_of_transaction(error: &TransactionError) -> &'static str {
 }
 
 /// Returns a machine-readable name for the kind of an error.
-pub(super) fn kind(error: &Error) -> &'static str {
+pub(super) fn error_kind(error: &Error) -> &'static str {
     let Error::DefinitelyNot { reason, .. } = error else {
         return "undetermined";
     };
@@ -131,13 +132,13 @@ mod tests {
 
     #[test]
     fn latencies_are_accurate_to_one_percent() {
-        let (mut all, mut more) = (Measured::default(), Measured::default());
+        let (mut all, mut more) = (Measurements::default(), Measurements::default());
         for millis in 1..=1_000 {
             let measured = if millis % 2 == 0 { &mut all } else { &mut more };
-            measured.succeeded(Operation::Read, Duration::from_millis(millis));
+            measured.record_success(Operation::Read, Duration::from_millis(millis));
         }
         all.add(more);
-        all.succeeded(Operation::Scan, Duration::from_secs(3_600));
+        all.record_success(Operation::Scan, Duration::from_secs(3_600));
         let latencies = all.latencies();
         let near = |value: u64, expected: u64| value.abs_diff(expected) <= expected / 100;
         let read = &latencies[0];

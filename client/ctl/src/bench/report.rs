@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use super::measure::{Failures, Latency, Measured};
-use super::stores::Taken;
+use super::measure::{Failures, Latency, Measurements};
+use super::stores::StoreUsage;
 use super::workload::Workload;
 use crate::output::{self, Output};
 
@@ -18,7 +18,7 @@ pub(super) struct Report {
     pub(super) calls_per_second: f64,
     pub(super) latencies: Vec<Latency>,
     pub(super) errors: Vec<Failures>,
-    pub(super) stores: Vec<Taken>,
+    pub(super) stores: Vec<StoreUsage>,
     /// The verdict of `--check`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) passed: Option<bool>,
@@ -34,22 +34,22 @@ fn workload_name(workload: Workload) -> String {
 }
 
 /// Formats one second of measurements as a progress line.
-pub(super) fn progress(measured: &Measured) -> String {
+pub(super) fn progress_line(measured: &Measurements) -> String {
     let slowest = measured.latencies().iter().map(|one| one.p99_us).max();
     format!(
         "{} calls a second, p99 {} ms, {} errors",
         measured.count(),
-        millis(slowest.unwrap_or_default()),
+        format_millis(slowest.unwrap_or_default()),
         measured.failures()
     )
 }
 
-fn millis(micros: u64) -> String {
+fn format_millis(micros: u64) -> String {
     format!("{:.2}", micros as f64 / 1e3)
 }
 
 impl Report {
-    pub(super) fn keeps_up(&self, rate: u32) -> bool {
+    pub(super) fn sustains_rate(&self, rate: u32) -> bool {
         self.errors.is_empty()
             && self.calls_per_second >= 0.9 * f64::from(rate)
             && self.latencies.iter().all(|it| it.p99_us < 500_000)
@@ -57,9 +57,9 @@ impl Report {
 
     pub(super) fn print(&self, output: Output) {
         if output == Output::Json {
-            return output::json(self);
+            return output::print_json(self);
         }
-        output::line(&format!(
+        output::print_line(&format!(
             "{}: {:.0} calls a second from {} callers in {:.1} s",
             workload_name(self.workload),
             self.calls_per_second,
@@ -78,10 +78,10 @@ impl Report {
             vec![
                 latency.operation.clone(),
                 latency.count.to_string(),
-                millis(latency.p50_us),
-                millis(latency.p99_us),
-                millis(latency.p999_us),
-                millis(latency.max_us),
+                format_millis(latency.p50_us),
+                format_millis(latency.p99_us),
+                format_millis(latency.p999_us),
+                format_millis(latency.max_us),
             ]
         });
         if !self.errors.is_empty() {
@@ -96,12 +96,12 @@ impl Report {
                     store.id.to_string(),
                     store.address.clone(),
                     format!("{:.2}", store.cpu_seconds / self.seconds),
-                    output::size(store.resident_bytes),
+                    output::format_size(store.resident_bytes),
                 ]
             });
         }
         if let Some(passed) = self.passed {
-            output::line(if passed { "PASS" } else { "FAIL" });
+            output::print_line(if passed { "PASS" } else { "FAIL" });
         }
     }
 }

@@ -9,14 +9,14 @@ use tokio::time::timeout;
 
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::status::{Store, overview};
+use crate::status::{Store, fetch_overview};
 
 /// Timeout for fetching a store's metrics.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A store's resource usage during a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Taken {
+pub(super) struct StoreUsage {
     pub(super) id: u64,
     pub(super) address: String,
     /// CPU time, user and system combined.
@@ -26,17 +26,17 @@ pub(super) struct Taken {
 }
 
 /// Returns each store's cumulative resource usage. Stores that do not respond are omitted.
-pub(super) async fn taken(global: &Global) -> Result<Vec<Taken>, Failure> {
-    let stores = overview(&global.link()).await?.stores;
+pub(super) async fn sample_usage(global: &Global) -> Result<Vec<StoreUsage>, Failure> {
+    let stores = fetch_overview(&global.link()).await?.stores;
     let mut taken = Vec::new();
     for store in stores {
-        taken.extend(ask(store, global).await);
+        taken.extend(fetch_usage(store, global).await);
     }
     Ok(taken)
 }
 
 /// Returns each store's resource usage since the sample `before`.
-pub(super) fn since(before: &[Taken], now: Vec<Taken>) -> Vec<Taken> {
+pub(super) fn usage_since(before: &[StoreUsage], now: Vec<StoreUsage>) -> Vec<StoreUsage> {
     let mut taken = now;
     taken.retain_mut(|store| {
         let before = before.iter().find(|before| before.id == store.id);
@@ -48,18 +48,18 @@ pub(super) fn since(before: &[Taken], now: Vec<Taken>) -> Vec<Taken> {
     taken
 }
 
-async fn ask(store: Store, global: &Global) -> Option<Taken> {
-    let figures = figures(&store.address, global).await.ok()?;
-    Some(Taken {
-        cpu_seconds: value(&figures, "process_cpu_seconds_total")?,
-        resident_bytes: value(&figures, "process_resident_memory_bytes")? as u64,
+async fn fetch_usage(store: Store, global: &Global) -> Option<StoreUsage> {
+    let figures = fetch_metrics(&store.address, global).await.ok()?;
+    Some(StoreUsage {
+        cpu_seconds: metric_value(&figures, "process_cpu_seconds_total")?,
+        resident_bytes: metric_value(&figures, "process_resident_memory_bytes")? as u64,
         id: store.id,
         address: store.address,
     })
 }
 
 /// Fetches a store's `/metrics` page.
-async fn figures(address: &str, global: &Global) -> std::io::Result<String> {
+async fn fetch_metrics(address: &str, global: &Global) -> std::io::Result<String> {
     let address: Address = address.parse().map_err(std::io::Error::other)?;
     let mut stream = global.credentials.open(address.as_str()).await?;
     let login = global
@@ -70,11 +70,11 @@ async fn figures(address: &str, global: &Global) -> std::io::Result<String> {
     let request = format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n{login}\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut page = String::new();
-    timeout(ANSWER_TIME_MAX, stream.read_to_string(&mut page)).await??;
+    timeout(METRICS_TIMEOUT, stream.read_to_string(&mut page)).await??;
     Ok(page)
 }
 
-fn value(figures: &str, name: &str) -> Option<f64> {
+fn metric_value(figures: &str, name: &str) -> Option<f64> {
     let mut lines = figures.lines();
     let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
     value.trim().parse().ok()
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn store_usage_is_the_difference_between_two_samples() {
-        let taken = |id, cpu_seconds| Taken {
+        let taken = |id, cpu_seconds| StoreUsage {
             id,
             address: String::new(),
             cpu_seconds,
@@ -94,13 +94,13 @@ mod tests {
         };
         let before = [taken(1, 2.0), taken(2, 9.0)];
         let now = vec![taken(1, 5.5), taken(2, 1.0), taken(3, 1.0)];
-        assert_eq!(since(&before, now), [taken(1, 3.5)]);
+        assert_eq!(usage_since(&before, now), [taken(1, 3.5)]);
     }
 
     #[test]
     fn metrics_are_matched_by_their_full_name() {
         let page = "HTTP/1.0 200 OK\r\n\r\n# HELP a b\na_total{x=\"1\"} 3\na_total 2.5\nab 1\n";
-        assert_eq!(value(page, "a_total"), Some(2.5));
-        assert_eq!(value(page, "a"), None);
+        assert_eq!(metric_value(page, "a_total"), Some(2.5));
+        assert_eq!(metric_value(page, "a"), None);
     }
 }

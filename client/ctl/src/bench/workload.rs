@@ -120,11 +120,12 @@ impl Workload {
 
     /// Returns whether the keys must be written before the workload starts.
     pub(super) fn needs_keys(self) -> bool {
-        !matches!(self, Workload::Put | Workload::BatchPut | Workload::Incr) && !self.transacts()
+        !matches!(self, Workload::Put | Workload::BatchPut | Workload::Incr)
+            && !self.is_transactional()
     }
 
     /// Returns whether the workload writes transactional keys, which are separate from raw keys.
-    pub(super) fn transacts(self) -> bool {
+    pub(super) fn is_transactional(self) -> bool {
         matches!(self, Workload::Txn | Workload::Exchange)
     }
 }

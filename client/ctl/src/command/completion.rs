@@ -17,6 +17,6 @@ impl Completion {
     pub(crate) fn run(&self) {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "tinykv-ctl", &mut script);
-        output::line(String::from_utf8_lossy(&script).trim_end());
+        output::print_line(String::from_utf8_lossy(&script).trim_end());
     }
 }

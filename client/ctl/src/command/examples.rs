@@ -9,7 +9,8 @@ const EXAMPLES: &str = include_str!("examples.txt");
 
 /// Returns the command-line definition, with examples added to the help.
 pub(super) fn command() -> Command {
-    super::help::grouped(Cli::command()).mut_subcommands(|command| with_examples(command, ""))
+    super::help::with_grouped_help(Cli::command())
+        .mut_subcommands(|command| with_examples(command, ""))
 }
 
 fn lines() -> impl Iterator<Item = &'static str> {

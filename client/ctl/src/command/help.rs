@@ -51,7 +51,7 @@ const HINTS: [(&str, &str); 9] = [
 ];
 
 /// Returns the names of a group's commands.
-fn expand(names: &str) -> Vec<String> {
+fn commands_in_group(names: &str) -> Vec<String> {
     let updates = Update::augment_subcommands(Command::new(""));
     let updates: Vec<&str> = updates.get_subcommands().map(Command::get_name).collect();
     let names = names.replace("UPDATES", &updates.join(" "));
@@ -59,13 +59,13 @@ fn expand(names: &str) -> Vec<String> {
 }
 
 /// Replaces the flat list of commands in the help with a grouped one.
-pub(super) fn grouped(command: Command) -> Command {
+pub(super) fn with_grouped_help(command: Command) -> Command {
     let style = *command.get_styles().get_header();
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     // Writing to a string cannot fail.
     for (heading, names) in GROUPS {
         let _ = write!(template, "\n{style}{heading}:{style:#}\n");
-        for it in expand(names)
+        for it in commands_in_group(names)
             .iter()
             .filter_map(|name| command.find_subcommand(name))
         {
@@ -100,7 +100,10 @@ mod tests {
 
     #[test]
     fn every_command_is_in_one_group() {
-        let mut listed: Vec<String> = GROUPS.iter().flat_map(|it| expand(it.1)).collect();
+        let mut listed: Vec<String> = GROUPS
+            .iter()
+            .flat_map(|it| commands_in_group(it.1))
+            .collect();
         let command = examples::command();
         let mut all: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
         listed.sort_unstable();

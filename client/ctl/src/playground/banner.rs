@@ -4,14 +4,14 @@ use std::fmt::Write;
 use std::path::Path;
 
 use super::certificates::{Certificates, FLAGS};
-use super::layout::{Planned, Role};
+use super::layout::{ProcessConfig, Role};
 use super::process::Process;
 use crate::authority::ADMIN;
-use crate::text::quote;
+use crate::text::shell_quote;
 
 /// Returns the framed list of example commands.
 pub(crate) fn banner(
-    planned: &[Planned],
+    planned: &[ProcessConfig],
     processes: &[Process],
     port_offset: u16,
     certificates: Option<&Certificates>,
@@ -21,7 +21,7 @@ pub(crate) fn banner(
             .iter()
             .flat_map(|it| it.arguments(flags, ADMIN));
         arguments
-            .flat_map(|argument| [" ".to_owned(), quote(&argument)])
+            .flat_map(|argument| [" ".to_owned(), shell_quote(&argument)])
             .collect()
     };
     let files = identity(["--cacert", "--cert", "--key"]);
@@ -35,8 +35,8 @@ pub(crate) fn banner(
     let placement = members.first().copied().unwrap_or_default();
     // List all members, because the user may kill any of them.
     let ctl = match (port_offset, members.len()) {
-        (0, 0 | 1) if !crate::profile::has_default() => binary(),
-        _ => format!("{} -u {}", binary(), members.join(",")),
+        (0, 0 | 1) if !crate::profile::has_default() => binary_path(),
+        _ => format!("{} -u {}", binary_path(), members.join(",")),
     } + &identity(FLAGS);
     let mut lines = vec![
         ("state of the cluster", format!("{ctl} status")),
@@ -70,7 +70,7 @@ pub(crate) fn banner(
     }
     let last = |role| {
         let mut processes = processes.iter().rev();
-        processes.find(|process| process.planned.role == role)
+        processes.find(|process| process.config.role == role)
     };
     if let Some(store) = last(Role::Store) {
         lines.push(("kill a store", format!("kill -9 {}", store.id)));
@@ -89,16 +89,19 @@ pub(crate) fn banner(
 }
 
 /// Returns the command line that restarts a process in a separate terminal.
-pub(crate) fn command_line(planned: &Planned) -> String {
-    let quoted = planned.arguments.iter().map(|argument| quote(argument));
-    std::iter::once(binary())
+pub(crate) fn command_line(planned: &ProcessConfig) -> String {
+    let quoted = planned
+        .arguments
+        .iter()
+        .map(|argument| shell_quote(argument));
+    std::iter::once(binary_path())
         .chain(quoted)
         .collect::<Vec<_>>()
         .join(" ")
 }
 
 /// Returns the path of this binary in a form that the user can type into a shell.
-fn binary() -> String {
+fn binary_path() -> String {
     let exe = std::env::current_exe().ok();
     let here = std::env::current_dir().ok();
     let path = match (&exe, &here) {
@@ -109,7 +112,7 @@ fn binary() -> String {
         (Some(exe), None) => exe.clone(),
         _ => "tinykv-ctl".into(),
     };
-    quote(&path.to_string_lossy())
+    shell_quote(&path.to_string_lossy())
 }
 
 /// Frames the commands between two horizontal rules. Each label follows its command as a shell
@@ -137,17 +140,17 @@ fn frame(title: &str, lines: &[(&str, String)], end: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{frame, quote};
+    use super::{frame, shell_quote};
 
     #[test]
     fn shell_words_are_quoted_only_when_necessary() {
         assert_eq!(
-            quote("target/release/tinykv-ctl"),
+            shell_quote("target/release/tinykv-ctl"),
             "target/release/tinykv-ctl"
         );
-        assert_eq!(quote("a b"), "'a b'");
-        assert_eq!(quote("it's"), r"'it'\''s'");
-        assert_eq!(quote(""), "''");
+        assert_eq!(shell_quote("a b"), "'a b'");
+        assert_eq!(shell_quote("it's"), r"'it'\''s'");
+        assert_eq!(shell_quote(""), "''");
     }
 
     #[test]

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use tinykv_client::Credentials;
 
-use super::layout::Planned;
-use crate::authority::{ADMIN, Authority, CA, DAYS, PROCESS};
+use super::layout::ProcessConfig;
+use crate::authority::{ADMIN, Authority, CA, CERTIFICATE_DAYS, PROCESS};
 use crate::failure::Failure;
 
 /// The flags that pass the CA certificate, the certificate and the key to TinyKV's programs.
@@ -20,9 +20,9 @@ pub(crate) struct Certificates {
 impl Certificates {
     /// Issues certificates and adds them to the arguments of each process. Reuses the authority of
     /// an earlier run, if there is one.
-    pub(super) fn provide(
+    pub(super) fn issue_for(
         data_dir: &Path,
-        planned: &mut [Planned],
+        planned: &mut [ProcessConfig],
     ) -> Result<Certificates, Failure> {
         let dir = data_dir.join("certs");
         let authority = Authority(&dir);
@@ -32,9 +32,9 @@ impl Certificates {
         authority.issue(
             PROCESS,
             &["127.0.0.1", "localhost"].map(str::to_owned),
-            DAYS,
+            CERTIFICATE_DAYS,
         )?;
-        authority.issue(ADMIN, &[], DAYS)?;
+        authority.issue(ADMIN, &[], CERTIFICATE_DAYS)?;
         let certificates = Certificates {
             process: Credentials::certificate(authority.tls(PROCESS)?),
             dir,

@@ -18,10 +18,10 @@ impl Directory {
     ///
     /// # Errors
     /// Returns a user-facing message that names the directory.
-    pub(crate) fn of(args: &PlaygroundArgs) -> Result<Directory, String> {
+    pub(crate) fn from_args(args: &PlaygroundArgs) -> Result<Directory, String> {
         let path = match (&args.data_dir, &args.tag) {
             (Some(dir), _) => dir.clone(),
-            (None, Some(tag)) => tagged(tag, std::env::var_os("HOME").map(PathBuf::from))?,
+            (None, Some(tag)) => path_for_tag(tag, std::env::var_os("HOME").map(PathBuf::from))?,
             (None, None) => {
                 return tempfile::Builder::new()
                     .prefix("tinykv-playground-")
@@ -48,7 +48,7 @@ impl Directory {
 }
 
 /// Validates `tag` and returns the path `~/.tinykv/TAG`.
-fn tagged(tag: &str, home: Option<PathBuf>) -> Result<PathBuf, String> {
+fn path_for_tag(tag: &str, home: Option<PathBuf>) -> Result<PathBuf, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if tag.is_empty() || tag.starts_with('.') || !tag.chars().all(is_plain) {
         return Err(format!(
@@ -61,22 +61,22 @@ fn tagged(tag: &str, home: Option<PathBuf>) -> Result<PathBuf, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::tagged;
+    use super::path_for_tag;
     use std::path::PathBuf;
 
     #[test]
     fn a_tag_names_a_directory_below_home() {
         let home = Some(PathBuf::from("/home/u"));
         assert_eq!(
-            tagged("t-1", home.clone()),
+            path_for_tag("t-1", home.clone()),
             Ok(PathBuf::from("/home/u/.tinykv/t-1"))
         );
         for bad in ["", "..", "a/b", ".hidden", "a b"] {
-            let refused = tagged(bad, home.clone()).expect_err("refused");
+            let refused = path_for_tag(bad, home.clone()).expect_err("refused");
             assert!(refused.starts_with(&format!("--tag {bad}:")), "{refused}");
         }
         assert!(
-            tagged("t", None)
+            path_for_tag("t", None)
                 .expect_err("no home")
                 .contains("--data-dir")
         );

@@ -32,7 +32,7 @@ impl Role {
 
 /// The configuration of a process to be started.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Planned {
+pub(crate) struct ProcessConfig {
     pub(crate) role: Role,
     /// The display name, such as `placement-1` or `store-2`. Also the name of its directory.
     pub(crate) name: String,
@@ -50,7 +50,7 @@ pub(crate) struct Planned {
 ///
 /// # Errors
 /// Returns a user-facing message if a process count is out of range or a port would overflow.
-pub(crate) fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<Planned>, String> {
+pub(crate) fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<ProcessConfig>, String> {
     check(args)?;
     let port = |base: u16, number: u16| base + args.port_offset + number;
     let placement = |number: u16| format!("127.0.0.1:{}", port(PLACEMENT_PORT, number));
@@ -60,7 +60,7 @@ pub(crate) fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<Planned>, St
         .collect();
     let mut planned = Vec::new();
     for number in 0..args.placements {
-        let mut process = process(Role::Placement, number, placement(number), dir);
+        let mut process = process_config(Role::Placement, number, placement(number), dir);
         process
             .arguments
             .extend(["--name".to_owned(), process.name.clone()]);
@@ -71,7 +71,7 @@ pub(crate) fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<Planned>, St
     }
     for number in 0..args.stores {
         let address = format!("127.0.0.1:{}", port(STORE_PORT, number));
-        let mut process = process(Role::Store, number, address, dir);
+        let mut process = process_config(Role::Store, number, address, dir);
         process
             .arguments
             .extend(["--placement".to_owned(), members.join(",")]);
@@ -108,7 +108,12 @@ fn check(args: &PlaygroundArgs) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn process(role: Role, number: u16, address: String, dir: &Path) -> Planned {
+pub(super) fn process_config(
+    role: Role,
+    number: u16,
+    address: String,
+    dir: &Path,
+) -> ProcessConfig {
     let name = match role {
         Role::Placement => format!("placement-{}", number + 1),
         Role::Store => format!("store-{}", number + 1),
@@ -123,7 +128,7 @@ pub(super) fn process(role: Role, number: u16, address: String, dir: &Path) -> P
     ]
     .map(str::to_owned)
     .to_vec();
-    Planned {
+    ProcessConfig {
         role,
         log: dir.join(format!("{name}.log")),
         name,

@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use tokio::process::{Child, Command};
 
-use super::layout::Planned;
+use super::layout::ProcessConfig;
 
 /// Time allowed for a process to transfer its leaders and close its files.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The environment variable that sets a process's memory budget.
-const MEMORY: &str = "TINYKV_MEMORY";
+const MEMORY_VARIABLE: &str = "TINYKV_MEMORY";
 
 /// A process of the playground.
 #[derive(Debug)]
 pub(crate) struct Process {
-    pub(crate) planned: Planned,
+    pub(crate) config: ProcessConfig,
     pub(crate) id: u32,
     child: Child,
     ended: bool,
@@ -34,7 +34,7 @@ impl Process {
     ///
     /// # Errors
     /// Returns a user-facing message if the log cannot be opened or the process cannot be started.
-    pub(crate) fn start(planned: Planned, memory: u64) -> Result<Process, String> {
+    pub(crate) fn start(planned: ProcessConfig, memory: u64) -> Result<Process, String> {
         let describe = |error: std::io::Error| format!("{}: {error}", planned.name);
         let log = OpenOptions::new()
             .create(true)
@@ -54,8 +54,8 @@ impl Process {
         for variable in ["TINYKV_TLS_CA", "TINYKV_TLS_CERT", "TINYKV_TLS_KEY"] {
             command.env_remove(variable);
         }
-        if std::env::var_os(MEMORY).is_none() {
-            command.env(MEMORY, memory.to_string());
+        if std::env::var_os(MEMORY_VARIABLE).is_none() {
+            command.env(MEMORY_VARIABLE, memory.to_string());
         }
         // SAFETY: prctl is async-signal-safe and does not touch the parent's state.
         unsafe {
@@ -71,7 +71,7 @@ impl Process {
             .id()
             .ok_or_else(|| format!("{}: ended at once", planned.name))?;
         Ok(Process {
-            planned,
+            config: planned,
             id,
             child,
             ended: false,
@@ -79,7 +79,7 @@ impl Process {
     }
 
     /// Returns the exit status if the process has exited since the last call.
-    pub(crate) fn has_ended(&mut self) -> Option<ExitStatus> {
+    pub(crate) fn poll_exit(&mut self) -> Option<ExitStatus> {
         if self.ended {
             return None;
         }
@@ -94,8 +94,8 @@ impl Process {
         !self.ended
     }
 
-    /// Sends SIGTERM to the process. [`Self::stopped`] waits for it to exit.
-    pub(crate) fn ask_to_stop(&self) {
+    /// Sends SIGTERM to the process. [`Self::wait_for_exit`] waits for it to exit.
+    pub(crate) fn terminate(&self) {
         if self.is_running() {
             // SAFETY: the child has not been reaped, so its id cannot refer to another process.
             unsafe { libc::kill(self.id as libc::pid_t, libc::SIGTERM) };
@@ -105,7 +105,7 @@ impl Process {
     /// Waits for the process to exit, and kills it after a timeout.
     ///
     /// Returns whether it exited before the timeout.
-    pub(crate) async fn stopped(&mut self) -> bool {
+    pub(crate) async fn wait_for_exit(&mut self) -> bool {
         if self.ended {
             return true;
         }
@@ -131,14 +131,14 @@ pub(crate) fn describe(status: ExitStatus) -> String {
 }
 
 /// The exit code of a process whose data directory can no longer be used in the cluster.
-const STORAGE: i32 = 3;
+const STORAGE_EXIT_CODE: i32 = 3;
 
 /// Returns advice for the user about a process that exited with `status`.
-pub(crate) fn what_next(status: ExitStatus, command_line: &str) -> String {
+pub(crate) fn exit_advice(status: ExitStatus, command_line: &str) -> String {
     match status.code() {
-        Some(STORAGE) => {
+        Some(STORAGE_EXIT_CODE) => {
             "its data directory cannot be used any more: the store was drained, the member \
-                          removed, or the directory is damaged or of another cluster; see its log"
+             removed, or the directory is damaged or belongs to another cluster; see its log"
                 .to_owned()
         }
         _ => format!("start it again with:\n  {command_line}"),
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn a_restart_is_not_suggested_for_an_unusable_data_directory() {
         // The exit code is in the second byte of a wait status, a signal in the first.
-        let next = |raw| what_next(ExitStatus::from_raw(raw), "tinykv-ctl role-store");
+        let next = |raw| exit_advice(ExitStatus::from_raw(raw), "tinykv-ctl role-store");
         assert!(next(3 << 8).contains("cannot be used any more"));
         for raw in [0, 9, 74 << 8] {
             assert_eq!(next(raw), "start it again with:\n  tinykv-ctl role-store");

@@ -6,13 +6,13 @@ use tinykv_client::placement::Link;
 
 use super::certificates::Certificates;
 use super::layout::{self, Role};
-use super::{ASK_TIMEOUT, Process, Report, first_end, stop, wait_until_ready};
+use super::{Process, ReportFormat, STATUS_TIMEOUT, first_exit, stop, wait_until_ready};
 use crate::failure::Failure;
 use crate::signals::Signals;
 
 /// Calls `work` with a link to a new temporary cluster. Other users of the machine cannot access
 /// its services or its files.
-pub(crate) async fn temporary<T>(
+pub(crate) async fn with_temporary_cluster<T>(
     work: impl AsyncFnOnce(Link) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let failed = |error: std::io::Error| {
@@ -33,9 +33,9 @@ pub(crate) async fn temporary<T>(
         (Role::Placement, &address[..]),
         (Role::Store, "127.0.0.1:0"),
     ]
-    .map(|(role, address)| layout::process(role, 0, address.to_owned(), dir.path()));
+    .map(|(role, address)| layout::process_config(role, 0, address.to_owned(), dir.path()));
     planned[1].arguments.push(format!("--placement={address}"));
-    let certificates = Certificates::provide(dir.path(), &mut planned)?;
+    let certificates = Certificates::issue_for(dir.path(), &mut planned)?;
     let memory = tinykv_store::MEMORY_MIN.max(tinykv_store::system_budget() / 4);
     let started = planned
         .into_iter()
@@ -43,12 +43,12 @@ pub(crate) async fn temporary<T>(
     let mut processes = started
         .collect::<Result<Vec<_>, _>>()
         .map_err(Failure::Refused)?;
-    let link = Link::new_with(&[address], 10 * ASK_TIMEOUT, certificates.process);
+    let link = Link::new_with(&[address], 10 * STATUS_TIMEOUT, certificates.process);
     let outcome = tokio::select! {
         outcome = Box::pin(async { wait_until_ready(&link, 1).await?; work(link).await }) => outcome,
-        ended = first_end(&mut processes) => Err(ended),
+        ended = first_exit(&mut processes) => Err(ended),
         () = signals.next() => Err(Failure::Refused("interrupted".to_owned())),
     };
-    stop(Report::Json, &mut processes).await;
+    stop(ReportFormat::Json, &mut processes).await;
     outcome
 }

@@ -1,7 +1,7 @@
 //! Splits table rows into cells, either at every separator or with the quoting rules of
 //! spreadsheets, pandas and Python's `csv`.
 //!
-//! `csv-core` removes the quotes, but it also accepts `"a"b` as `ab`. [`Quoting`] therefore scans
+//! `csv-core` removes the quotes, but it also accepts `"a"b` as `ab`. [`QuoteScanner`] therefore scans
 //! each row first and rejects quoting that no writer would produce.
 
 use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
@@ -12,7 +12,7 @@ const COLUMNS_MAX: usize = 4_096;
 /// The state of an incremental scan of a row's quotes. A row that ends inside quotes continues on
 /// the next line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Quoting {
+pub(super) struct QuoteScanner {
     at: usize,
     inside: bool,
     /// Number of separators outside quotes.
@@ -21,12 +21,12 @@ pub(super) struct Quoting {
     pub(super) needed: bool,
 }
 
-impl Quoting {
+impl QuoteScanner {
     /// Scans the rest of `row`, and returns whether it ends inside quotes.
     ///
     /// # Errors
     /// Returns the offset of any text that follows the closing quote of a cell.
-    pub(super) fn go_on(&mut self, row: &[u8], separator: u8) -> Result<bool, usize> {
+    pub(super) fn scan(&mut self, row: &[u8], separator: u8) -> Result<bool, usize> {
         while let Some(byte) = row.get(self.at) {
             let rest = &row[self.at..];
             let find = |wanted: u8| rest.iter().position(|byte| *byte == wanted);
@@ -92,12 +92,12 @@ impl Cells {
     }
 
     /// Splits a row at every separator.
-    pub(super) fn cut(&mut self, row: &[u8]) -> Result<(), String> {
+    pub(super) fn split(&mut self, row: &[u8]) -> Result<(), String> {
         self.text.clear();
         self.count = 0;
         for cell in row.split(|byte| *byte == self.separator) {
             self.text.extend_from_slice(cell);
-            let end = self.ends.get_mut(self.count).ok_or_else(too_many)?;
+            let end = self.ends.get_mut(self.count).ok_or_else(too_many_columns)?;
             *end = self.text.len();
             self.count += 1;
         }
@@ -116,7 +116,7 @@ impl Cells {
         }
         self.reader.reset();
         Err(match result {
-            ReadRecordResult::OutputEndsFull => too_many(),
+            ReadRecordResult::OutputEndsFull => too_many_columns(),
             _ => {
                 "a bare carriage return; lines end with a newline, and a cell that holds a return \
                   is quoted"
@@ -143,7 +143,7 @@ impl Cells {
     }
 }
 
-fn too_many() -> String {
+fn too_many_columns() -> String {
     format!("more than {COLUMNS_MAX} columns; is a line end missing?")
 }
 
@@ -175,17 +175,17 @@ mod tests {
     #[test]
     fn a_row_continues_while_a_quote_is_open() {
         let row = b"a,\"x\ny\"\"\n\",b\n";
-        let mut quoting = Quoting::default();
-        assert_eq!(quoting.go_on(&row[..5], b','), Ok(true));
-        assert_eq!(quoting.go_on(&row[..9], b','), Ok(true));
-        assert_eq!(quoting.go_on(row, b','), Ok(false));
+        let mut quoting = QuoteScanner::default();
+        assert_eq!(quoting.scan(&row[..5], b','), Ok(true));
+        assert_eq!(quoting.scan(&row[..9], b','), Ok(true));
+        assert_eq!(quoting.scan(row, b','), Ok(false));
         assert_eq!((quoting.separators, quoting.needed), (2, true));
     }
 
     #[test]
     fn text_after_a_closing_quote_is_refused() {
         for row in ["\"a\"b,c", "x,\"Ann \\\"Ace\\\" Lee\""] {
-            let wrong = Quoting::default().go_on(row.as_bytes(), b',');
+            let wrong = QuoteScanner::default().scan(row.as_bytes(), b',');
             assert!(wrong.is_err(), "{row}");
         }
     }

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use tinykv_command::value::{CollectionKind, PlacementTime};
 use tinykv_types::portable::{Chunk, Element};
 
-use super::json::{Object, syntax};
+use super::json::{Object, syntax_error};
 use super::scalars::{Id, Score, Text};
-use super::{Moment, WrittenRecord, Wrong};
+use super::{RecordError, UtcTime, WrittenRecord};
 
 /// The fields that a collection's record shares with a string's.
 const COMMON_FIELDS: [&str; 4] = ["redis_db", "key", "key_base64", "expires_at"];
@@ -47,7 +47,7 @@ struct Body {
 struct Field(
     Text,
     Text,
-    #[serde(default, skip_serializing_if = "Option::is_none")] Option<Moment>,
+    #[serde(default, skip_serializing_if = "Option::is_none")] Option<UtcTime>,
 );
 
 #[derive(Deserialize, Serialize)]
@@ -71,7 +71,7 @@ struct Group {
 struct Consumer {
     group: Text,
     name: Text,
-    seen_at: Moment,
+    seen_at: UtcTime,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -80,7 +80,7 @@ struct Pending {
     group: Text,
     id: Id,
     consumer: Text,
-    delivered_at: Moment,
+    delivered_at: UtcTime,
     deliveries: u64,
 }
 
@@ -108,7 +108,7 @@ pub(super) fn write(line: &mut Vec<u8>, key: &[u8], chunk: Chunk) {
         ..Body::default()
     };
     chunk.elements.into_iter().for_each(|it| body.push(it));
-    let common = WrittenRecord::new(key, None, chunk.expires_at.map(Moment::from));
+    let common = WrittenRecord::new(key, None, chunk.expires_at.map(UtcTime::from));
     serde_json::to_writer(line, &Line { common, body }).expect("JSON is written into memory");
 }
 
@@ -116,15 +116,15 @@ pub(super) fn write(line: &mut Vec<u8>, key: &[u8], chunk: Chunk) {
 pub(super) fn parse(
     object: &Object,
     kind: CollectionKind,
-    expires_at: Option<Moment>,
-) -> Result<Bytes, Wrong> {
+    expires_at: Option<UtcTime>,
+) -> Result<Bytes, RecordError> {
     let own = object
         .0
         .iter()
         .filter(|(name, _)| !COMMON_FIELDS.contains(&name.as_str()));
     let own = serde::de::value::MapDeserializer::new(own.map(|(name, it)| (name.as_str(), &**it)));
     let invalid = |what: &str| format!("not a valid {}: {what}", kind.name());
-    let body = Body::deserialize(own).map_err(|error| invalid(&syntax(&error).0))?;
+    let body = Body::deserialize(own).map_err(|error| invalid(&syntax_error(&error).0))?;
     let chunk = Chunk {
         kind,
         expires_at: expires_at.map(PlacementTime::from),
@@ -148,9 +148,11 @@ impl Body {
                 name,
                 value,
                 expires_at,
-            } => self
-                .fields
-                .push(Field(Text(name), Text(value), expires_at.map(Moment::from))),
+            } => self.fields.push(Field(
+                Text(name),
+                Text(value),
+                expires_at.map(UtcTime::from),
+            )),
             Element::Scored { member, score } => self.scores.push((Text(member), Score(score))),
             Element::Stream {
                 last_id,

@@ -1,11 +1,11 @@
 //! Maps the columns of a table to the parts of a record.
 
 use super::json::{self, decode};
-use super::{Columns, Moment, Parts, Wrong, unknown_names};
+use super::{Columns, RecordError, UncheckedRecord, UtcTime, unknown_names_error};
 
 /// The mapping from a table's columns to a record's key, value and expiry.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
+pub(super) struct ColumnMapping {
     /// Number of cells per row.
     pub(super) width: usize,
     key: Source,
@@ -23,10 +23,10 @@ enum Source {
     Object(Vec<(String, usize)>),
 }
 
-impl Plan {
+impl ColumnMapping {
     /// Returns the default mapping: the first cell is the key and the second is the value.
-    pub(super) fn plain() -> Plan {
-        Plan {
+    pub(super) fn plain() -> ColumnMapping {
+        ColumnMapping {
             width: 2,
             key: Source::Cell(0),
             value: Source::Cell(1),
@@ -36,7 +36,7 @@ impl Plan {
     }
 
     /// Builds the mapping from the column names.
-    pub(super) fn new(names: &[String], columns: &Columns) -> Result<Plan, String> {
+    pub(super) fn new(names: &[String], columns: &Columns) -> Result<ColumnMapping, String> {
         if names.iter().skip(1).any(|name| name.starts_with(' ')) {
             return Err(
                 "a space after each separator, which would become part of the values; save the file \
@@ -45,7 +45,7 @@ impl Plan {
             );
         }
         let names: Vec<&str> = names.iter().map(|name| name.trim()).collect();
-        let expires_at = match columns.takes("expires_at") {
+        let expires_at = match columns.selects("expires_at") {
             true => None,
             false => find(&names, "expires_at")?,
         };
@@ -70,7 +70,7 @@ impl Plan {
         };
         let asked = |name: &String| {
             find(&names, name)?
-                .ok_or_else(|| format!("no column {name}; there are {}", names.join(", ")))
+                .ok_or_else(|| format!("no column {name}; the columns are {}", names.join(", ")))
         };
         let key = match &columns.key {
             Some(name) => Source::Cell(asked(name)?),
@@ -91,10 +91,10 @@ impl Plan {
             .map(|at| names[*at])
             .collect();
         if columns.values.is_empty() && !columns.ignore_others && !unknown.is_empty() {
-            return Err(unknown_names("columns", &unknown));
+            return Err(unknown_names_error("columns", &unknown));
         }
         let unnamed = (0..names.len()).filter(|at| names[*at].is_empty());
-        Ok(Plan {
+        Ok(ColumnMapping {
             width: names.len(),
             unnamed: unnamed.collect(),
             key,
@@ -104,21 +104,24 @@ impl Plan {
     }
 
     /// Builds a record from a row's cells.
-    pub(super) fn parts(&self, cells: &mut [Vec<u8>]) -> Result<Parts, Wrong> {
+    pub(super) fn build_record(
+        &self,
+        cells: &mut [Vec<u8>],
+    ) -> Result<UncheckedRecord, RecordError> {
         if let Some(at) = self.unnamed.iter().find(|at| !cells[**at].is_empty()) {
-            return Err(Wrong::in_column(
+            return Err(RecordError::in_column(
                 *at,
                 "a value in a column without a name".to_owned(),
             ));
         }
         let expires_at = match self.expires_at {
             Some(at) if !cells[at].is_empty() => {
-                let moment = Moment::parse(&String::from_utf8_lossy(&cells[at]));
-                Some(moment.map_err(|what| Wrong::in_column(at, what))?)
+                let moment = UtcTime::parse(&String::from_utf8_lossy(&cells[at]));
+                Some(moment.map_err(|what| RecordError::in_column(at, what))?)
             }
             _ => None,
         };
-        Ok(Parts {
+        Ok(UncheckedRecord {
             is_chunk: false,
             // Copy the value first, because the key may come from the same cell.
             value: self.value.take(cells, false)?,
@@ -136,23 +139,23 @@ impl Source {
         }
     }
 
-    fn take(&self, cells: &mut [Vec<u8>], is_last: bool) -> Result<Vec<u8>, Wrong> {
+    fn take(&self, cells: &mut [Vec<u8>], is_last: bool) -> Result<Vec<u8>, RecordError> {
         match self {
             Source::Cell(at) if is_last => Ok(std::mem::take(&mut cells[*at])),
             Source::Cell(at) => Ok(cells[*at].clone()),
             Source::Base64(at) => {
                 let text = String::from_utf8_lossy(&cells[*at]);
-                decode("the cell", &text).map_err(|wrong| Wrong::in_column(*at, wrong.what))
+                decode("the cell", &text).map_err(|wrong| RecordError::in_column(*at, wrong.what))
             }
             Source::Object(columns) => {
                 let mut fields = Vec::with_capacity(columns.len());
                 for (name, at) in columns {
                     let text = str::from_utf8(&cells[*at]).map_err(|_| {
-                        Wrong::in_column(*at, "not text, which JSON requires".to_owned())
+                        RecordError::in_column(*at, "not text, which JSON requires".to_owned())
                     })?;
                     fields.push((name.as_str(), text));
                 }
-                Ok(json::object(&fields))
+                Ok(json::serialize_object(&fields))
             }
         }
     }

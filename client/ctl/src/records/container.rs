@@ -15,7 +15,7 @@ pub(crate) enum Compression {
 
 impl Compression {
     /// Detects the compression from the first four bytes of a file.
-    pub(crate) fn of(head: &[u8]) -> Option<Compression> {
+    pub(crate) fn detect(head: &[u8]) -> Option<Compression> {
         match head {
             [0x1f, 0x8b, 8, ..] => Some(Compression::Gzip),
             // pzstd starts with a skippable frame.
@@ -94,16 +94,16 @@ impl<W: Write> Encoder<W> {
     }
 }
 
-const SPREADSHEET: &str = "this is a spreadsheet file (xlsx, xls or ods); save the sheet as CSV in UTF-8, \
+const SPREADSHEET_HINT: &str = "this is a spreadsheet file (xlsx, xls or ods); save the sheet as CSV in UTF-8, \
                            and import that";
 
-const RDB: &str = "this is a Redis RDB file; start redis-server with it, and run \
+const RDB_HINT: &str = "this is a Redis RDB file; start redis-server with it, and run \
                    `tinykv-ctl import redis://HOST:PORT`";
 
-const AOF: &str = "this file holds Redis commands (AOF); send it to TinyKV's Redis port with \
+const AOF_HINT: &str = "this file holds Redis commands (AOF); send it to TinyKV's Redis port with \
                    `redis-cli -p PORT --pipe < FILE`";
 
-const ETCD: &str = "this is an etcd snapshot; restore it with `etcdutl snapshot restore`, start etcd, \
+const ETCD_HINT: &str = "this is an etcd snapshot; restore it with `etcdutl snapshot restore`, start etcd, \
                     and import the output of `etcdctl get \"\" --prefix -w json`";
 
 /// Unsupported formats: the offset and bytes of each signature, and advice on converting the file.
@@ -113,7 +113,7 @@ const SIGNATURES: [(usize, &[u8], &str); 10] = [
         b"PK\x03\x04",
         "this is a zip archive; extract it with `unzip`, and import each file",
     ),
-    (0, b"\xd0\xcf\x11\xe0", SPREADSHEET),
+    (0, b"\xd0\xcf\x11\xe0", SPREADSHEET_HINT),
     (
         0,
         b"\xfd7zXZ\0",
@@ -144,7 +144,7 @@ const SIGNATURES: [(usize, &[u8], &str); 10] = [
         b"PAR1\x15",
         "this is a Parquet file; convert it to CSV or JSON lines, with DuckDB or pandas for example",
     ),
-    (16, b"\xed\xda\x0c\xed", ETCD),
+    (16, b"\xed\xda\x0c\xed", ETCD_HINT),
     (
         257,
         b"ustar",
@@ -153,18 +153,18 @@ const SIGNATURES: [(usize, &[u8], &str); 10] = [
 ];
 
 /// Detects a known format that `import` cannot read, and returns advice on converting it.
-pub(super) fn foreign(head: &[u8]) -> Option<&'static str> {
+pub(super) fn detect_unsupported(head: &[u8]) -> Option<&'static str> {
     let has = |part: &[u8]| head.windows(part.len()).any(|window| window == part);
     if head.starts_with(b"PK\x03\x04") && (has(b"xl/work") || has(b"opendocument.spreadsheet")) {
-        return Some(SPREADSHEET);
+        return Some(SPREADSHEET_HINT);
     }
     if is_rdb(head) {
-        return Some(RDB);
+        return Some(RDB_HINT);
     }
     if is_aof(head) {
-        return Some(AOF);
+        return Some(AOF_HINT);
     }
-    if Compression::of(head).is_some() {
+    if Compression::detect(head).is_some() {
         return Some("this is compressed twice; decompress it once, and import the result");
     }
     // Every one of these formats has a zero byte near its start, and text has none.

@@ -2,7 +2,7 @@
 
 use csv_core::{WriteResult, Writer};
 
-use super::Moment;
+use super::UtcTime;
 
 /// The column names. A file with exactly this header is treated as an export, which has no escapes.
 pub(super) const COLUMNS: [&[u8]; 3] = [b"key", b"value", b"expires_at"];
@@ -20,7 +20,7 @@ pub(super) fn write(
     line: &mut Vec<u8>,
     key: &[u8],
     value: &[u8],
-    expires_at: Option<Moment>,
+    expires_at: Option<UtcTime>,
 ) -> Result<(), String> {
     for (what, bytes) in [("key", key), ("value", value)] {
         if str::from_utf8(bytes).is_err() {

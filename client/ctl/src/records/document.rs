@@ -11,14 +11,14 @@ use serde_json::value::RawValue;
 
 use super::json::{self, Object};
 use super::lines::RECORD_BYTES_MAX;
-use super::{Problem, unknown_names};
+use super::{Problem, unknown_names_error};
 
 /// The top-level fields that accompany the records in the output of `etcdctl`.
 const ETCD_FIELDS: [&str; 3] = ["header", "more", "count"];
 
 /// The reader's position.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct Position {
     pub(super) line: u64,
     /// Number of bytes read since the last record.
     pub(super) bytes: usize,
@@ -26,7 +26,7 @@ pub(super) struct Place {
 
 /// Whether the document says that its source has further records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Extent {
+pub(super) enum Completeness {
     Whole,
     /// The last `etcdctl` response has `"more": true`.
     Limited,
@@ -38,36 +38,36 @@ pub(super) enum Extent {
 /// Fails if the input is not valid JSON or does not contain records.
 pub(super) fn read(
     input: impl BufRead,
-    mut each: impl FnMut(Object, Place) -> ControlFlow<()>,
-) -> Result<Extent, Problem> {
-    let place = Cell::new(Place { line: 1, bytes: 0 });
+    mut each: impl FnMut(Object, Position) -> ControlFlow<()>,
+) -> Result<Completeness, Problem> {
+    let place = Cell::new(Position { line: 1, bytes: 0 });
     let mut stopped = false;
     let mut give = |object| {
         let end = each(object, place.get()).is_break();
         stopped |= end;
-        place.set(Place {
+        place.set(Position {
             bytes: 0,
             ..place.get()
         });
         end
     };
-    let bytes = Bytes {
+    let bytes = CountingReader {
         input,
         place: &place,
     };
     let mut json = serde_json::Deserializer::from_reader(bytes);
-    let mut result = Ok(Extent::Whole);
+    let mut result = Ok(Completeness::Whole);
     while result.is_ok() && json.end().is_err() {
         result = Document(&mut give).deserialize(&mut json);
     }
     match result {
-        Err(error) if !stopped => Err(problem(&error, place.get().line)),
-        other => Ok(other.unwrap_or(Extent::Whole)),
+        Err(error) if !stopped => Err(json_problem(&error, place.get().line)),
+        other => Ok(other.unwrap_or(Completeness::Whole)),
     }
 }
 
-fn problem(error: &serde_json::Error, line: u64) -> Problem {
-    let (what, column) = json::syntax(error);
+fn json_problem(error: &serde_json::Error, line: u64) -> Problem {
+    let (what, column) = json::syntax_error(error);
     if error.line() == 0 || error.is_io() {
         return Problem::at(line, None, what);
     }
@@ -83,12 +83,12 @@ fn problem(error: &serde_json::Error, line: u64) -> Problem {
 
 /// A reader that counts lines and rejects oversized records. It yields one byte at a time, as the
 /// parser requests them, so the position is exact.
-struct Bytes<'a, R> {
+struct CountingReader<'a, R> {
     input: R,
-    place: &'a Cell<Place>,
+    place: &'a Cell<Position>,
 }
 
-impl<R: BufRead> Read for Bytes<'_, R> {
+impl<R: BufRead> Read for CountingReader<'_, R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let (Some(byte), Some(out)) = (self.input.fill_buf()?.first().copied(), out.first_mut())
         else {
@@ -96,10 +96,10 @@ impl<R: BufRead> Read for Bytes<'_, R> {
         };
         self.input.consume(1);
         *out = byte;
-        let Place { mut line, bytes } = self.place.get();
+        let Position { mut line, bytes } = self.place.get();
         line += u64::from(byte == b'\n');
         let bytes = bytes + 1;
-        self.place.set(Place { line, bytes });
+        self.place.set(Position { line, bytes });
         if bytes > RECORD_BYTES_MAX {
             let what =
                 format!("more than {RECORD_BYTES_MAX} bytes, the most that a record may have");
@@ -113,30 +113,30 @@ impl<R: BufRead> Read for Bytes<'_, R> {
 struct Document<'a, F>(&'a mut F);
 
 impl<'de, F: FnMut(Object) -> bool> DeserializeSeed<'de> for Document<'_, F> {
-    type Value = Extent;
+    type Value = Completeness;
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Extent, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Completeness, D::Error> {
         deserializer.deserialize_any(self)
     }
 }
 
 impl<'de, F: FnMut(Object) -> bool> Visitor<'de> for Document<'_, F> {
-    type Value = Extent;
+    type Value = Completeness;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("records like {\"key\":\"a\",\"value\":\"b\"}, or an array of them")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Extent, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Completeness, A::Error> {
         while let Some(object) = seq.next_element()? {
             if self.0(object) {
                 return Err(A::Error::custom("stopped"));
             }
         }
-        Ok(Extent::Whole)
+        Ok(Completeness::Whole)
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Extent, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Completeness, A::Error> {
         let mut fields: Vec<(String, Box<RawValue>)> = Vec::new();
         let mut is_list = false;
         while let Some(name) = map.next_key::<String>()? {
@@ -153,14 +153,14 @@ impl<'de, F: FnMut(Object) -> bool> Visitor<'de> for Document<'_, F> {
             .any(|(name, value)| name == "more" && value.get() == "true");
         let is_answer = |names: &[&str]| names.iter().all(|name| ETCD_FIELDS.contains(name));
         match (is_list, is_answer(&names)) {
-            (true, false) => Err(A::Error::custom(unknown_names("fields", &names))),
-            (true, true) if has_more => Ok(Extent::Limited),
-            (true, true) => Ok(Extent::Whole),
+            (true, false) => Err(A::Error::custom(unknown_names_error("fields", &names))),
+            (true, true) if has_more => Ok(Completeness::Limited),
+            (true, true) => Ok(Completeness::Whole),
             // An `etcdctl` response without any keys.
-            (false, true) if names.contains(&"header") => Ok(Extent::Whole),
+            (false, true) if names.contains(&"header") => Ok(Completeness::Whole),
             (false, _) => match self.0(Object(fields)) {
                 true => Err(A::Error::custom("stopped")),
-                false => Ok(Extent::Whole),
+                false => Ok(Completeness::Whole),
             },
         }
     }

@@ -35,25 +35,25 @@ impl TextEncoding {
 
 /// The encoding detected from the first bytes of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct DetectedEncoding {
     pub(super) encoding: &'static Encoding,
     /// Length of the byte-order mark in bytes.
     pub(super) length: usize,
 }
 
-impl Mark {
+impl DetectedEncoding {
     /// Detects the encoding from a byte-order mark or from UTF-16's pattern of zero bytes. Defaults
     /// to UTF-8.
-    pub(super) fn of(head: &[u8]) -> Mark {
+    pub(super) fn detect(head: &[u8]) -> DetectedEncoding {
         if let Some((encoding, length)) = Encoding::for_bom(head) {
-            return Mark { encoding, length };
+            return DetectedEncoding { encoding, length };
         }
         let encoding = match (is_utf16(head, 0), is_utf16(head, 1)) {
             (true, false) => UTF_16LE,
             (false, true) => UTF_16BE,
             _ => UTF_8,
         };
-        Mark {
+        DetectedEncoding {
             encoding,
             length: 0,
         }
@@ -77,7 +77,7 @@ fn is_utf16(head: &[u8], low: usize) -> bool {
 }
 
 /// A reader that converts its input to UTF-8.
-pub(super) struct Utf8<R> {
+pub(super) struct Utf8Reader<R> {
     input: R,
     decoder: Decoder,
     name: &'static str,
@@ -88,17 +88,17 @@ pub(super) struct Utf8<R> {
     ended: bool,
     /// Whether the decoder has produced all its output.
     finished: bool,
-    /// The output buffer. Bytes from `given` onward have not been returned yet.
+    /// The output buffer. Bytes from `text_offset` onward have not been returned yet.
     text: Vec<u8>,
-    given: usize,
+    text_offset: usize,
     /// A decoding error, reported after the preceding text has been returned.
-    wrong: Option<String>,
+    pending_error: Option<String>,
 }
 
-impl<R: Read> Utf8<R> {
+impl<R: Read> Utf8Reader<R> {
     /// Creates a reader for `input`, from which any byte-order mark must already be removed.
-    pub(super) fn new(input: R, encoding: &'static Encoding) -> Utf8<R> {
-        Utf8 {
+    pub(super) fn new(input: R, encoding: &'static Encoding) -> Utf8Reader<R> {
+        Utf8Reader {
             input,
             decoder: encoding.new_decoder_without_bom_handling(),
             name: encoding.name(),
@@ -107,15 +107,15 @@ impl<R: Read> Utf8<R> {
             ended: false,
             finished: false,
             text: Vec::new(),
-            given: 0,
-            wrong: None,
+            text_offset: 0,
+            pending_error: None,
         }
     }
 
     /// Decodes the next chunk into `text`, which is left empty at the end of the input.
     fn decode(&mut self) -> io::Result<()> {
         self.text.resize(CHUNK_BYTES * 3 + 16, 0);
-        self.given = 0;
+        self.text_offset = 0;
         while !self.finished {
             if self.start == self.raw.len() && !self.ended {
                 self.raw.resize(CHUNK_BYTES, 0);
@@ -134,10 +134,10 @@ impl<R: Read> Utf8<R> {
                     true => "the file ends inside a character; it was cut off",
                     false => "invalid character; the file is damaged or in another encoding",
                 };
-                self.wrong = Some(format!("{} expected: {what}", self.name));
+                self.pending_error = Some(format!("{} expected: {what}", self.name));
             }
             self.finished = self.ended && result == DecoderResult::InputEmpty;
-            if written > 0 || self.wrong.is_some() {
+            if written > 0 || self.pending_error.is_some() {
                 self.text.truncate(written);
                 return Ok(());
             }
@@ -147,21 +147,21 @@ impl<R: Read> Utf8<R> {
     }
 }
 
-impl<R: Read> Read for Utf8<R> {
+impl<R: Read> Read for Utf8Reader<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.given == self.text.len() {
-            if let Some(wrong) = &self.wrong {
+        if self.text_offset == self.text.len() {
+            if let Some(wrong) = &self.pending_error {
                 return Err(io::Error::new(ErrorKind::InvalidData, wrong.clone()));
             }
             self.decode()?;
-            if self.text.is_empty() && self.wrong.is_some() {
+            if self.text.is_empty() && self.pending_error.is_some() {
                 return self.read(out);
             }
         }
-        let rest = &self.text[self.given..];
+        let rest = &self.text[self.text_offset..];
         let length = rest.len().min(out.len());
         out[..length].copy_from_slice(&rest[..length]);
-        self.given += length;
+        self.text_offset += length;
         Ok(length)
     }
 }
@@ -180,17 +180,25 @@ mod tests {
 
     fn decoded(bytes: &[u8], encoding: &'static Encoding) -> io::Result<String> {
         let mut text = String::new();
-        Utf8::new(bytes, encoding).read_to_string(&mut text)?;
+        Utf8Reader::new(bytes, encoding).read_to_string(&mut text)?;
         Ok(text)
     }
 
     #[test]
     fn utf16_is_detected_by_its_bom_or_zero_bytes() {
         for text in ["fruit\tapple\n", "ключ\tзначение\n", "鍵,値\r\n"] {
-            assert_eq!(Mark::of(&utf16(text, false)).encoding, UTF_16LE, "{text}");
-            assert_eq!(Mark::of(&utf16(text, true)).encoding, UTF_16BE, "{text}");
+            assert_eq!(
+                DetectedEncoding::detect(&utf16(text, false)).encoding,
+                UTF_16LE,
+                "{text}"
+            );
+            assert_eq!(
+                DetectedEncoding::detect(&utf16(text, true)).encoding,
+                UTF_16BE,
+                "{text}"
+            );
             let marked = utf16(&format!("\u{feff}{text}"), false);
-            let mark = Mark::of(&marked);
+            let mark = DetectedEncoding::detect(&marked);
             assert_eq!((mark.encoding, mark.length), (UTF_16LE, 2));
         }
     }
@@ -206,7 +214,7 @@ mod tests {
             b"plain\ttext\n",
             b"",
         ] {
-            assert_eq!(Mark::of(bytes).encoding, UTF_8, "{bytes:?}");
+            assert_eq!(DetectedEncoding::detect(bytes).encoding, UTF_8, "{bytes:?}");
         }
     }
 
@@ -222,7 +230,7 @@ mod tests {
     fn a_truncated_character_is_reported_after_the_preceding_text() {
         let mut bytes = utf16("a\tb\n", false);
         bytes.push(b'c');
-        let mut input = Utf8::new(&bytes[..], UTF_16LE);
+        let mut input = Utf8Reader::new(&bytes[..], UTF_16LE);
         let mut text = [0; 64];
         assert_eq!(input.read(&mut text).expect("text"), 4);
         let error = input.read(&mut text).expect_err("cut");

@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 use crate::text::{self, KNOWN_ESCAPES};
 
 /// The advice appended to errors about ambiguous backslashes.
-const OPTION: &str = "give --escapes yes if \\t \\n \\r \\\\ stand for a byte, --escapes no if \
+const ESCAPES_HINT: &str = "give --escapes yes if \\t \\n \\r \\\\ stand for a byte, --escapes no if \
                       backslashes stand for themselves";
 
 /// The interpretation of a backslash.
@@ -19,7 +19,7 @@ pub(crate) enum Backslash {
     /// The first character of an escape.
     Escapes,
     /// A literal character.
-    Itself,
+    Literal,
 }
 
 /// The evidence that one cell gives about its backslashes.
@@ -30,29 +30,29 @@ pub(super) enum Evidence {
     /// Only this interpretation is possible.
     Proof(Backslash),
     /// Ambiguous: either escapes, or a literal Windows path or JSON text.
-    Doubt,
+    Ambiguous,
     /// Probably escapes, although literal backslashes are possible.
     Escapes,
 }
 
 /// Classifies the backslashes in a cell.
-pub(super) fn weigh(cell: &[u8]) -> Evidence {
+pub(super) fn classify(cell: &[u8]) -> Evidence {
     if !cell.contains(&b'\\') {
         return Evidence::None;
     }
     let Ok(bytes) = text::unescape(cell) else {
-        return Evidence::Proof(Backslash::Itself);
+        return Evidence::Proof(Backslash::Literal);
     };
     if matches!(cell.first(), Some(b'{' | b'[' | b'"')) {
         match (is_json(cell), is_json(&bytes)) {
             (true, true) => return Evidence::None,
-            (true, false) => return Evidence::Doubt,
+            (true, false) => return Evidence::Ambiguous,
             (false, true) => return Evidence::Proof(Backslash::Escapes),
             (false, false) => {}
         }
     }
     match is_path(cell) {
-        true => Evidence::Doubt,
+        true => Evidence::Ambiguous,
         false => Evidence::Escapes,
     }
 }
@@ -81,47 +81,47 @@ fn is_path(cell: &[u8]) -> bool {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Backslashes {
     /// The interpretation set by an option or proved by the first lines.
-    settled: Option<Backslash>,
+    decided: Option<Backslash>,
     /// The interpretation applied to the cells so far.
     used: Option<Backslash>,
     /// Whether cells are quoted. Programs that write escapes do not quote cells.
     pub(super) quoted: bool,
     proved_escapes: bool,
-    proved_itself: bool,
+    proved_literal: bool,
     may_be_escapes: bool,
-    is_in_doubt: bool,
+    is_ambiguous: bool,
 }
 
 impl Backslashes {
     /// Starts with the interpretation given by `--escapes`, if any.
     pub(super) fn new(asked: Option<Backslash>) -> Backslashes {
         Backslashes {
-            settled: asked,
+            decided: asked,
             ..Backslashes::default()
         }
     }
 
     /// Records the evidence of a cell. The first lines are surveyed before any cell is decoded.
-    pub(super) fn survey(&mut self, cell: &[u8]) {
-        match weigh(cell) {
+    pub(super) fn observe(&mut self, cell: &[u8]) {
+        match classify(cell) {
             Evidence::None => {}
             Evidence::Proof(Backslash::Escapes) => self.proved_escapes = true,
-            Evidence::Proof(Backslash::Itself) => self.proved_itself = true,
-            Evidence::Doubt => self.is_in_doubt = true,
+            Evidence::Proof(Backslash::Literal) => self.proved_literal = true,
+            Evidence::Ambiguous => self.is_ambiguous = true,
             Evidence::Escapes => self.may_be_escapes = true,
         }
     }
 
     /// Fixes the interpretation if the surveyed lines prove one.
-    pub(super) fn settle(&mut self) {
-        let proved = self.proved_escapes || self.proved_itself;
-        if let (None, true, Ok(meaning)) = (self.settled, proved, self.meaning()) {
-            self.settled = Some(meaning);
+    pub(super) fn decide(&mut self) {
+        let proved = self.proved_escapes || self.proved_literal;
+        if let (None, true, Ok(meaning)) = (self.decided, proved, self.meaning()) {
+            self.decided = Some(meaning);
         }
     }
 
     /// Returns the interpretation applied so far, or `None` if no cell had a backslash.
-    pub(super) fn used(&self) -> Option<Backslash> {
+    pub(super) fn applied_meaning(&self) -> Option<Backslash> {
         self.used
     }
 
@@ -130,24 +130,24 @@ impl Backslashes {
         if !cell.contains(&b'\\') {
             return Ok(None);
         }
-        let meaning = match self.settled {
+        let meaning = match self.decided {
             Some(meaning) => meaning,
             None => {
-                self.survey(cell);
+                self.observe(cell);
                 self.meaning()?
             }
         };
         if self.used.is_some_and(|used| used != meaning) {
             return Err(format!(
-                "backslashes mean something else here than in the lines before; {OPTION}"
+                "backslashes mean something else here than in the lines before; {ESCAPES_HINT}"
             ));
         }
         self.used = Some(meaning);
         match meaning {
-            Backslash::Itself => Ok(None),
+            Backslash::Literal => Ok(None),
             Backslash::Escapes => text::unescape(cell).map(Some).map_err(|unknown| {
                 format!(
-                    "unknown escape {}; {KNOWN_ESCAPES}; {OPTION}",
+                    "unknown escape {}; {KNOWN_ESCAPES}; {ESCAPES_HINT}",
                     unknown.sequence
                 )
             }),
@@ -155,19 +155,22 @@ impl Backslashes {
     }
 
     fn meaning(&self) -> Result<Backslash, String> {
-        match (self.proved_escapes, self.proved_itself) {
+        match (self.proved_escapes, self.proved_literal) {
             (true, false) => Ok(Backslash::Escapes),
-            (false, true) if self.quoted || !self.may_be_escapes => Ok(Backslash::Itself),
+            (false, true) if self.quoted || !self.may_be_escapes => Ok(Backslash::Literal),
             (false, false) if self.quoted => match self.may_be_escapes {
-                true => Err(format!("an escape or a backslash; {OPTION}")),
-                false => Ok(Backslash::Itself),
+                true => Err(format!(
+                    "cannot tell an escape from a literal backslash; {ESCAPES_HINT}"
+                )),
+                false => Ok(Backslash::Literal),
             },
-            (false, false) if !self.is_in_doubt => Ok(Backslash::Escapes),
+            (false, false) if !self.is_ambiguous => Ok(Backslash::Escapes),
             (false, false) => Err(format!(
-                "an escape, or a backslash as in a Windows path or in JSON; {OPTION}"
+                "cannot tell an escape from a literal backslash, as in a Windows path or in JSON; \
+                 {ESCAPES_HINT}"
             )),
             (_, true) => Err(format!(
-                "some backslashes of the file are escapes and others cannot be; {OPTION}"
+                "some backslashes of the file are escapes and others cannot be; {ESCAPES_HINT}"
             )),
         }
     }
@@ -181,8 +184,8 @@ mod tests {
         let mut backslashes = Backslashes::default();
         cells
             .iter()
-            .for_each(|cell| backslashes.survey(cell.as_bytes()));
-        backslashes.settle();
+            .for_each(|cell| backslashes.observe(cell.as_bytes()));
+        backslashes.decide();
         let mut text = |cell: &&str| {
             let bytes = backslashes.read(cell.as_bytes())?;
             let bytes = bytes.unwrap_or_else(|| cell.as_bytes().to_vec());
@@ -228,7 +231,7 @@ mod tests {
         let mut escapes = Backslashes::new(Some(Backslash::Escapes));
         assert_eq!(escapes.read(b"C:\\temp"), Ok(Some(b"C:\temp".to_vec())));
         assert!(escapes.read(b"C:\\Users").is_err());
-        let mut itself = Backslashes::new(Some(Backslash::Itself));
+        let mut itself = Backslashes::new(Some(Backslash::Literal));
         assert_eq!(itself.read(b"C:\\temp"), Ok(None));
     }
 }

@@ -27,8 +27,8 @@ fn export(name: &str, pairs: &[(&str, &str)]) -> Vec<u8> {
 fn import(file: &[u8]) -> Result<(Vec<Record>, String), Problem> {
     let reader = Reader::open(
         Cursor::new(file.to_vec()),
-        Patience::Whole,
-        &Choices::default(),
+        Lookahead::Whole,
+        &FormatOptions::default(),
     )?;
     let mut records = Vec::new();
     let outcome = reader.run(|read, _| {
@@ -45,7 +45,10 @@ fn every_format_and_compression_is_read_back() {
         for compression in ["", ".gz", ".zst"] {
             let name = format!("all.{format}{compression}");
             let file = export(&name, &PAIRS);
-            assert_eq!(Compression::of(&file).is_some(), !compression.is_empty());
+            assert_eq!(
+                Compression::detect(&file).is_some(),
+                !compression.is_empty()
+            );
             let (records, _) = import(&file).expect(&name);
             let read = records.iter().map(|it| (&it.key[..], &it.value[..]));
             assert!(

@@ -6,7 +6,7 @@
 const GUARD: u8 = b'\'';
 
 /// The characters that start a formula. Excel also accepts the full-width forms.
-const STARTS: [&str; 10] = ["=", "+", "-", "@", "\t", "\r", "＝", "＋", "－", "＠"];
+const FORMULA_PREFIXES: [&str; 10] = ["=", "+", "-", "@", "\t", "\r", "＝", "＋", "－", "＠"];
 
 /// Returns the guarded cell, or `None` if it needs no guard.
 pub(super) fn guard(cell: &[u8]) -> Option<Vec<u8>> {
@@ -23,7 +23,7 @@ fn needs_guard(cell: &[u8]) -> bool {
         .iter()
         .take_while(|byte| matches!(**byte, GUARD | b' '));
     let text = &cell[skipped.count()..];
-    STARTS
+    FORMULA_PREFIXES
         .iter()
         .any(|start| text.starts_with(start.as_bytes()))
         && !is_negative_number(text)

@@ -10,7 +10,9 @@ use serde_json::value::RawValue;
 use tinykv_command::value::CollectionKind;
 use tinykv_keys::Database;
 
-use super::{Columns, Moment, Parts, Wrong, collection, kind_named, unknown_names};
+use super::{
+    Columns, RecordError, UncheckedRecord, UtcTime, collection, kind_named, unknown_names_error,
+};
 
 /// Fields that a record may have.
 const FIELDS: [&str; 5] = ["key", "key_base64", "value", "value_base64", "expires_at"];
@@ -56,7 +58,7 @@ impl Serialize for Object {
 }
 
 /// Serializes string fields as a JSON object, in the given order.
-pub(super) fn object(fields: &[(&str, &str)]) -> Vec<u8> {
+pub(super) fn serialize_object(fields: &[(&str, &str)]) -> Vec<u8> {
     let field = |(name, text): &(&str, &str)| {
         let text = serde_json::value::to_raw_value(text).expect("a string is JSON");
         ((*name).to_owned(), text)
@@ -65,34 +67,34 @@ pub(super) fn object(fields: &[(&str, &str)]) -> Vec<u8> {
 }
 
 /// Returns the names of an object's fields.
-pub(super) fn names(line: &[u8]) -> Result<Vec<String>, serde_json::Error> {
+pub(super) fn field_names(line: &[u8]) -> Result<Vec<String>, serde_json::Error> {
     let object: Object = serde_json::from_slice(line)?;
     Ok(object.0.into_iter().map(|(name, _)| name).collect())
 }
 
 /// Parses one line as a record.
-pub(super) fn parse(line: &[u8], columns: &Columns) -> Result<Parts, Wrong> {
+pub(super) fn parse(line: &[u8], columns: &Columns) -> Result<UncheckedRecord, RecordError> {
     let object: Object = serde_json::from_slice(line).map_err(|error| {
-        let (what, column) = syntax(&error);
-        Wrong {
+        let (what, column) = syntax_error(&error);
+        RecordError {
             column: Some(column),
             what: format!(
                 "{what}; give an object like {{\"key\":\"a\",\"value\":\"b\"}} on one line"
             ),
         }
     })?;
-    object.parts(columns)
+    object.build_record(columns)
 }
 
 /// Returns the message and the column of a syntax error.
-pub(super) fn syntax(error: &serde_json::Error) -> (String, u64) {
+pub(super) fn syntax_error(error: &serde_json::Error) -> (String, u64) {
     let text = error.to_string();
     let what = text.split(" at line ").next().unwrap_or(&text).to_owned();
     (what, error.column() as u64)
 }
 
 impl Object {
-    fn get(&self, name: &str) -> Result<Option<&RawValue>, Wrong> {
+    fn get(&self, name: &str) -> Result<Option<&RawValue>, RecordError> {
         let mut found = self.0.iter().filter(|(field, _)| field == name);
         match (found.next(), found.next()) {
             (_, Some(_)) => Err(format!("duplicate field `{name}`; give it once").into()),
@@ -100,27 +102,29 @@ impl Object {
         }
     }
 
-    fn column(&self, name: &str) -> Result<&RawValue, Wrong> {
+    fn column(&self, name: &str) -> Result<&RawValue, RecordError> {
         self.get(name)?.ok_or_else(|| {
             let names: Vec<&str> = self.0.iter().map(|(name, _)| name.as_str()).collect();
-            format!("no field {name}; there are {}", names.join(", ")).into()
+            format!("no field {name}; the fields are {}", names.join(", ")).into()
         })
     }
 
     /// Extracts the key, value and expiry from the fields that `columns` selects.
-    pub(super) fn parts(&self, columns: &Columns) -> Result<Parts, Wrong> {
+    pub(super) fn build_record(&self, columns: &Columns) -> Result<UncheckedRecord, RecordError> {
         let from_etcd = columns.key.is_none()
             && ETCD_FIELDS[..2]
                 .iter()
                 .all(|name| self.0.iter().any(|(field, _)| field == name));
         let key = match &columns.key {
-            None if columns.are_standard() => self.raw_key(self.standard("key", from_etcd)?)?,
-            None => self.standard("key", from_etcd)?,
+            None if columns.are_standard() => {
+                self.raw_key(self.standard_field("key", from_etcd)?)?
+            }
+            None => self.standard_field("key", from_etcd)?,
             Some(name) => {
                 let raw = self.column(name)?;
                 match raw.get().as_bytes().first() {
                     Some(b'"' | b'-' | b'0'..=b'9') => text_or_json(raw)?,
-                    _ => return Err(no_text(name, raw)),
+                    _ => return Err(not_a_string(name, raw)),
                 }
             }
         };
@@ -129,7 +133,7 @@ impl Object {
         {
             let expires_at = self.expires_at()?;
             let value = collection::parse(self, kind, expires_at)?.into();
-            return Ok(Parts {
+            return Ok(UncheckedRecord {
                 key,
                 value,
                 is_chunk: true,
@@ -145,22 +149,27 @@ impl Object {
         let unknown = self.0.iter().map(|(name, _)| name.as_str());
         let unknown: Vec<&str> = unknown.filter(|name| !is_known(name)).collect();
         if columns.values.is_empty() && !columns.ignore_others && !unknown.is_empty() {
-            return Err(unknown_names("fields", &unknown).into());
+            return Err(unknown_names_error("fields", &unknown).into());
         }
         let value = match &columns.values[..] {
-            [] => self.standard("value", from_etcd)?,
+            [] => self.standard_field("value", from_etcd)?,
             [name] => text_or_json(self.column(name)?)?,
             names => {
                 let field = |name: &String| Ok((name.clone(), self.column(name)?.to_owned()));
-                let object = Object(names.iter().map(field).collect::<Result<_, Wrong>>()?);
+                let object = Object(
+                    names
+                        .iter()
+                        .map(field)
+                        .collect::<Result<_, RecordError>>()?,
+                );
                 serde_json::to_vec(&object).expect("fields are written into memory")
             }
         };
-        let expires_at = match columns.takes("expires_at") {
+        let expires_at = match columns.selects("expires_at") {
             true => None,
             false => self.expires_at()?,
         };
-        Ok(Parts {
+        Ok(UncheckedRecord {
             key,
             value,
             is_chunk: false,
@@ -168,14 +177,14 @@ impl Object {
         })
     }
 
-    fn expires_at(&self) -> Result<Option<Moment>, Wrong> {
+    fn expires_at(&self) -> Result<Option<UtcTime>, RecordError> {
         let raw = self.get("expires_at")?.filter(|raw| raw.get() != "null");
-        raw.map(|raw| Ok(Moment::parse(&string("expires_at", raw)?)?))
+        raw.map(|raw| Ok(UtcTime::parse(&parse_string("expires_at", raw)?)?))
             .transpose()
     }
 
     /// Returns the kind of collection that `type` names, unless the object has a string's value.
-    fn collection_kind(&self) -> Result<Option<CollectionKind>, Wrong> {
+    fn collection_kind(&self) -> Result<Option<CollectionKind>, RecordError> {
         if self.get("value")?.or(self.get("value_base64")?).is_some() {
             return Ok(None);
         }
@@ -185,7 +194,7 @@ impl Object {
     }
 
     /// Returns the raw key of `key` in the database that `redis_db` names.
-    fn raw_key(&self, key: Vec<u8>) -> Result<Vec<u8>, Wrong> {
+    fn raw_key(&self, key: Vec<u8>) -> Result<Vec<u8>, RecordError> {
         let Some(number) = self.get("redis_db")? else {
             return Ok(key);
         };
@@ -196,12 +205,12 @@ impl Object {
     }
 
     /// Returns the bytes of the field `name` (`key` or `value`) or of its `_base64` variant.
-    fn standard(&self, name: &str, from_etcd: bool) -> Result<Vec<u8>, Wrong> {
+    fn standard_field(&self, name: &str, from_etcd: bool) -> Result<Vec<u8>, RecordError> {
         let name_base64 = format!("{name}_base64");
         match (self.get(name)?, self.get(&name_base64)?) {
-            (Some(text), None) if from_etcd => decode(name, &string(name, text)?),
-            (Some(text), None) => Ok(string(name, text)?.into_bytes()),
-            (None, Some(text)) => decode(&name_base64, &string(&name_base64, text)?),
+            (Some(text), None) if from_etcd => decode(name, &parse_string(name, text)?),
+            (Some(text), None) => Ok(parse_string(name, text)?.into_bytes()),
+            (None, Some(text)) => decode(&name_base64, &parse_string(&name_base64, text)?),
             // `etcdctl` omits empty values.
             (None, None) if from_etcd && name == "value" => Ok(Vec::new()),
             (None, None) => Err(format!(
@@ -216,17 +225,17 @@ impl Object {
     }
 }
 
-pub(super) fn decode(name: &str, text: &str) -> Result<Vec<u8>, Wrong> {
+pub(super) fn decode(name: &str, text: &str) -> Result<Vec<u8>, RecordError> {
     STANDARD.decode(text).map_err(|error| {
         format!("{name} is not base64 ({error}); give A-Z a-z 0-9 + / padded with =").into()
     })
 }
 
-fn string(name: &str, raw: &RawValue) -> Result<String, Wrong> {
-    serde_json::from_str(raw.get()).map_err(|_| no_text(name, raw))
+fn parse_string(name: &str, raw: &RawValue) -> Result<String, RecordError> {
+    serde_json::from_str(raw.get()).map_err(|_| not_a_string(name, raw))
 }
 
-fn no_text(name: &str, raw: &RawValue) -> Wrong {
+fn not_a_string(name: &str, raw: &RawValue) -> RecordError {
     let raw = raw.get();
     let kind = match raw.as_bytes().first() {
         Some(b'{') => "an object",
@@ -240,9 +249,9 @@ fn no_text(name: &str, raw: &RawValue) -> Wrong {
 }
 
 /// Returns the text of a string, or the verbatim JSON of any other value.
-fn text_or_json(raw: &RawValue) -> Result<Vec<u8>, Wrong> {
+fn text_or_json(raw: &RawValue) -> Result<Vec<u8>, RecordError> {
     match raw.get().starts_with('"') {
-        true => string("it", raw).map(String::into_bytes),
+        true => parse_string("it", raw).map(String::into_bytes),
         false => Ok(raw.get().as_bytes().to_vec()),
     }
 }
@@ -273,11 +282,11 @@ impl WrittenRecord {
     pub(crate) fn new(
         key: &[u8],
         value: Option<&[u8]>,
-        expires_at: Option<Moment>,
+        expires_at: Option<UtcTime>,
     ) -> WrittenRecord {
         let (database, key) = Database::of(key).unwrap_or((Database::default(), key));
-        let (key, key_base64) = text(key);
-        let (value, value_base64) = value.map(text).unwrap_or_default();
+        let (key, key_base64) = text_or_base64(key);
+        let (value, value_base64) = value.map(text_or_base64).unwrap_or_default();
         WrittenRecord {
             redis_db: Some(database.number()).filter(|number| *number > 0),
             key,
@@ -291,13 +300,13 @@ impl WrittenRecord {
 }
 
 /// Appends a JSON line without a line ending.
-pub(super) fn write(line: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<Moment>) {
+pub(super) fn write(line: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<UtcTime>) {
     let record = WrittenRecord::new(key, Some(value), expires_at);
     serde_json::to_writer(line, &record).expect("strings are written into memory");
 }
 
 /// Returns the bytes as text if they are valid UTF-8, and as base64 otherwise.
-fn text(bytes: &[u8]) -> (Option<String>, Option<String>) {
+fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
     match str::from_utf8(bytes) {
         Ok(text) => (Some(text.to_owned()), None),
         Err(_) => (None, Some(STANDARD.encode(bytes))),

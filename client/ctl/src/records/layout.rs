@@ -3,11 +3,11 @@
 
 use serde::de::IgnoredAny;
 
-use super::cells::{Cells, Quoting};
+use super::cells::{Cells, QuoteScanner};
 use super::escapes::{Backslash, Backslashes};
-use super::lines::without_end;
-use super::names::FirstRow;
-use super::{Choices, RecordFormat, csv, json};
+use super::lines::strip_line_end;
+use super::names::HeaderDetector;
+use super::{FormatOptions, RecordFormat, csv, json};
 
 /// Maximum number of rows to inspect.
 const ROWS_MAX: usize = 1_000;
@@ -56,11 +56,11 @@ impl Layout {
     ///
     /// # Errors
     /// If the layout is ambiguous, returns a message that names the option that resolves it.
-    pub(super) fn of(head: Head<'_>, choices: &Choices) -> Result<Layout, String> {
+    pub(super) fn detect(head: Head<'_>, choices: &FormatOptions) -> Result<Layout, String> {
         let text = head.text;
         let is_json = match choices.format {
             Some(format) => format == RecordFormat::Jsonl,
-            None => looks_like_json(text) || looks_like_json(behind_remark(text)),
+            None => looks_like_json(text) || looks_like_json(skip_comment(text)),
         };
         if is_json {
             return Ok(match is_document(text) {
@@ -68,12 +68,12 @@ impl Layout {
                 false => Layout::JsonLines,
             });
         }
-        Table::of(head, choices).map(Layout::Table)
+        Table::detect(head, choices).map(Layout::Table)
     }
 }
 
 /// Returns the text after the first line, if that line has no tab and so may be a comment.
-fn behind_remark(head: &[u8]) -> &[u8] {
+fn skip_comment(head: &[u8]) -> &[u8] {
     let mut lines = head.splitn(2, |byte| *byte == b'\n');
     match (lines.next(), lines.next()) {
         (Some(first), Some(rest)) if !first.contains(&b'\t') => rest,
@@ -111,7 +111,7 @@ fn is_document(head: &[u8]) -> bool {
     if text.first() == Some(&b'[') {
         return true;
     }
-    match json::names(line) {
+    match json::field_names(line) {
         Ok(names) => names.iter().any(|name| name == "kvs") || names == ["header"],
         Err(error) if error.is_eof() => {
             let start = &line[..line.len().min(4 << 10)];
@@ -124,11 +124,13 @@ fn is_document(head: &[u8]) -> bool {
 }
 
 impl Table {
-    fn of(mut head: Head<'_>, choices: &Choices) -> Result<Table, String> {
+    fn detect(mut head: Head<'_>, choices: &FormatOptions) -> Result<Table, String> {
         let (mut rows_skipped, mut told) = (0, None);
         let first = head.text.split_inclusive(|byte| *byte == b'\n').next();
         if let Some(line) = first
-            && let [separator] = without_end(line).strip_prefix(b"sep=").unwrap_or_default()
+            && let [separator] = strip_line_end(line)
+                .strip_prefix(b"sep=")
+                .unwrap_or_default()
         {
             (rows_skipped, told) = (1, Some(*separator));
             head.text = &head.text[line.len()..];
@@ -137,14 +139,14 @@ impl Table {
         let separator = match (asked, choices.format) {
             (Some(separator), _) => separator,
             (None, Some(RecordFormat::Tsv)) => b'\t',
-            (None, format) => separator(head, format)?,
+            (None, format) => detect_separator(head, format)?,
         };
         let quotes = match choices.quotes {
             Some(quotes) => Quotes::Known(quotes),
             None if separator != b'\t' => Quotes::Known(true),
-            None => Quotes::of(head)?,
+            None => Quotes::detect(head)?,
         };
-        let quoted = quotes.are_taken_off();
+        let quoted = quotes.are_stripped();
         let mut table = Table {
             separator,
             quoted,
@@ -158,13 +160,13 @@ impl Table {
         table.backslashes.quoted = quoted;
         let mut cells = Cells::new(separator);
         let mut is_first = true;
-        let mut first_row = FirstRow::default();
+        let mut first_row = HeaderDetector::default();
         for row in head.rows(separator, quotes) {
-            let mut row = without_end(row).to_vec();
+            let mut row = strip_line_end(row).to_vec();
             row.push(b'\n');
             let cut = match quoted {
                 true => cells.unquote(&row),
-                false => cells.cut(without_end(&row)),
+                false => cells.split(strip_line_end(&row)),
             };
             if cut.is_err() || cells.iter().all(<[u8]>::is_empty) {
                 continue;
@@ -174,23 +176,25 @@ impl Table {
                 let is_export = quoted && cells.iter().eq(csv::COLUMNS);
                 table.has_guards = is_export && !choices.keeps_guards;
                 if is_export && choices.escapes.is_none() {
-                    table.backslashes = Backslashes::new(Some(Backslash::Itself));
+                    table.backslashes = Backslashes::new(Some(Backslash::Literal));
                 }
                 is_first = false;
-            } else if !table.has_header && choices.header.is_none() && names_record(&cells) {
+            } else if !table.has_header && choices.header.is_none() && has_key_and_value(&cells) {
                 return Err(
-                    "rows stand above the one that names the columns; remove them, or give \
-                     --header=no if `key` is a key"
+                    "there are rows above the header; remove them, or give --header=no if `key` \
+                     is a key"
                         .to_owned(),
                 );
             }
-            cells.iter().for_each(|cell| table.backslashes.survey(cell));
+            cells
+                .iter()
+                .for_each(|cell| table.backslashes.observe(cell));
             first_row.add(cells.iter());
         }
         if !table.has_header && choices.header.is_none() {
             table.header_warning = first_row.warning();
         }
-        table.backslashes.settle();
+        table.backslashes.decide();
         Ok(table)
     }
 
@@ -213,13 +217,13 @@ impl Table {
 
 /// Returns whether the first row is a header. Without `--header`, it is one if an option names a
 /// column or the row contains `key` and `value`.
-fn has_header(cells: &Cells, choices: &Choices) -> bool {
+fn has_header(cells: &Cells, choices: &FormatOptions) -> bool {
     let named = choices.columns.key.is_some() || !choices.columns.values.is_empty();
-    choices.header.unwrap_or(named || names_record(cells))
+    choices.header.unwrap_or(named || has_key_and_value(cells))
 }
 
 /// Returns whether the cells include both `key` and `value`.
-fn names_record(cells: &Cells) -> bool {
+fn has_key_and_value(cells: &Cells) -> bool {
     let has = |name: &str| {
         cells.iter().any(|cell| {
             let cell = cell.trim_ascii();
@@ -256,13 +260,13 @@ impl<'a> Iterator for Rows<'a> {
 
     fn next(&mut self) -> Option<&'a [u8]> {
         self.left = self.left.checked_sub(1)?;
-        let mut quoting = Quoting::default();
+        let mut quoting = QuoteScanner::default();
         let mut length = 0;
         for line in self.rest.split_inclusive(|byte| *byte == b'\n') {
             length += line.len();
-            let is_open = self.quotes.are_taken_off()
+            let is_open = self.quotes.are_stripped()
                 && quoting
-                    .go_on(&self.rest[..length], self.separator)
+                    .scan(&self.rest[..length], self.separator)
                     .unwrap_or(false);
             if !is_open && (self.is_whole || line.ends_with(b"\n")) {
                 let (row, rest) = self.rest.split_at(length);
@@ -279,19 +283,19 @@ impl<'a> Iterator for Rows<'a> {
 pub(super) fn is_tab_quoted(row: &[u8]) -> bool {
     let before = row.split(|byte| *byte == b'\t').next().unwrap_or_default();
     [b',', b';'].into_iter().any(|separator| {
-        let mut quoting = Quoting::default();
-        quoting.go_on(before, separator) == Ok(true) && quoting.go_on(row, separator) == Ok(false)
+        let mut quoting = QuoteScanner::default();
+        quoting.scan(before, separator) == Ok(true) && quoting.scan(row, separator) == Ok(false)
     })
 }
 
 /// Detects the column separator. Prefers a tab if every row has one outside quotes, then a
 /// separator that gives all rows the same number of cells, then the most frequent separator.
-fn separator(head: Head<'_>, format: Option<RecordFormat>) -> Result<u8, String> {
+fn detect_separator(head: Head<'_>, format: Option<RecordFormat>) -> Result<u8, String> {
     let widths = |separator| -> Vec<usize> {
         let row = |row: &[u8]| {
-            let mut quoting = Quoting::default();
+            let mut quoting = QuoteScanner::default();
             // Invalid quoting is reported later, when the row is read.
-            let _ = quoting.go_on(row, separator);
+            let _ = quoting.scan(row, separator);
             quoting.separators
         };
         head.rows(separator, Quotes::Known(true))
@@ -339,22 +343,22 @@ enum Quotes {
 }
 
 impl Quotes {
-    fn are_taken_off(self) -> bool {
+    fn are_stripped(self) -> bool {
         self == Quotes::Known(true)
     }
 
     /// Detects quoting. Cells that need their quotes prove it, as do rows in which every cell is
     /// quoted. A quote that no CSV writer would produce disproves it. A lone `"text"` proves
     /// nothing, because it may be a JSON value.
-    fn of(head: Head<'_>) -> Result<Quotes, String> {
+    fn detect(head: Head<'_>) -> Result<Quotes, String> {
         let (mut needed, mut bare) = (false, false);
         let (mut cells, mut cells_quoted) = (0, 0);
         for row in head.rows(b'\t', Quotes::Known(true)) {
-            let mut quoting = Quoting::default();
-            let is_wrong = quoting.go_on(row, b'\t').is_err();
+            let mut quoting = QuoteScanner::default();
+            let is_wrong = quoting.scan(row, b'\t').is_err();
             needed |= quoting.needed && !is_wrong;
             bare |= is_wrong;
-            for cell in without_end(row).split(|byte| *byte == b'\t') {
+            for cell in strip_line_end(row).split(|byte| *byte == b'\t') {
                 let is_quoted = cell.len() > 1 && cell.starts_with(b"\"") && cell.ends_with(b"\"");
                 cells += usize::from(!cell.is_empty());
                 cells_quoted += usize::from(is_quoted);
@@ -364,8 +368,8 @@ impl Quotes {
         let all = cells > 0 && cells == cells_quoted;
         match (needed || all, bare) {
             (true, true) => Err(
-                "some cells are quoted as spreadsheets do it and others cannot be; give --quotes yes \
-                 to take the quotes off, --quotes no to keep them"
+                "only some cells have valid CSV quoting; give --quotes yes to take the quotes \
+                 off, --quotes no to keep them"
                     .to_owned(),
             ),
             (true, false) => Ok(Quotes::Known(true)),

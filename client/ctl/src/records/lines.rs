@@ -17,7 +17,7 @@ pub(super) struct Lines<R> {
     /// Bytes read so far.
     pub(super) bytes: u64,
     /// Whether the rest of an oversized line must still be skipped.
-    is_inside: bool,
+    is_skipping_line: bool,
 }
 
 impl<R: BufRead> Lines<R> {
@@ -26,7 +26,7 @@ impl<R: BufRead> Lines<R> {
             input,
             number: 0,
             bytes: 0,
-            is_inside: false,
+            is_skipping_line: false,
         }
     }
 
@@ -35,23 +35,23 @@ impl<R: BufRead> Lines<R> {
     /// If the line makes `text` too long, returns an error, and the next call skips the rest of
     /// that line.
     pub(super) fn append(&mut self, text: &mut Vec<u8>) -> Result<bool, Problem> {
-        if self.is_inside {
+        if self.is_skipping_line {
             self.skip_line()?;
-            self.is_inside = false;
+            self.is_skipping_line = false;
         }
         let number = self.number + 1;
         let room = RECORD_BYTES_MAX.saturating_sub(text.len()) as u64;
         let read = (&mut self.input)
             .take(room + 1)
             .read_until(b'\n', text)
-            .map_err(|error| Problem::ended(number, &error))?;
+            .map_err(|error| Problem::from_read_error(number, &error))?;
         if read == 0 {
             return Ok(false);
         }
         self.number = number;
         self.bytes += read as u64;
         if read as u64 > room && text.last() != Some(&b'\n') {
-            self.is_inside = true;
+            self.is_skipping_line = true;
             let what = format!(
                 "more than {RECORD_BYTES_MAX} bytes, the most that a record may have: is a line end \
                  or a quote missing?"
@@ -64,7 +64,7 @@ impl<R: BufRead> Lines<R> {
     fn skip_line(&mut self) -> Result<(), Problem> {
         loop {
             let buffer = self.input.fill_buf();
-            let buffer = buffer.map_err(|error| Problem::ended(self.number, &error))?;
+            let buffer = buffer.map_err(|error| Problem::from_read_error(self.number, &error))?;
             let end = buffer.iter().position(|byte| *byte == b'\n');
             let length = end.map_or(buffer.len(), |at| at + 1);
             self.input.consume(length);
@@ -77,7 +77,7 @@ impl<R: BufRead> Lines<R> {
 }
 
 /// Strips the line ending from a line.
-pub(super) fn without_end(line: &[u8]) -> &[u8] {
+pub(super) fn strip_line_end(line: &[u8]) -> &[u8] {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     line.strip_suffix(b"\r").unwrap_or(line)
 }

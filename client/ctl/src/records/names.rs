@@ -1,7 +1,7 @@
 //! Detects a first row that looks like column names although nothing declares it a header.
 
 /// Words that occur more often as column names than as data.
-const COMMON: [&str; 24] = [
+const COMMON_COLUMN_NAMES: [&str; 24] = [
     "address",
     "amount",
     "city",
@@ -30,14 +30,14 @@ const COMMON: [&str; 24] = [
 
 /// Compares the first row of a table with the rows below it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct FirstRow {
+pub(super) struct HeaderDetector {
     cells: Vec<String>,
     /// For each column, whether every later cell has a digit.
     has_digits: Vec<bool>,
     later_rows: usize,
 }
 
-impl FirstRow {
+impl HeaderDetector {
     /// Adds the next row, starting with the first.
     pub(super) fn add<'a>(&mut self, row: impl Iterator<Item = &'a [u8]>) {
         if self.cells.is_empty() {
@@ -66,7 +66,7 @@ impl FirstRow {
         let is_common = |cell: &String| {
             let cell = cell.to_lowercase();
             cell.split(['_', ' ', '-'])
-                .any(|word| COMMON.contains(&word))
+                .any(|word| COMMON_COLUMN_NAMES.contains(&word))
         };
         let differs = self.later_rows >= 2 && self.has_digits.contains(&true);
         let is_named = self.later_rows >= 1 && self.cells.iter().all(is_common);

@@ -6,21 +6,23 @@ use std::ops::ControlFlow;
 use encoding_rs::{Encoding, UTF_8};
 use tinykv_keys::{check_key, check_value};
 
-use super::cells::Quoting;
+use super::cells::QuoteScanner;
 use super::container::{self, Compression};
-use super::document::Extent;
-use super::encoding::{Mark, Utf8};
+use super::document::Completeness;
+use super::encoding::{DetectedEncoding, Utf8Reader};
 use super::layout::{Head, Layout};
-use super::lines::{Lines, without_end};
-use super::sequence::Sequence;
-use super::table::{Rows, not_utf8};
-use super::{Choices, Parts, Problem, Record, TextEncoding, Wrong, document, json};
+use super::lines::{Lines, strip_line_end};
+use super::sequence::SequenceChecker;
+use super::table::{RowParser, utf8_error};
+use super::{
+    FormatOptions, Problem, Record, RecordError, TextEncoding, UncheckedRecord, document, json,
+};
 
 /// Number of leading bytes used to detect the format.
 const HEAD_BYTES: usize = 1 << 20;
 
 /// Size of the read buffer.
-const READ_BYTES: usize = 256 << 10;
+const READ_BUFFER_BYTES: usize = 256 << 10;
 
 const ETCD_HAS_MORE: &str = "the file is incomplete: etcd had more keys than it returned (\"more\": true); \
                              run etcdctl without --limit to get all";
@@ -30,7 +32,7 @@ const NO_LINE_END: &str = "the last line has no line end; if the file was cut of
 
 /// The amount of input to wait for before detecting the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Patience {
+pub(crate) enum Lookahead {
     /// Read the full detection buffer. Used for files, whose data is all available.
     Whole,
     /// Use only the first bytes that arrive. Used for pipes, which may deliver data slowly.
@@ -52,7 +54,7 @@ pub(crate) struct Reader {
     compression: Option<Compression>,
     encoding: &'static Encoding,
     layout: Layout,
-    choices: Choices,
+    choices: FormatOptions,
     /// The beginning of the file, converted to UTF-8.
     head: Vec<u8>,
 }
@@ -61,23 +63,23 @@ impl Reader {
     /// Reads the beginning of the input and detects its format.
     pub(crate) fn open(
         input: impl Read + Send + 'static,
-        patience: Patience,
-        choices: &Choices,
+        patience: Lookahead,
+        choices: &FormatOptions,
     ) -> Result<Reader, Problem> {
-        let failed = |error| Problem::ended(1, &error);
+        let failed = |error| Problem::from_read_error(1, &error);
         let mut input: Box<dyn Read + Send> = Box::new(input);
-        let (mut raw, mut whole) = beginning(&mut input, patience).map_err(failed)?;
+        let (mut raw, mut whole) = read_head(&mut input, patience).map_err(failed)?;
         let is_bytes = choices.encoding == Some(TextEncoding::Bytes);
-        let compression = Compression::of(&raw);
+        let compression = Compression::detect(&raw);
         if let Some(compression) = compression {
             let compressed = Box::new(Cursor::new(raw).chain(input));
             input = compression.decoder(compressed).map_err(failed)?;
-            (raw, whole) = beginning(&mut input, patience).map_err(failed)?;
+            (raw, whole) = read_head(&mut input, patience).map_err(failed)?;
         }
-        if let Some(advice) = container::foreign(&raw).filter(|_| !is_bytes) {
-            return Err(Problem::last(1, advice.to_owned()));
+        if let Some(advice) = container::detect_unsupported(&raw).filter(|_| !is_bytes) {
+            return Err(Problem::fatal(1, advice.to_owned()));
         }
-        let mark = Mark::of(&raw);
+        let mark = DetectedEncoding::detect(&raw);
         let encoding = match choices.encoding {
             None => mark.encoding,
             Some(TextEncoding::Bytes) => UTF_8,
@@ -99,20 +101,20 @@ impl Reader {
         };
         let mut text: Box<dyn Read + Send> = Box::new(Cursor::new(raw).chain(input));
         if encoding != UTF_8 {
-            text = Box::new(Utf8::new(text, encoding));
+            text = Box::new(Utf8Reader::new(text, encoding));
         }
         let returns = &head[..head.len() - usize::from(!whole && !head.is_empty())];
         if !head.contains(&b'\n') && returns.contains(&b'\r') {
-            text = Box::new(ReturnEnds(text));
+            text = Box::new(NewlineNormalizer(text));
             to_newlines(&mut head);
         }
         let beginning = Head {
             text: &head,
             is_whole: whole,
         };
-        let layout = Layout::of(beginning, choices).map_err(|what| Problem::last(1, what))?;
+        let layout = Layout::detect(beginning, choices).map_err(|what| Problem::fatal(1, what))?;
         Ok(Reader {
-            input: BufReader::with_capacity(READ_BYTES, text),
+            input: BufReader::with_capacity(READ_BUFFER_BYTES, text),
             compression,
             encoding,
             layout,
@@ -127,7 +129,7 @@ impl Reader {
         self,
         mut each: impl FnMut(Result<Record, Problem>, bool) -> ControlFlow<()>,
     ) -> Outcome {
-        let (mut sequence, mut flow) = (Sequence::default(), ControlFlow::Continue(()));
+        let (mut sequence, mut flow) = (SequenceChecker::default(), ControlFlow::Continue(()));
         let outcome = self.parse(|read, may_wait| {
             flow = each(read.and_then(|record| sequence.admit(record)), may_wait);
             flow
@@ -163,15 +165,15 @@ impl Reader {
         }
         let mut warnings = Vec::new();
         match layout {
-            Layout::JsonLines => json_lines(Lines::new(input), &choices, each),
+            Layout::JsonLines => read_json_lines(Lines::new(input), &choices, each),
             Layout::JsonDocument => {
                 let read = document::read(input, |object, place| {
-                    let parts = object.parts(&choices.columns);
-                    each(record(parts, place.line, place.bytes), false)
+                    let parts = object.build_record(&choices.columns);
+                    each(check_record(parts, place.line, place.bytes), false)
                 });
                 match read {
-                    Ok(Extent::Whole) => {}
-                    Ok(Extent::Limited) => warnings.push(ETCD_HAS_MORE.to_owned()),
+                    Ok(Completeness::Whole) => {}
+                    Ok(Completeness::Limited) => warnings.push(ETCD_HAS_MORE.to_owned()),
                     Err(problem) => {
                         // Reading ends here, so the callback's result does not matter.
                         let _ = each(Err(problem), false);
@@ -180,9 +182,9 @@ impl Reader {
             }
             Layout::Table(table) => {
                 warnings.extend(table.header_warning.clone());
-                let mut rows = Rows::new(table, &head, &choices);
+                let mut rows = RowParser::new(table, &head, &choices);
                 drop(head);
-                if !table_rows(Lines::new(input), &mut rows, each) {
+                if !read_table_rows(Lines::new(input), &mut rows, each) {
                     warnings.push(NO_LINE_END.to_owned());
                 }
                 if rows.unguarded > 0 {
@@ -205,11 +207,11 @@ impl Reader {
 }
 
 /// Reads the beginning of the input. Also returns whether that is the entire input.
-fn beginning(input: &mut impl Read, patience: Patience) -> io::Result<(Vec<u8>, bool)> {
+fn read_head(input: &mut impl Read, patience: Lookahead) -> io::Result<(Vec<u8>, bool)> {
     let mut head = vec![0; HEAD_BYTES];
     let mut length = 0;
     // A byte-order mark has up to three bytes.
-    while length < HEAD_BYTES && (patience == Patience::Whole || length < 4) {
+    while length < HEAD_BYTES && (patience == Lookahead::Whole || length < 4) {
         match input.read(&mut head[length..]) {
             Ok(0) => {
                 head.truncate(length);
@@ -225,9 +227,9 @@ fn beginning(input: &mut impl Read, patience: Patience) -> io::Result<(Vec<u8>, 
 }
 
 /// A reader that converts bare carriage returns, the line endings of classic Mac OS, to newlines.
-struct ReturnEnds<R>(R);
+struct NewlineNormalizer<R>(R);
 
-impl<R: Read> Read for ReturnEnds<R> {
+impl<R: Read> Read for NewlineNormalizer<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let length = self.0.read(out)?;
         to_newlines(&mut out[..length]);
@@ -243,9 +245,9 @@ fn to_newlines(text: &mut [u8]) {
 
 type Input = BufReader<Box<dyn Read + Send>>;
 
-fn json_lines(
+fn read_json_lines(
     mut lines: Lines<Input>,
-    choices: &Choices,
+    choices: &FormatOptions,
     mut each: impl FnMut(Result<Record, Problem>, bool) -> ControlFlow<()>,
 ) {
     let mut line = Vec::new();
@@ -255,19 +257,19 @@ fn json_lines(
             Ok(false) => return,
             Ok(true) if line.trim_ascii().is_empty() => continue,
             Ok(true) => {
-                let text = without_end(&line);
+                let text = strip_line_end(&line);
                 let parts = match str::from_utf8(text) {
                     Ok(_) => json::parse(text, &choices.columns),
-                    Err(error) => Err(Wrong {
+                    Err(error) => Err(RecordError {
                         column: Some(error.valid_up_to() as u64 + 1),
-                        what: not_utf8(text, error),
+                        what: utf8_error(text, error),
                     }),
                 };
-                record(parts, lines.number, line.len())
+                check_record(parts, lines.number, line.len())
             }
             Err(problem) => Err(problem),
         };
-        let is_last = matches!(&read, Err(problem) if problem.is_last);
+        let is_last = matches!(&read, Err(problem) if problem.is_fatal);
         if each(read, lines.input.buffer().is_empty()).is_break() || is_last {
             return;
         }
@@ -276,9 +278,9 @@ fn json_lines(
 
 /// Passes each row's record or problem to `each`. Returns `false` if the last record has no line
 /// ending.
-fn table_rows(
+fn read_table_rows(
     mut lines: Lines<Input>,
-    rows: &mut Rows,
+    rows: &mut RowParser,
     mut each: impl FnMut(Result<Record, Problem>, bool) -> ControlFlow<()>,
 ) -> bool {
     let mut row = Vec::new();
@@ -293,22 +295,22 @@ fn table_rows(
         let read = match append_row(&mut lines, rows, &mut row) {
             Ok(false) => break,
             Ok(true) => {
-                let length = without_end(&row).len();
+                let length = strip_line_end(&row).len();
                 has_end = length < row.len() || row.trim_ascii().is_empty();
                 row.truncate(length);
                 row.push(b'\n');
                 match rows.read(&row).transpose() {
                     None => continue,
-                    Some(parts) => record(parts, number, (lines.bytes - before) as usize),
+                    Some(parts) => check_record(parts, number, (lines.bytes - before) as usize),
                 }
             }
             Err(problem) => Err(problem),
         };
         let read = read.map_err(|problem| Problem {
-            is_last: problem.is_last || rows.is_lost(),
+            is_fatal: problem.is_fatal || rows.is_unmappable(),
             ..problem
         });
-        let is_last = matches!(&read, Err(problem) if problem.is_last);
+        let is_last = matches!(&read, Err(problem) if problem.is_fatal);
         if each(read, lines.input.buffer().is_empty()).is_break() || is_last {
             break;
         }
@@ -318,11 +320,15 @@ fn table_rows(
 
 /// Appends the next row, which spans several lines if a quoted cell does. Returns `false` at the
 /// end of the input.
-fn append_row(lines: &mut Lines<Input>, rows: &Rows, row: &mut Vec<u8>) -> Result<bool, Problem> {
+fn append_row(
+    lines: &mut Lines<Input>,
+    rows: &RowParser,
+    row: &mut Vec<u8>,
+) -> Result<bool, Problem> {
     let number = lines.number + 1;
-    let mut quoting = Quoting::default();
+    let mut quoting = QuoteScanner::default();
     while lines.append(row)? {
-        match rows.is_open(&mut quoting, row) {
+        match rows.ends_in_quotes(&mut quoting, row) {
             Ok(true) => {}
             Ok(false) => return Ok(true),
             Err(wrong) => return Err(wrong.at(number)),
@@ -330,7 +336,7 @@ fn append_row(lines: &mut Lines<Input>, rows: &Rows, row: &mut Vec<u8>) -> Resul
     }
     match row.is_empty() {
         true => Ok(false),
-        false => Err(Problem::last(
+        false => Err(Problem::fatal(
             number,
             "a quoted cell without an end; the file was cut off, or a quote is missing".to_owned(),
         )),
@@ -338,7 +344,11 @@ fn append_row(lines: &mut Lines<Input>, rows: &Rows, row: &mut Vec<u8>) -> Resul
 }
 
 /// Checks a record against the limits.
-fn record(parts: Result<Parts, Wrong>, line: u64, text_bytes: usize) -> Result<Record, Problem> {
+fn check_record(
+    parts: Result<UncheckedRecord, RecordError>,
+    line: u64,
+    text_bytes: usize,
+) -> Result<Record, Problem> {
     let checked = parts.and_then(|parts| {
         check_key(&parts.key).map_err(|error| error.to_string())?;
         if !parts.is_chunk {
@@ -346,7 +356,7 @@ fn record(parts: Result<Parts, Wrong>, line: u64, text_bytes: usize) -> Result<R
         }
         Ok(parts)
     });
-    let Parts {
+    let UncheckedRecord {
         key,
         value,
         is_chunk,

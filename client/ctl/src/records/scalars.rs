@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 use tinykv_types::portable::EntryId;
 
-use super::Moment;
+use super::UtcTime;
 
 /// A string if the bytes are UTF-8, and otherwise `{"base64":"…"}`.
 pub(super) struct Text(pub(super) Bytes);
@@ -81,14 +81,14 @@ impl<'de> Deserialize<'de> for Id {
     }
 }
 
-impl Serialize for Moment {
+impl Serialize for UtcTime {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-impl<'de> Deserialize<'de> for Moment {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Moment, D::Error> {
-        Moment::parse(&String::deserialize(deserializer)?).map_err(Error::custom)
+impl<'de> Deserialize<'de> for UtcTime {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<UtcTime, D::Error> {
+        UtcTime::parse(&String::deserialize(deserializer)?).map_err(Error::custom)
     }
 }

@@ -7,14 +7,14 @@ use super::{Problem, Record};
 
 /// The state of the check.
 #[derive(Default)]
-pub(super) struct Sequence {
+pub(super) struct SequenceChecker {
     /// The key, kind and offset of the next record, if the last one announced more.
     expected: Option<(Bytes, CollectionKind, u64)>,
     /// The line of the last record.
     line: u64,
 }
 
-impl Sequence {
+impl SequenceChecker {
     /// Returns the record if it may follow the previous one.
     pub(super) fn admit(&mut self, record: Record) -> Result<Record, Problem> {
         let (mut continues, expected) = (None, self.expected.take());
@@ -40,6 +40,6 @@ impl Sequence {
     /// Returns the problem of a file that ends here, if any.
     pub(super) fn end(self) -> Option<Problem> {
         let what = format!("the file ends inside a {}", self.expected?.1.name());
-        Some(Problem::last(self.line, what))
+        Some(Problem::fatal(self.line, what))
     }
 }

@@ -13,9 +13,9 @@ const FORMATS: [RecordFormat; 3] = [RecordFormat::Tsv, RecordFormat::Csv, Record
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Returns the records and problems of a file.
-fn read(file: &[u8], choices: &Choices) -> (Vec<Record>, Vec<String>) {
+fn read(file: &[u8], choices: &FormatOptions) -> (Vec<Record>, Vec<String>) {
     let (mut records, mut problems) = (Vec::new(), Vec::new());
-    let reader = Reader::open(Cursor::new(file.to_vec()), Patience::Whole, choices);
+    let reader = Reader::open(Cursor::new(file.to_vec()), Lookahead::Whole, choices);
     match reader {
         Err(problem) => problems.push(problem.to_string()),
         Ok(reader) => {
@@ -31,7 +31,7 @@ fn read(file: &[u8], choices: &Choices) -> (Vec<Record>, Vec<String>) {
     (records, problems)
 }
 
-fn pairs(file: &[u8], choices: &Choices) -> Pairs {
+fn pairs(file: &[u8], choices: &FormatOptions) -> Pairs {
     let (records, problems) = read(file, choices);
     assert_eq!(problems, [""; 0], "{}", file.escape_ascii());
     let pair = |record: Record| (record.key.to_vec(), record.value.to_vec());
@@ -40,25 +40,25 @@ fn pairs(file: &[u8], choices: &Choices) -> Pairs {
 
 fn text(file: &str) -> Vec<(String, String)> {
     let string = |bytes| String::from_utf8(bytes).expect("text");
-    pairs(file.as_bytes(), &Choices::default())
+    pairs(file.as_bytes(), &FormatOptions::default())
         .into_iter()
         .map(|(key, value)| (string(key), string(value)))
         .collect()
 }
 
 fn refused(file: &[u8]) -> String {
-    let (_, problems) = read(file, &Choices::default());
+    let (_, problems) = read(file, &FormatOptions::default());
     problems.into_iter().next().expect("a problem")
 }
 
-fn columns(key: &str, values: &[&str]) -> Choices {
-    Choices {
+fn columns(key: &str, values: &[&str]) -> FormatOptions {
+    FormatOptions {
         columns: Columns {
             key: Some(key.to_owned()),
             values: values.iter().map(|name| (*name).to_owned()).collect(),
             ignore_others: false,
         },
-        ..Choices::default()
+        ..FormatOptions::default()
     }
 }
 
@@ -149,7 +149,7 @@ proptest! {
         let behind = |bytes: Vec<u8>| [b"/".to_vec(), bytes].concat();
         let records: Pairs = records.into_iter().map(|(k, v)| (behind(k), behind(v))).collect();
         let file = written_at_first(&records);
-        let (read, problems) = read(&file, &Choices::default());
+        let (read, problems) = read(&file, &FormatOptions::default());
         let read: Pairs = read.into_iter().map(|it| (it.key.into(), it.value.into())).collect();
         prop_assert!(read == records || !problems.is_empty(), "{}", file.escape_ascii());
     }
@@ -162,7 +162,7 @@ proptest! {
                 prop_assert_eq!(format, RecordFormat::Csv);
                 continue;
             };
-            let (read, problems) = read(&file, &Choices::default());
+            let (read, problems) = read(&file, &FormatOptions::default());
             prop_assert_eq!(problems, Vec::<String>::new(), "{}", file.escape_ascii());
             let read: Pairs = read.into_iter().map(|it| (it.key.into(), it.value.into())).collect();
             prop_assert_eq!(&read, &records, "{}", file.escape_ascii());
@@ -178,14 +178,14 @@ proptest! {
             let text = String::from_utf8(file).expect("text");
             let text = text.replace('\n', "\r\n");
             let text = if mark { format!("\u{feff}{text}") } else { text };
-            prop_assert_eq!(&pairs(text.as_bytes(), &Choices::default()), &records);
+            prop_assert_eq!(&pairs(text.as_bytes(), &FormatOptions::default()), &records);
             let bytes = |unit: u16| if big { unit.to_be_bytes() } else { unit.to_le_bytes() };
             let utf16: Vec<u8> = text.encode_utf16().flat_map(bytes).collect();
-            let choices = Choices {
+            let choices = FormatOptions {
                 encoding: (!mark).then(|| {
                     TextEncoding::parse(if big { "utf-16be" } else { "utf-16le" }).expect("known")
                 }),
-                ..Choices::default()
+                ..FormatOptions::default()
             };
             prop_assert_eq!(&pairs(&utf16, &choices), &records);
         }
@@ -193,7 +193,7 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_are_parsed_or_refused(file in prop::collection::vec(any::<u8>(), 0..200)) {
-        read(&file, &Choices::default());
+        read(&file, &FormatOptions::default());
     }
 }
 
@@ -212,7 +212,7 @@ fn exports_of_the_first_version_are_read() {
         (b"k".to_vec(), b"\"text\"".to_vec()),
         (b"\xfe".to_vec(), b"{\"a\":\"b\"}".to_vec()),
     ];
-    assert_eq!(pairs(&file, &Choices::default()), expected);
+    assert_eq!(pairs(&file, &FormatOptions::default()), expected);
 }
 
 #[test]
@@ -294,7 +294,7 @@ fn selected_columns_form_the_key_and_value() {
     let (_, problems) = read(file, &columns("id", &["name"]));
     assert_eq!(
         problems,
-        ["line 1: no column id; there are sku, name, price"]
+        ["line 1: no column id; the columns are sku, name, price"]
     );
 }
 
@@ -304,7 +304,7 @@ fn unknown_fields_are_listed_in_one_error() {
     let told = "unknown fields db, ttl; leave them out with --ignore-fields";
     assert!(refused(json.as_bytes()).contains(told));
     assert!(refused(b"key,value,note\na,b,c\n").contains("unknown columns note;"));
-    let mut choices = Choices::default();
+    let mut choices = FormatOptions::default();
     choices.columns.ignore_others = true;
     assert_eq!(
         pairs(json.as_bytes(), &choices),
@@ -385,14 +385,14 @@ fn errors_are_reported_with_their_position() {
 
 #[test]
 fn expiry_times_round_trip_in_every_format() {
-    let at = Moment::new(1_797_613_200_123);
+    let at = UtcTime::new(1_797_613_200_123);
     for format in FORMATS {
         let mut file = Vec::new();
         let file_format = FileFormat::choose(None, Some(format)).expect("a format");
         let mut writer = Writer::begin(file_format, true, &mut file);
         writer.add(&mut file, b"a", b"b", Some(at)).expect("text");
         writer.add(&mut file, b"c", b"d", None).expect("text");
-        let (records, problems) = read(&file, &Choices::default());
+        let (records, problems) = read(&file, &FormatOptions::default());
         assert_eq!(problems, [""; 0]);
         let moments: Vec<_> = records.iter().map(|record| record.expires_at).collect();
         assert_eq!(moments, [Some(at), None], "{format:?}");
@@ -417,7 +417,7 @@ fn store_size_limits_are_enforced() {
         assert!(refused(&file(&key, b"")).contains("65536 are allowed"));
         assert!(refused(&file(b"k", &value)).contains("8388608 are allowed"));
         assert_eq!(
-            pairs(&file(&key[1..], &value[1..]), &Choices::default()).len(),
+            pairs(&file(&key[1..], &value[1..]), &FormatOptions::default()).len(),
             1
         );
     }
@@ -426,7 +426,7 @@ fn store_size_limits_are_enforced() {
 #[test]
 fn fields_named_type_and_redis_db_may_hold_user_data() {
     let file = br#"{"key":"a","value":"b","type":"list","items":["x"],"redis_db":3}"#;
-    let mut ignoring = Choices::default();
+    let mut ignoring = FormatOptions::default();
     ignoring.columns.ignore_others = true;
     assert_eq!(pairs(file, &ignoring), [("a".into(), "b".into())]);
     assert_eq!(

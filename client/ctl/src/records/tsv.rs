@@ -1,9 +1,9 @@
 //! Writes the TSV lines of `export` and `scan`: key, tab, value. The output is always text,
 //! whatever the bytes, and is unambiguous when read back.
 
-use super::Moment;
-use super::cells::Quoting;
-use super::escapes::{Evidence, weigh};
+use super::UtcTime;
+use super::cells::QuoteScanner;
+use super::escapes::{Evidence, classify};
 use super::layout::{is_tab_quoted, looks_like_json};
 use crate::text;
 
@@ -11,10 +11,10 @@ use crate::text;
 pub(super) const EXPIRES_AT: &[u8] = b"expires_at=";
 
 /// The column names that make a first row a header.
-const NAMES: [&str; 4] = ["key", "value", "key_base64", "value_base64"];
+const HEADER_NAMES: [&str; 4] = ["key", "value", "key_base64", "value_base64"];
 
 /// Appends a line without a line ending.
-pub(super) fn write(line: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<Moment>) {
+pub(super) fn write(line: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Option<UtcTime>) {
     let (key, value) = (key_cell(key), value_cell(value));
     let pair = format!("{key}\t{value}");
     line.extend(match is_tab_quoted(pair.as_bytes()) {
@@ -31,31 +31,33 @@ pub(super) fn write(line: &mut Vec<u8>, key: &[u8], value: &[u8], expires_at: Op
 /// Encodes a key. Its first character is escaped as `\xNN` if the key could be mistaken for a
 /// quoted cell, JSON, a column name or a byte-order mark.
 fn key_cell(key: &[u8]) -> String {
-    let cell = certain(key);
+    let cell = escape_unambiguously(key);
     let is_other = cell.starts_with(['"', '\u{feff}'])
-        || NAMES.iter().any(|name| cell.eq_ignore_ascii_case(name))
+        || HEADER_NAMES
+            .iter()
+            .any(|name| cell.eq_ignore_ascii_case(name))
         || cell.starts_with("sep=")
         || looks_like_json(cell.as_bytes());
     match is_other {
-        true => first_escaped(&cell),
+        true => escape_first_char(&cell),
         false => cell,
     }
 }
 
 fn value_cell(value: &[u8]) -> String {
-    let cell = certain(value);
-    let mut quoting = Quoting::default();
-    let is_open = quoting.go_on(cell.as_bytes(), b'\t') == Ok(true);
+    let cell = escape_unambiguously(value);
+    let mut quoting = QuoteScanner::default();
+    let is_open = quoting.scan(cell.as_bytes(), b'\t') == Ok(true);
     match is_open || quoting.needed {
-        true => first_escaped(&cell),
+        true => escape_first_char(&cell),
         false => cell,
     }
 }
 
 /// Escapes `bytes` so that the result cannot be mistaken for a Windows path or for JSON.
-fn certain(bytes: &[u8]) -> String {
+fn escape_unambiguously(bytes: &[u8]) -> String {
     let cell = text::escaped(bytes);
-    if weigh(cell.as_bytes()) != Evidence::Doubt {
+    if classify(cell.as_bytes()) != Evidence::Ambiguous {
         return cell;
     }
     // The first backslash of each pair starts an escape, and no replacement creates a new pair.
@@ -65,7 +67,7 @@ fn certain(bytes: &[u8]) -> String {
         .replace("\\r", "\\x0d")
 }
 
-fn first_escaped(cell: &str) -> String {
+fn escape_first_char(cell: &str) -> String {
     let length = cell.chars().next().map_or(0, char::len_utf8);
     let (first, rest) = cell.split_at(length);
     let first = text::hex(first.as_bytes());

@@ -5,11 +5,11 @@ use std::path::Path;
 use tinykv_types::portable::Chunk;
 
 use super::lines::RECORD_BYTES_MAX;
-use super::{Compression, Moment, RecordFormat, collection, csv, formula, json, tsv};
+use super::{Compression, RecordFormat, UtcTime, collection, csv, formula, json, tsv};
 use crate::text::escaped;
 
 /// Extensions of formats that `export` cannot write.
-const FOREIGN: [&str; 26] = [
+const UNSUPPORTED_EXTENSIONS: [&str; 26] = [
     "7z", "aof", "arrow", "avro", "br", "bz2", "db", "feather", "html", "lz4", "ods", "orc",
     "parquet", "rar", "rdb", "sql", "sqlite", "tar", "tgz", "xls", "xlsx", "xml", "xz", "yaml",
     "yml", "zip",
@@ -45,7 +45,7 @@ impl FileFormat {
             "jsonl" | "ndjson" | "json" => Some(RecordFormat::Jsonl),
             "csv" => Some(RecordFormat::Csv),
             "tsv" => Some(RecordFormat::Tsv),
-            other if FOREIGN.contains(&other) => {
+            other if UNSUPPORTED_EXTENSIONS.contains(&other) => {
                 return Err(format!(
                     "export cannot write .{other} files; name the file .tsv, .csv (for spreadsheets), \
                      .jsonl or .json, and add .gz or .zst to compress it"
@@ -58,7 +58,7 @@ impl FileFormat {
             .is_some_and(|(named, asked)| named != asked)
         {
             return Err(format!(
-                "--records names another format than the extension .{extension}; change one of them"
+                "--records does not match the extension .{extension}; change one of them"
             ));
         }
         Ok(FileFormat {
@@ -105,7 +105,7 @@ impl Writer {
         text: &mut Vec<u8>,
         key: &[u8],
         value: &[u8],
-        expires_at: Option<Moment>,
+        expires_at: Option<UtcTime>,
     ) -> Result<(), String> {
         self.begin_record(text);
         match self.format.records {

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 use tinykv_proto::placement::{BackupSchedule, BackupStatus};
 
-use crate::output::duration;
+use crate::output::format_duration;
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Backups {
@@ -50,8 +50,8 @@ impl Backups {
 impl fmt::Display for Backups {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (
-            self.completed_age_ms.map(duration),
-            self.verified_age_ms.map(duration),
+            self.completed_age_ms.map(format_duration),
+            self.verified_age_ms.map(format_duration),
         ) {
             (None, _) => write!(f, "backups: none")?,
             (Some(newest), None) => {
@@ -74,7 +74,7 @@ impl fmt::Display for Backups {
                 write!(
                     f,
                     "; every {} to {url}, keeping {keep}",
-                    duration(*every_ms)
+                    format_duration(*every_ms)
                 )?;
             }
         }

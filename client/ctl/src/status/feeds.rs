@@ -9,7 +9,7 @@ const REGIONS_MAX: usize = 5;
 
 /// Prints the totals, and a row for each store.
 pub(crate) fn print(feeds: &Feeds) {
-    output::line(&summary(feeds));
+    output::print_line(&summary(feeds));
     let header = ["store", "watchers", "lag", "journals", "oldest", "regions"];
     output::list(Output::Table, &feeds.stores, &header, row);
 }
@@ -17,10 +17,10 @@ pub(crate) fn print(feeds: &Feeds) {
 pub(super) fn summary(feeds: &Feeds) -> String {
     format!(
         "change feeds: {} of journals in {}; {} (counted per region); lag: {}",
-        output::size(feeds.journal_bytes),
-        output::count(feeds.regions, "region"),
-        output::count(feeds.watchers, "watcher"),
-        age(feeds.lag_ms)
+        output::format_size(feeds.journal_bytes),
+        output::format_count(feeds.regions, "region"),
+        output::format_count(feeds.watchers, "watcher"),
+        format_age(feeds.lag_ms)
     )
 }
 
@@ -34,16 +34,16 @@ pub(super) fn row(store: &StoreFeeds) -> Vec<String> {
     vec![
         store.id.to_string(),
         store.watchers.to_string(),
-        age(store.lag_ms),
-        output::size(store.journal_bytes),
-        age(store.oldest_ms),
+        format_age(store.lag_ms),
+        output::format_size(store.journal_bytes),
+        format_age(store.oldest_ms),
         regions.join(" "),
     ]
 }
 
-fn age(ms: u64) -> String {
+fn format_age(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms}ms"),
-        _ => output::duration(ms),
+        _ => output::format_duration(ms),
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn print(network: &Network) {
             range.map(|(least, most)| format!("{least:.1} to {most:.1} ms")),
             broken.reduce(|list, next| format!("{list},{next}")),
             store.elections.map(|count| count.to_string()),
-            Some(output::size(store.lag_bytes)),
+            Some(output::format_size(store.lag_bytes)),
         ];
         cells
             .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))

@@ -2,7 +2,7 @@ use tinykv_placement::problems::Probe;
 use tinykv_proto::placement::{OverviewResponse, RegionStatus, Settings, StoreStatus};
 use tinykv_proto::{metapb, pdpb};
 
-use super::{Overview, feeds, region};
+use super::{Overview, feeds, region_from_proto};
 
 fn store(id: u64, state: &str, silent_ms: Option<u64>) -> StoreStatus {
     StoreStatus {
@@ -39,7 +39,7 @@ fn answer(stores: Vec<StoreStatus>, total: u64, complete: u64) -> OverviewRespon
 }
 
 #[test]
-fn a_whole_cluster_is_healthy() {
+fn a_fully_replicated_cluster_is_healthy() {
     let stores = (1..=3).map(|id| store(id, "up", Some(10))).collect();
     let overview = Overview::of(&answer(stores, 6, 6));
     assert!(overview.healthy, "{:?}", overview.problems);
@@ -51,7 +51,7 @@ fn a_whole_cluster_is_healthy() {
 }
 
 #[test]
-fn what_is_wrong_is_said() {
+fn an_unhealthy_cluster_lists_its_problems() {
     let stores = vec![
         store(1, "up", Some(10)),
         store(2, "disconnected", Some(21_000)),
@@ -75,7 +75,7 @@ fn what_is_wrong_is_said() {
 }
 
 #[test]
-fn a_store_that_needs_help_is_named_with_what_helps() {
+fn a_store_problem_is_reported_with_its_remedy() {
     let mut stores: Vec<StoreStatus> = (1..=3).map(|id| store(id, "up", Some(10))).collect();
     stores[1].is_out_of_space = true;
     stores[2].unreachable_from = vec![1, 2];
@@ -106,7 +106,7 @@ fn failing_compactions_are_a_problem_while_the_store_reports_them() {
 }
 
 #[test]
-fn an_upgrade_to_be_finished_and_a_clock_to_be_set_are_no_faults() {
+fn an_unfinished_upgrade_and_a_wrong_clock_are_not_problems() {
     let stores = (1..=3).map(|id| store(id, "up", Some(10))).collect();
     let mut answer = answer(stores, 6, 6);
     assert_eq!(Overview::of(&answer).notes, [""; 0]);
@@ -126,7 +126,7 @@ fn peers_are_shown_by_their_stores() {
         role,
         ..metapb::Peer::default()
     };
-    let region = region(&RegionStatus {
+    let region = region_from_proto(&RegionStatus {
         region: Some(metapb::Region {
             id: 2,
             start_key: bytes::Bytes::from_static(b"a\0"),
@@ -144,10 +144,10 @@ fn peers_are_shown_by_their_stores() {
 fn a_member_that_does_not_answer_is_a_problem() {
     let stores = (1..=3).map(|id| store(id, "up", Some(10))).collect();
     let mut overview = Overview::of(&answer(stores, 6, 6));
-    overview.take_probes(vec![Probe::Ready]);
+    overview.apply_probes(vec![Probe::Ready]);
     assert!(overview.healthy);
     assert_eq!(overview.members[0].state, Some("up"));
-    overview.take_probes(vec![Probe::Silent("refused".to_owned())]);
+    overview.apply_probes(vec![Probe::Silent("refused".to_owned())]);
     assert!(!overview.healthy);
     assert_eq!(
         overview.problems,
@@ -156,7 +156,7 @@ fn a_member_that_does_not_answer_is_a_problem() {
 }
 
 #[test]
-fn feeds_are_summed_over_the_stores_that_have_some() {
+fn feed_stats_are_summed_over_stores_with_feeds() {
     let mut stores: Vec<_> = (1..=3).map(|id| store(id, "up", Some(10))).collect();
     assert!(Overview::of(&answer(stores.clone(), 6, 6)).feeds.is_none());
     for (store, lag_ms) in stores.iter_mut().zip([40, 61_000]) {
@@ -194,7 +194,7 @@ fn recovery_is_suggested_only_if_no_route_reaches_the_silent_stores() {
     answer.regions_without_majority = 6;
     let suggests = |answer: &OverviewResponse, probes: &[Probe]| {
         let probes = (2..).zip(probes.iter().cloned()).collect();
-        Overview::probed(answer, &probes)
+        Overview::with_probes(answer, &probes)
             .commands
             .concat()
             .contains("recover")
@@ -214,7 +214,7 @@ fn recovery_is_suggested_only_if_no_route_reaches_the_silent_stores() {
 #[test]
 fn a_restart_is_a_problem_before_placement_has_noticed_it() {
     let answer = answer(vec![store(1, "up", Some(10))], 6, 6);
-    let is_healthy = |probe| Overview::probed(&answer, &[(1, probe)].into()).healthy;
+    let is_healthy = |probe| Overview::with_probes(&answer, &[(1, probe)].into()).healthy;
     assert!(is_healthy(Probe::Ready));
     assert!(!is_healthy(Probe::Silent("refused".to_owned())));
     assert!(!is_healthy(Probe::NotReady("starting".to_owned())));

@@ -89,7 +89,7 @@ async fn regions_are_scattered_waited_for_and_refused() {
     assert_eq!(fake.world().scatters[0].region_ids, [0; 0]);
     let nothing = fake.ctl(&["region", "scatter"]).await;
     assert_eq!(nothing.code, Some(1), "{nothing:?}");
-    fake.world().refusal = Some("region 77 is not known: list the regions for those that are");
+    fake.world().refusal = Some("region 77 is not known; see `region list`");
     let refused = fake.ctl(&["region", "scatter", "77"]).await;
     assert_eq!(refused.code, Some(1), "{refused:?}");
     assert!(
@@ -109,7 +109,7 @@ async fn prefixes_are_kept_listed_and_released() {
     assert_eq!(ended.out, "no prefixes are kept together\n", "{ended:?}");
     let wrong = fake.ctl(&["region", "keep", "--end"]).await;
     assert_eq!(wrong.code, Some(1), "{wrong:?}");
-    fake.world().refusal = Some("a prefix has 1 to 1024 bytes");
+    fake.world().refusal = Some("a prefix must have 1 to 1024 bytes");
     let refused = fake.ctl(&["region", "keep", ""]).await;
     assert_eq!(refused.code, Some(1), "{refused:?}");
     assert!(refused.err.contains("1 to 1024"), "{refused:?}");
@@ -156,10 +156,10 @@ async fn tombstones_are_removed_singly_or_all_at_once() {
         all.out,
         "removed tombstone store 8\nremoved tombstone store 9\n"
     );
-    fake.world().refusal = Some("store 9 is no tombstone: drain it first");
+    fake.world().refusal = Some("store 9 is not a tombstone; drain it first");
     let refused = fake.ctl(&["store", "remove-tombstone", "9"]).await;
     assert_eq!(refused.code, Some(1), "{refused:?}");
-    assert!(refused.err.contains("is no tombstone"), "{refused:?}");
+    assert!(refused.err.contains("is not a tombstone"), "{refused:?}");
     let nobody = fake.ctl(&["store", "remove-tombstone", "0"]).await;
     assert_eq!(nobody.code, Some(1), "{nobody:?}");
 }
@@ -213,10 +213,10 @@ async fn a_member_is_removed_by_name_or_refused() {
     let nobody = fake.ctl(&["member", "remove", "x"]).await;
     assert_eq!(nobody.code, Some(1), "{nobody:?}");
     assert!(nobody.err.contains("there is no member x"), "{nobody:?}");
-    fake.world().refusal = Some("the group would stand still");
+    fake.world().refusal = Some("the group would lose its quorum");
     let refused = fake.ctl(&["member", "remove", "old"]).await;
     assert_eq!(refused.code, Some(1), "{refused:?}");
-    assert!(refused.err.contains("stand still"), "{refused:?}");
+    assert!(refused.err.contains("lose its quorum"), "{refused:?}");
     let fake = Fake::start().await;
     let ran = fake.ctl(&["member", "remove", "old", "--wait"]).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");

@@ -9,7 +9,7 @@ fn timestamp(unix_ms: u64) -> Timestamp {
 
 fn lost() -> TransactionError {
     let cause = "cable".to_owned();
-    Error::before(Reason::StoreUnreachable { cause }).into()
+    Error::unsent(Reason::StoreUnreachable { cause }).into()
 }
 
 /// A commit whose primary key is about to be committed.

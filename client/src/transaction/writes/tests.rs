@@ -57,9 +57,12 @@ fn a_checked_key_is_primary_only_if_there_is_no_other_key() {
         write,
     };
     let checked = mutation("a", Write::CheckMissing);
-    assert_eq!(primary(std::slice::from_ref(&checked)), Some(&bytes("a")));
+    assert_eq!(
+        choose_primary(std::slice::from_ref(&checked)),
+        Some(&bytes("a"))
+    );
     let both = [checked, mutation("b", Write::Delete)];
-    assert_eq!(primary(&both), Some(&bytes("b")));
+    assert_eq!(choose_primary(&both), Some(&bytes("b")));
 }
 
 /// Random writes over random keys: reads and scans see what a map with the same writes has.
@@ -120,7 +123,7 @@ fn reads_see_stored_and_own_writes_merged() {
         let mut expected = inside(&model);
         expected.truncate(scan.limit.unwrap_or(u64::MAX) as usize);
         let mut pages = inside(&stored);
-        let mut merged = Merged::new(Some(&writes), &scan);
+        let mut merged = MergedScan::new(Some(&writes), &scan);
         let mut found = Vec::new();
         loop {
             match merged.next() {

@@ -34,7 +34,7 @@ impl Contents {
     }
 
     pub(super) fn range(&self, bounds: Bounds<'_>, now: SystemTime) -> Vec<(Bytes, Bytes)> {
-        self.within(bounds)
+        self.entries_in(bounds)
             .filter_map(|(key, entry)| Some((key.clone(), entry.value_at(now)?)))
             .collect()
     }
@@ -53,7 +53,7 @@ impl Contents {
             ChangeKind::Put { value, expires_at } => self.put(key, value, *expires_at),
             ChangeKind::Delete | ChangeKind::Collection { .. } => self.remove(key),
             ChangeKind::DeleteRange { end } => {
-                let entries = self.within(Bounds::new(key, end));
+                let entries = self.entries_in(Bounds::new(key, end));
                 let keys: Vec<Bytes> = entries.map(|(key, _)| key.clone()).collect();
                 for key in keys {
                     self.remove(&key);
@@ -68,7 +68,7 @@ impl Contents {
         }
     }
 
-    fn within(&self, bounds: Bounds<'_>) -> impl Iterator<Item = (&Bytes, &Entry)> {
+    fn entries_in(&self, bounds: Bounds<'_>) -> impl Iterator<Item = (&Bytes, &Entry)> {
         self.entries
             .range::<[u8], _>((Bound::Included(bounds.start), Bound::Unbounded))
             .take_while(move |(key, _)| bounds.contains(key))

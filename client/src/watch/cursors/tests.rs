@@ -93,10 +93,10 @@ fn the_listing_restarts_the_read_of_the_cursor_that_it_enters() {
 #[test]
 fn only_a_later_read_answers_a_request_for_a_confirmation() {
     let (mut cursors, ..) = two_regions(None, None);
-    let (first, obsolete) = cursors.confirm(b"x");
+    let (first, obsolete) = cursors.request_confirmation(b"x");
     assert_eq!(obsolete, ["m"]);
     let early = read(&mut cursors);
-    let (second, obsolete) = cursors.confirm(b"x");
+    let (second, obsolete) = cursors.request_confirmation(b"x");
     assert!(early.confirm && obsolete.is_empty());
     cursors.on_page(&early, unmoved(&early, Some(1)));
     assert!(cursors.is_confirmed(b"x", first));
@@ -121,5 +121,8 @@ fn many_cursors_share_the_size_of_pages() {
     };
     let mut cursors = Cursors::new(progress, None);
     let reads = std::iter::from_fn(|| cursors.next_read(SECOND));
-    assert_eq!(reads.map(|it| it.bytes_max).sum::<usize>(), PAGES_BYTES);
+    assert_eq!(
+        reads.map(|it| it.bytes_max).sum::<usize>(),
+        PAGE_BUDGET_BYTES
+    );
 }

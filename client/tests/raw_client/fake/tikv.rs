@@ -322,9 +322,10 @@ impl Tikv for Node {
         let it = request.get_ref();
         let keys: Vec<_> = it.pairs.iter().map(|pair| &pair.key).collect();
         let work = |world: &mut World, _: &Region| {
-            for pair in &it.pairs {
+            for (at, pair) in it.pairs.iter().enumerate() {
                 world.data.insert(pair.key.clone(), pair.value.clone());
-                world.expire(&pair.key, it.ttl * 1_000);
+                let ttl_ms = it.ttls_ms.get(at).copied();
+                world.expire(&pair.key, ttl_ms.unwrap_or(it.ttl * 1_000));
             }
         };
         let served = self
@@ -391,18 +392,18 @@ impl Tikv for Node {
     ) -> Result<Response<kvrpcpb::RawScanResponse>, Status> {
         let it = request.get_ref();
         let served = self
-            .serve(
+            .serve_all(
                 "scan",
                 &request,
                 it.context.as_ref(),
                 &[],
-                |data, region| {
+                |world, region| {
                     let (lower, upper) = if it.reverse {
                         (&it.end_key, &it.start_key)
                     } else {
                         (&it.start_key, &it.end_key)
                     };
-                    let mut there: Vec<_> = range(data, region, lower, upper).collect();
+                    let mut there: Vec<_> = range(&world.data, region, lower, upper).collect();
                     if it.reverse {
                         there.reverse();
                     }
@@ -425,18 +426,20 @@ impl Tikv for Node {
                         bytes += key.len() + value.len();
                         kvs.push(pair(key, &value));
                     }
-                    (kvs, resume_key)
+                    let ttl_ms = |pair: &KvPair| world.ttls.get(&pair.key).copied().unwrap_or(0);
+                    let ttls_ms = kvs.iter().filter(|_| it.with_ttls).map(ttl_ms).collect();
+                    (kvs, resume_key, ttls_ms)
                 },
             )
             .await?;
         let (page, region_error, text) = fields(served);
-        let (kvs, resume_key) = page.unwrap_or_default();
+        let (kvs, resume_key, ttls_ms) = page.unwrap_or_default();
         let kvs = told_in_pairs(text, kvs);
         Ok(Response::new(kvrpcpb::RawScanResponse {
             region_error,
             kvs,
             resume_key,
-            ttls_ms: Vec::new(),
+            ttls_ms,
         }))
     }
 

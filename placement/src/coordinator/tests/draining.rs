@@ -10,13 +10,13 @@ fn leaving() -> World {
     let mut apply = |command| world.state.apply(command, &mut Vec::new());
     let record = StoreRecord::serving(LEAVING.0);
     assert_eq!(apply(Command::PutStore(record)), Reply::Done);
-    let life = StoreLife::Leaving;
+    let life = StoreLifecycle::Leaving;
     let leave = Command::SetStoreLife {
         store: LEAVING,
         life,
     };
     assert_eq!(apply(leave), Reply::Done);
-    world.coordinator.follow(&world.state);
+    world.coordinator.sync_view(&world.state);
     world
 }
 
@@ -32,12 +32,14 @@ impl World {
     }
 
     fn gone(&mut self) -> Vec<StoreId> {
-        self.coordinator.look_at_drains(&self.state, self.now)
+        self.coordinator.check_drains(&self.state, self.now)
     }
 
-    fn pace(&self) -> Pace {
+    fn pace(&self) -> DrainProgress {
         let settings = *self.state.settings();
-        self.coordinator.drain(LEAVING, &settings, self.now).1
+        self.coordinator
+            .drain_status(LEAVING, &settings, self.now)
+            .1
     }
 }
 
@@ -48,7 +50,7 @@ fn a_drain_completes_after_the_store_stays_empty() {
     assert_eq!(world.gone(), []);
     world.pass(Duration::from_secs(60));
     assert_eq!(world.gone(), [], "a peer is on it");
-    assert_eq!(world.pace(), Pace::default());
+    assert_eq!(world.pace(), DrainProgress::default());
     world.hold(false);
     assert_eq!(world.gone(), [], "nothing since now");
     assert_eq!(world.pace().moved, 1);
@@ -62,7 +64,7 @@ fn a_drain_completes_after_the_store_stays_empty() {
     assert_eq!(world.gone(), [], "for six seconds only");
     world.pass(Duration::from_secs(4));
     assert_eq!(world.gone(), [LEAVING]);
-    let life = StoreLife::Tombstone;
+    let life = StoreLifecycle::Tombstone;
     let retire = Command::SetStoreLife {
         store: LEAVING,
         life,
@@ -75,7 +77,7 @@ fn a_drain_completes_after_the_store_stays_empty() {
 fn a_cancelled_drain_never_completes() {
     let mut world = leaving();
     assert_eq!(world.gone(), []);
-    let life = StoreLife::Serving;
+    let life = StoreLifecycle::Serving;
     let stay = Command::SetStoreLife {
         store: LEAVING,
         life,
@@ -83,5 +85,5 @@ fn a_cancelled_drain_never_completes() {
     assert_eq!(world.state.apply(stay, &mut Vec::new()), Reply::Done);
     world.pass(Duration::from_secs(60));
     assert_eq!(world.gone(), []);
-    assert_eq!(world.pace(), Pace::default());
+    assert_eq!(world.pace(), DrainProgress::default());
 }

@@ -11,7 +11,7 @@ fn rules_after_removal(role: PeerRole) -> Vec<Rule> {
     region.epoch.conf_ver += 1;
     world.hear(&region, STORES[0], 5).expect("heard");
     let from = StoreId(STORES[2]);
-    let order = world.request(1_200, &Manual::RemovePeer { from });
+    let order = world.request(1_200, &ManualRequest::RemovePeer { from });
     assert!(matches!(
         order.expect("it fits").expect("an order").change,
         Change::Remove(_)

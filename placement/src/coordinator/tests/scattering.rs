@@ -8,7 +8,7 @@ fn four_stores() -> World {
     let mut world = World::new();
     let joined = Command::PutStore(StoreRecord::serving(1_003));
     assert_eq!(world.state.apply(joined, &mut Vec::new()), Reply::Done);
-    world.coordinator.follow(&world.state);
+    world.coordinator.sync_view(&world.state);
     world.hear_all();
     world.pass(Duration::from_secs(30));
     world.hear_all();
@@ -34,9 +34,9 @@ impl World {
         self.coordinator.plan_if_due(&settings, self.now)
     }
 
-    fn left(&self, ids: Option<&[GroupId]>) -> Scattering {
+    fn left(&self, ids: Option<&[GroupId]>) -> ScatterProgress {
         let settings = *self.state.settings();
-        self.coordinator.scattering(ids, &settings, self.now)
+        self.coordinator.scatter_progress(ids, &settings, self.now)
     }
 }
 
@@ -48,7 +48,7 @@ fn a_scatter_ends_when_its_regions_are_balanced() {
     assert_eq!(world.left(Some(&ids)).left, 1);
     assert_eq!(world.left(None).left, 1);
     assert_eq!(world.plan(), [], "one region is as even as it can be");
-    assert_eq!(world.left(None), Scattering::default());
+    assert_eq!(world.left(None), ScatterProgress::default());
 }
 
 #[test]
@@ -58,9 +58,9 @@ fn a_scatter_with_an_unknown_region_is_refused() {
     let refused = world.coordinator.scatter(Some(&ids)).expect_err("no such");
     assert_eq!(
         refused.to_string(),
-        "region 77 is not known: list the regions for those that are"
+        "region 77 is not known; see `region list`"
     );
-    assert_eq!(world.left(None), Scattering::default());
+    assert_eq!(world.left(None), ScatterProgress::default());
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_scatter_ends_when_the_operator_budget_is_spent() {
                 rule: Rule::Scatter,
                 facts: Vec::new(),
                 chosen: None,
-                losers: Vec::new(),
+                rejected: Vec::new(),
                 neighbours: Vec::new(),
             },
         };
@@ -109,10 +109,10 @@ fn a_scatter_ends_when_the_operator_budget_is_spent() {
         let order = world.coordinator.admit(decision, ids, &settings, world.now);
         order.expect("it begins");
         assert_eq!(world.left(None).moving, 1);
-        let which = Which::Region(region.id);
+        let which = OperatorSelector::Region(region.id);
         world.coordinator.cancel(which, world.now).expect("running");
-        world.coordinator.view.left_alone.clear();
+        world.coordinator.view.cooldowns.clear();
     }
     world.plan();
-    assert_eq!(world.left(None), Scattering::default());
+    assert_eq!(world.left(None), ScatterProgress::default());
 }

@@ -14,7 +14,7 @@ const REMOVED: (GroupId, PeerId) = (GroupId(1), PeerId(9));
 /// its successor lives.
 struct World {
     view: ClusterView,
-    tombstones: Tombstones,
+    tombstones: TombstoneCollector,
     now: Duration,
 }
 
@@ -22,7 +22,7 @@ impl World {
     fn new() -> World {
         let mut view = ClusterView::default();
         for id in 1..=3 {
-            let store = StoreView::unheard(StoreRecord::serving(id), Duration::ZERO);
+            let store = StoreView::from_record(StoreRecord::serving(id), Duration::ZERO);
             view.stores.insert(StoreId(id), store);
         }
         let region = Region {
@@ -33,29 +33,30 @@ impl World {
                 .to_vec(),
             ..Region::default()
         };
-        view.regions.insert(GroupId(1), RegionView::unheard(region));
+        view.regions
+            .insert(GroupId(1), RegionView::from_route(region));
         World {
             view,
-            tombstones: Tombstones::default(),
+            tombstones: TombstoneCollector::default(),
             now: 100 * SECOND,
         }
     }
 
     /// A heartbeat of a store that holds its peer at this `conf_ver`; the tombstones that go.
     fn beat(&mut self, store: u64, conf_ver: u64) -> Vec<(GroupId, PeerId)> {
-        let mut presence = Presence::default();
+        let mut presence = PeerDigest::default();
         presence.add(GroupId(1), PeerId(store * 10), epoch(conf_ver));
         self.tell(store, presence)
     }
 
-    fn tell(&mut self, store: u64, presence: Presence) -> Vec<(GroupId, PeerId)> {
-        let remains = Remains {
+    fn tell(&mut self, store: u64, presence: PeerDigest) -> Vec<(GroupId, PeerId)> {
+        let remains = TombstoneReport {
             tombstones: [REMOVED].into_iter().filter(|_| store == 3).collect(),
             presence: Some(presence),
         };
         let (store, now) = (StoreId(store), self.now);
-        let collected = self.tombstones.hear(store, &remains, &self.view, now);
-        collected.forgotten
+        let collected = self.tombstones.on_report(store, &remains, &self.view, now);
+        collected.deletable
     }
 
     /// A heartbeat of each of these a second, all well; whether a tombstone has gone by then.
@@ -93,7 +94,7 @@ fn the_tombstone_of_a_current_member_is_never_collected() {
         .expect("there")
         .region;
     region.peers[0].id = REMOVED.1;
-    let mut presence = Presence::default();
+    let mut presence = PeerDigest::default();
     presence.add(GroupId(1), REMOVED.1, epoch(5));
     for _ in 0..20 {
         world.now += SECOND;
@@ -113,7 +114,7 @@ fn a_silent_or_stale_store_blocks_tombstone_collection() {
     }
     for _ in 0..20 {
         assert!(!world.pass(1, &[1, 3]));
-        let mut presence = Presence::default();
+        let mut presence = PeerDigest::default();
         presence.add(GroupId(1), PeerId(20), epoch(5));
         presence.add(GroupId(2), PeerId(21), epoch(1));
         assert_eq!(
@@ -130,12 +131,12 @@ fn a_removed_store_does_not_block_tombstone_collection() {
     let mut world = World::new();
     world.view.regions.clear();
     let left = world.view.stores.get_mut(&StoreId(2)).expect("there");
-    left.record.life = StoreLife::Tombstone;
+    left.record.life = StoreLifecycle::Tombstone;
     let mut has_gone = false;
     for _ in 0..8 {
         world.now += SECOND;
         for store in [1, 3] {
-            has_gone |= !world.tell(store, Presence::default()).is_empty();
+            has_gone |= !world.tell(store, PeerDigest::default()).is_empty();
         }
     }
     assert!(has_gone, "its region is gone altogether");
@@ -146,7 +147,7 @@ fn a_region_change_restarts_the_collection_delay() {
     let mut world = World::new();
     assert!(!world.pass(5, &[1, 2, 3]));
     let now = world.now;
-    world.tombstones.disturb(now);
+    world.tombstones.on_cluster_change(now);
     assert!(!world.pass(5, &[1, 2, 3]));
     assert!(world.pass(3, &[1, 2, 3]));
 }
@@ -154,15 +155,15 @@ fn a_region_change_restarts_the_collection_delay() {
 #[test]
 fn peer_reports_are_requested_only_if_a_store_has_tombstones() {
     let mut world = World::new();
-    let remains = Remains::default();
+    let remains = TombstoneReport::default();
     let store = StoreId(1);
     let answer = world
         .tombstones
-        .hear(store, &remains, &world.view, world.now);
-    assert_eq!(answer, Collected::default());
+        .on_report(store, &remains, &world.view, world.now);
+    assert_eq!(answer, TombstoneResponse::default());
     world.beat(3, 5);
     let answer = world
         .tombstones
-        .hear(store, &remains, &world.view, world.now);
+        .on_report(store, &remains, &world.view, world.now);
     assert!(answer.wants_presence);
 }

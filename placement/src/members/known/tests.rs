@@ -10,13 +10,13 @@ fn incarnations_and_participation_survive_a_restart() {
     let open = || KnownMembers::open(OsEnv::shared(), dir.path()).expect("it opens");
     let first = open();
     assert_eq!(first.incarnation(PeerId(2)), None);
-    assert!(!first.took_part());
+    assert!(!first.has_participated());
     let met = BTreeMap::from([(PeerId(2), 22), (PeerId(3), u64::MAX)]);
-    first.remember(met).expect("written");
+    first.persist_incarnations(met).expect("written");
     assert_eq!(open().incarnation(PeerId(3)), Some(u64::MAX));
-    assert!(!open().took_part());
-    first.remember_taking_part().expect("written");
-    assert!(open().took_part());
+    assert!(!open().has_participated());
+    first.persist_participation().expect("written");
+    assert!(open().has_participated());
     assert_eq!(open().incarnation(PeerId(2)), Some(22));
     assert_eq!(open().incarnation(PeerId(1)), None, "not the own");
 }
@@ -51,12 +51,12 @@ fn the_latest_address_of_a_member_is_kept_only_in_memory() {
         url: url.into(),
         incarnation: 44,
     };
-    known.hear(vec![named("http://old:1")]);
-    known.hear(vec![named("http://new:1")]);
-    known.hear(Vec::new());
-    let told = known.told(PeerId(4)).expect("it was named");
+    known.on_member_list(vec![named("http://old:1")]);
+    known.on_member_list(vec![named("http://new:1")]);
+    known.on_member_list(Vec::new());
+    let told = known.listed_member(PeerId(4)).expect("it was named");
     assert_eq!((told.url.as_str(), told.incarnation), ("http://new:1", 44));
-    assert_eq!(known.named(), [PeerId(4)]);
+    assert_eq!(known.listed_ids(), [PeerId(4)]);
     assert_eq!(known.incarnation(PeerId(4)), None, "it was not met");
-    assert_eq!(open().told(PeerId(4)), None, "it registers again");
+    assert_eq!(open().listed_member(PeerId(4)), None, "it registers again");
 }

@@ -4,12 +4,14 @@ use tinykv_keys::is_bootstrap_edge;
 use tinykv_raft::GroupId;
 use tinykv_replica::PeerRole;
 
-use super::{Case, ManualRefusal, check_free};
+use super::{ManualRefusal, RequestChecker, check_available};
 use crate::schedule::Action;
-use crate::schedule::merging::{border, moves, splits, stays_whole, together};
+use crate::schedule::merging::{
+    combined_size, has_split_headroom, lowest_split_thresholds, required_moves, shared_boundary,
+};
 use crate::view::RegionView;
 
-impl Case<'_> {
+impl RequestChecker<'_> {
     /// Checks a merge into `target`. All peers of both regions must be healthy, because all of the
     /// source's data must reach every one of them.
     pub(super) fn merge(&self, target: GroupId) -> Result<Action, ManualRefusal> {
@@ -18,8 +20,8 @@ impl Case<'_> {
         if region == target {
             return Err(ManualRefusal::WithItself { region });
         }
-        let neighbour = check_free(self.cluster.view, target)?;
-        let Some(key) = border(&source.region, &neighbour.region) else {
+        let neighbour = check_available(self.cluster.view, target)?;
+        let Some(key) = shared_boundary(&source.region, &neighbour.region) else {
             return Err(ManualRefusal::NotNeighbours {
                 region,
                 target,
@@ -28,16 +30,16 @@ impl Case<'_> {
         };
         if is_bootstrap_edge(key) {
             let key = key.clone();
-            return Err(ManualRefusal::BorderStays {
+            return Err(ManualRefusal::KeyspaceEdge {
                 region,
                 target,
                 key,
             });
         }
         for known in [source, neighbour] {
-            self.check_well(known)?;
+            self.check_healthy(known)?;
         }
-        let (bytes, _) = together(source, neighbour);
+        let (bytes, _) = combined_size(source, neighbour);
         let max_bytes = self.cluster.settings.merged_size_max();
         if bytes > max_bytes {
             return Err(ManualRefusal::TooLarge {
@@ -47,8 +49,8 @@ impl Case<'_> {
                 max_bytes,
             });
         }
-        let split_bytes = splits(self.cluster.view).size_bytes;
-        if !stays_whole(bytes, split_bytes) {
+        let split_bytes = lowest_split_thresholds(self.cluster.view).size_bytes;
+        if !has_split_headroom(bytes, split_bytes) {
             return Err(ManualRefusal::WouldBeSplit {
                 region,
                 target,
@@ -56,7 +58,7 @@ impl Case<'_> {
                 split_bytes,
             });
         }
-        let moves = moves(self.cluster, &source.region, &neighbour.region);
+        let moves = required_moves(self.cluster, &source.region, &neighbour.region);
         for (_, to) in moves {
             self.check_up(to)?;
         }
@@ -71,18 +73,18 @@ impl Case<'_> {
             .regions
             .values()
             .map(|known| &known.region);
-        let beside = regions.filter(|other| border(&self.region.region, other).is_some());
+        let beside = regions.filter(|other| shared_boundary(&self.region.region, other).is_some());
         beside.map(|region| region.id).collect()
     }
 
-    fn check_well(&self, known: &RegionView) -> Result<(), ManualRefusal> {
-        self.check_whole(known, self.cluster.view.replicas_wanted as usize)?;
+    fn check_healthy(&self, known: &RegionView) -> Result<(), ManualRefusal> {
+        self.check_replicas(known, self.cluster.view.replicas_wanted as usize)?;
         let mut peers = known.region.peers.iter();
         let unwell = peers
             .find(|peer| peer.role != PeerRole::Voter || !self.cluster.is_healthy(known, **peer));
         match unwell {
             None => Ok(()),
-            Some(peer) => Err(ManualRefusal::Unwell {
+            Some(peer) => Err(ManualRefusal::Unhealthy {
                 region: known.region.id,
                 store: peer.store,
                 peer: peer.id,

@@ -17,14 +17,14 @@ use crate::view::StoreState;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ManualRefusal {
     /// The region does not exist.
-    #[error("region {region} is not known: list the regions for those that are")]
+    #[error("region {region} is not known; see `region list`")]
     UnknownRegion {
         /// The requested region.
         region: GroupId,
     },
     /// Another operator is running on the region.
     #[error(
-        "region {region} is busy: operator {operator} ({kind}, {rule}) is at work on it; wait for \
+        "region {region} is busy: operator {operator} ({kind}, {rule}) is running on it; wait for \
          it or cancel it"
     )]
     Busy {
@@ -44,7 +44,7 @@ pub enum ManualRefusal {
         region: GroupId,
     },
     /// A membership change is in progress.
-    #[error("region {region} is changing its members: ask again once that is over")]
+    #[error("region {region} is changing its members: try again when the change is complete")]
     Joint {
         /// The region.
         region: GroupId,
@@ -58,7 +58,7 @@ pub enum ManualRefusal {
     /// The key belongs to another region.
     #[error(
         "key {} lies outside region {region}: split the region that contains it",
-        Key(key)
+        DisplayKey(key)
     )]
     KeyOutside {
         /// The region.
@@ -74,8 +74,8 @@ pub enum ManualRefusal {
     },
     /// The key is a boundary of the region, so one part would be empty.
     #[error(
-        "key {} is a border of region {region} already: a split key lies strictly inside",
-        Key(key)
+        "key {} is already a boundary of region {region}: a split key must be strictly inside",
+        DisplayKey(key)
     )]
     KeyAtBorder {
         /// The region.
@@ -84,7 +84,7 @@ pub enum ManualRefusal {
         key: Bytes,
     },
     /// A key is repeated, so one part would be empty.
-    #[error("key {} is given twice: name each split key once", Key(key))]
+    #[error("key {} is given twice: name each split key once", DisplayKey(key))]
     KeyTwice {
         /// The repeated key.
         key: Bytes,
@@ -92,14 +92,14 @@ pub enum ManualRefusal {
     /// The keys are not in ascending order.
     #[error(
         "key {} follows a larger one: give split keys in ascending order",
-        Key(key)
+        DisplayKey(key)
     )]
     KeysNotAscending {
         /// The key that is smaller than its predecessor.
         key: Bytes,
     },
     /// The store does not exist.
-    #[error("store {store} does not exist: list the stores for those that do")]
+    #[error("store {store} does not exist; see `store list`")]
     UnknownStore {
         /// The requested store.
         store: StoreId,
@@ -137,7 +137,7 @@ pub enum ManualRefusal {
     #[error(
         "store {store} has peer {peer} of region {region} already: name a store that has none \
          (the region is on {})",
-        Stores(on)
+        DisplayStores(on)
     )]
     HasPeer {
         /// The region.
@@ -153,7 +153,7 @@ pub enum ManualRefusal {
     #[error(
         "store {store} is too close to another replica of region {region} for isolation_level \
          {level}: name a store elsewhere, or change that setting (the region is on {})",
-        Stores(on)
+        DisplayStores(on)
     )]
     TooClose {
         /// The region.
@@ -168,7 +168,7 @@ pub enum ManualRefusal {
     /// The store has no peer of the region to move, remove or make leader.
     #[error(
         "store {store} has no peer of region {region}: it is on {}",
-        Stores(on)
+        DisplayStores(on)
     )]
     HasNoPeer {
         /// The region.
@@ -192,7 +192,7 @@ pub enum ManualRefusal {
     #[error(
         "peer {peer} on store {store} cannot lead region {region} now: it is not a caught-up voter"
     )]
-    Unfit {
+    CannotLead {
         /// The region.
         region: GroupId,
         /// The requested store.
@@ -235,7 +235,7 @@ pub enum ManualRefusal {
     /// The regions to merge are not adjacent.
     #[error(
         "regions {region} and {target} are not neighbours: region {region} can be merged into {}",
-        Regions(neighbours)
+        DisplayRegions(neighbours)
     )]
     NotNeighbours {
         /// The source region.
@@ -247,11 +247,11 @@ pub enum ManualRefusal {
     },
     /// The merge would remove a keyspace boundary, at which some clients end their scans.
     #[error(
-        "the border {} between regions {region} and {target} is the edge of a keyspace, which \
-         stays: name a region on the same side of it",
-        Key(key)
+        "the border {} between regions {region} and {target} is the edge of a keyspace, which a \
+         merge cannot cross: name a region on the same side of it",
+        DisplayKey(key)
     )]
-    BorderStays {
+    KeyspaceEdge {
         /// The source region.
         region: GroupId,
         /// The requested target region.
@@ -264,7 +264,7 @@ pub enum ManualRefusal {
         "peer {peer} of region {region} on store {store} is down, behind or a learner: try \
          again when it is healthy, because a merge needs all peers of both regions"
     )]
-    Unwell {
+    Unhealthy {
         /// The region.
         region: GroupId,
         /// The store of the unhealthy peer.
@@ -304,7 +304,7 @@ pub enum ManualRefusal {
         split_bytes: u64,
     },
     /// The region already has the maximum number of peers.
-    #[error("region {region} has {PEERS_MAX} peers, the most there may be: remove one first")]
+    #[error("region {region} has {PEERS_MAX} peers, the maximum: remove one first")]
     TooManyPeers {
         /// The region.
         region: GroupId,
@@ -314,7 +314,7 @@ pub enum ManualRefusal {
         "region {region} needs its voter on store {store}: without it {left} of {wanted} wanted \
          voters would be left, {healthy} of them healthy; add a peer elsewhere first, or move this one"
     )]
-    Needed {
+    VoterNeeded {
         /// The region.
         region: GroupId,
         /// The requested store.
@@ -332,9 +332,9 @@ pub enum ManualRefusal {
 const SHOWN_BYTES_MAX: usize = 48;
 
 /// Displays a key in a message. Unprintable bytes appear as `\xNN`, and long keys are truncated.
-struct Key<'a>(&'a Bytes);
+struct DisplayKey<'a>(&'a Bytes);
 
-impl fmt::Display for Key<'_> {
+impl fmt::Display for DisplayKey<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = &self.0[..self.0.len().min(SHOWN_BYTES_MAX)];
         let more = if shown.len() < self.0.len() {
@@ -347,24 +347,24 @@ impl fmt::Display for Key<'_> {
 }
 
 /// Displays a list such as `stores 1, 2 and 3`.
-struct Stores<'a>(&'a [StoreId]);
+struct DisplayStores<'a>(&'a [StoreId]);
 
-impl fmt::Display for Stores<'_> {
+impl fmt::Display for DisplayStores<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        name_all(f, "store", "stores", self.0)
+        write_list(f, "store", "stores", self.0)
     }
 }
 
 /// Displays a list such as `regions 1 and 2`.
-struct Regions<'a>(&'a [GroupId]);
+struct DisplayRegions<'a>(&'a [GroupId]);
 
-impl fmt::Display for Regions<'_> {
+impl fmt::Display for DisplayRegions<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        name_all(f, "region", "regions", self.0)
+        write_list(f, "region", "regions", self.0)
     }
 }
 
-fn name_all(
+fn write_list(
     f: &mut fmt::Formatter<'_>,
     one: &str,
     many: &str,

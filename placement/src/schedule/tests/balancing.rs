@@ -53,7 +53,7 @@ fn balancing_fills_a_new_store_and_then_stops() {
     regions(&mut world, 1, 8, &[1, 2, 3]);
     assert_eq!(moves(&world).len(), 4, "so many at once");
     settle(&mut world);
-    let counts = world.view.counts();
+    let counts = world.view.store_counts();
     let held: Vec<u32> = counts.values().map(|counts| counts.regions).collect();
     let (most, fewest) = (held.iter().max(), held.iter().min());
     assert!(
@@ -110,7 +110,7 @@ fn balancing_waits_for_repairs_and_for_healthy_stores_and_regions() {
         |world| world.view.on_stream_ended(StoreId(4)),
         |world| world.stats(4, |stats| stats.is_busy = true),
         |world| world.stats(4, |stats| stats.is_stopping = true),
-        |world| world.join(4, StoreLife::Leaving),
+        |world| world.join(4, StoreLifecycle::Leaving),
         |world| world.settings.additions_per_store_max = 0,
         |world| {
             for id in 1..=8 {
@@ -119,7 +119,7 @@ fn balancing_waits_for_repairs_and_for_healthy_stores_and_regions() {
         },
         |world| {
             for id in 1..=8 {
-                world.view.leave_alone(GroupId(id), NOW);
+                world.view.start_cooldown(GroupId(id), NOW);
             }
         },
         |world| {

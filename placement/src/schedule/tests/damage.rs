@@ -97,10 +97,12 @@ fn an_operator_does_not_wait_for_a_damaged_peer() {
     let progress = operator.advance(&world.view, &world.settings, NOW);
     assert_eq!(progress, Progress::Wait, "a learner that catches up");
     world.damage(4, [1]);
-    let cancelled = Progress::Ended(Ending::Cancelled(Cause::PeerDamaged { peer: new }));
+    let cancelled = Progress::Ended(OperatorOutcome::Cancelled(CancelCause::PeerDamaged {
+        peer: new,
+    }));
     let progress = operator.advance(&world.view, &world.settings, NOW);
     assert_eq!(progress, cancelled);
-    world.view.leave_lacking(GroupId(1), NOW);
+    world.view.start_cooldown_after_removal(GroupId(1), NOW);
     assert_eq!(world.planned(), ["1: remove from 4 (damaged-replica)"]);
 }
 
@@ -110,10 +112,10 @@ fn an_operator_does_not_wait_for_a_damaged_peer() {
 fn a_split_does_not_delay_replacing_a_damaged_peer() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3]);
-    let request = Manual::Split { keys: Vec::new() };
+    let request = ManualRequest::Split { keys: Vec::new() };
     let decision = decide(&world.view, &world.settings, GroupId(1), &request, NOW);
     let mut operator = Operator::new(
-        OperatorIds::of(&(7..15)),
+        OperatorIds::from_range(&(7..15)),
         decision.expect("all is well"),
         &world.view,
         &world.settings,
@@ -123,9 +125,9 @@ fn a_split_does_not_delay_replacing_a_damaged_peer() {
     let progress = operator.advance(&world.view, &world.settings, NOW);
     assert!(matches!(progress, Progress::Order(_)), "{progress:?}");
     world.damage(2, [1]);
-    let cause = Cause::PeerDamaged { peer: PeerId(102) };
+    let cause = CancelCause::PeerDamaged { peer: PeerId(102) };
     let progress = operator.advance(&world.view, &world.settings, NOW);
-    assert_eq!(progress, Progress::Ended(Ending::Cancelled(cause)));
+    assert_eq!(progress, Progress::Ended(OperatorOutcome::Cancelled(cause)));
     assert_eq!(world.planned(), ["1: move 2 to 4 (damaged-replica)"]);
     let refusal = decide(&world.view, &world.settings, GroupId(1), &request, NOW);
     assert_eq!(

@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn look(world: &World, store: u64) -> Remaining {
-    remaining(&world.view, &world.settings, StoreId(store), NOW)
+fn look(world: &World, store: u64) -> DrainBacklog {
+    backlog(&world.view, &world.settings, StoreId(store), NOW)
 }
 
 #[test]
@@ -12,7 +12,7 @@ fn a_drain_counts_remaining_and_moving_peers() {
     world.region(1, &[1, 2, 3]);
     world.region(2, &[2, 1, 3]);
     world.region(3, &[2, 3, 4]);
-    world.join(1, StoreLife::Leaving);
+    world.join(1, StoreLifecycle::Leaving);
     let before = look(&world, 1);
     assert_eq!((before.regions, before.leaders, before.moving), (2, 1, 0));
     assert_eq!(before.blocked_by, [""; 0], "both can go");
@@ -27,10 +27,10 @@ fn a_blocked_drain_reports_its_reasons() {
     for id in 1..=3 {
         world.region(id, &[1, 2, 3]);
     }
-    world.join(1, StoreLife::Leaving);
+    world.join(1, StoreLifecycle::Leaving);
     world.silent_for(4, 60);
     world.known(2).leader = None;
-    world.view.leave_alone(GroupId(3), NOW);
+    world.view.start_cooldown(GroupId(3), NOW);
     assert_eq!(
         look(&world, 1).blocked_by,
         [
@@ -38,7 +38,7 @@ fn a_blocked_drain_reports_its_reasons() {
              store 1 (has a peer already), store 2 (has a peer already), store 3 (has a peer \
              already), store 4 (not up)",
             "region 2 has no known leader",
-            "region 3 is left alone for a minute after something was asked for by hand",
+            "region 3 is left alone for a minute after a manual command",
         ]
     );
 }
@@ -47,7 +47,7 @@ fn a_blocked_drain_reports_its_reasons() {
 fn a_surplus_voter_needed_for_quorum_blocks_a_drain() {
     let mut world = World::new(4, 3);
     world.region(1, &[2, 1, 3, 4]);
-    world.join(1, StoreLife::Leaving);
+    world.join(1, StoreLifecycle::Leaving);
     assert_eq!(look(&world, 1).blocked_by, [""; 0], "it can go");
     for store in [3, 4] {
         world.silent_for(store, 60);
@@ -65,7 +65,7 @@ fn a_surplus_voter_needed_for_quorum_blocks_a_drain() {
 fn a_drain_proceeds_while_its_store_is_silent() {
     let mut world = World::new(4, 3);
     world.region(1, &[2, 1, 3]);
-    world.join(1, StoreLife::Leaving);
+    world.join(1, StoreLifecycle::Leaving);
     world.silent_for(1, 60);
     assert_eq!(world.repairs(), ["1: move 1 to 4 (offline-replica)"]);
     assert_eq!(look(&world, 1).blocked_by, [""; 0]);
@@ -79,7 +79,7 @@ fn a_draining_store_gets_no_new_peers() {
     let mut world = World::new(4, 3);
     world.region(1, &[2, 3]);
     world.region(2, &[2, 3, 4]);
-    world.join(1, StoreLife::Leaving);
+    world.join(1, StoreLifecycle::Leaving);
     assert_eq!(world.repairs(), ["1: add on 4 (missing-replica)"]);
     let to = StoreId(1);
     let from = StoreId(2);
@@ -87,7 +87,7 @@ fn a_draining_store_gets_no_new_peers() {
         &world.view,
         &world.settings,
         GroupId(2),
-        &Manual::MovePeer { from, to },
+        &ManualRequest::MovePeer { from, to },
         NOW,
     );
     let sentence = refused.expect_err("it leaves").to_string();
@@ -101,7 +101,7 @@ fn a_move_queued_by_the_addition_limit_is_not_reported_as_blocked() {
     for id in 1..=2 {
         world.region(id, &[1, 2, 3]);
     }
-    world.join(1, StoreLife::Leaving);
+    world.join(1, StoreLifecycle::Leaving);
     world.admit();
     assert_eq!(world.view.operators.len(), 1);
     assert_eq!(look(&world, 1).blocked_by, [""; 0]);

@@ -64,7 +64,7 @@ fn no_leader_is_transferred_to_an_evicted_store() {
         planned.iter().all(|line| line.contains("leader 2 to 3")),
         "{planned:?}"
     );
-    let request = Manual::TransferLeader { to: StoreId(1) };
+    let request = ManualRequest::TransferLeader { to: StoreId(1) };
     let refused = decide(&world.view, &world.settings, GroupId(1), &request, NOW);
     assert_eq!(
         refused.expect_err("its leaders are evicted").to_string(),
@@ -82,11 +82,11 @@ fn a_blocked_eviction_reports_its_reasons() {
     evict(&mut world, 1);
     world.silent_for(2, 60);
     world.silent_for(3, 60);
-    let blocked = |world: &World| eviction_blocked(&world.view, &world.settings, StoreId(1), NOW);
+    let blocked = |world: &World| eviction_blockers(&world.view, &world.settings, StoreId(1), NOW);
     let only = "no other store can lead region 1: store 2 (not up), store 3 (not up), \
                 store 1 (its leaders are evicted)";
     assert_eq!(blocked(&world), [only], "store 4 can lead region 2");
-    world.view.leave_alone(GroupId(2), NOW);
+    world.view.start_cooldown(GroupId(2), NOW);
     assert_eq!(
         blocked(&world).len(),
         1,
@@ -97,7 +97,7 @@ fn a_blocked_eviction_reports_its_reasons() {
     }
     assert_eq!(
         blocked(&world),
-        ["region 2 is left alone for a minute after something was asked for by hand"]
+        ["region 2 is left alone for a minute after a manual command"]
     );
     assert_eq!(world.planned()[0], "1: leader 1 to 3 (evict-leaders)");
 }
@@ -114,13 +114,13 @@ fn leaders_move_from_a_full_store_to_stores_with_space() {
         "evict-leaders: out of space: store 1; store 2 chosen (score 0); not store 1 (no space on its \
          disk), not store 3 (score 1)"
     );
-    world.view.leave_alone(GroupId(1), NOW);
+    world.view.start_cooldown(GroupId(1), NOW);
     assert_eq!(evictions(&world).len(), 1, "it takes no writes where it is");
     for request in [
-        Manual::TransferLeader { to: StoreId(1) },
-        Manual::AddPeer { to: StoreId(4) },
+        ManualRequest::TransferLeader { to: StoreId(1) },
+        ManualRequest::AddPeer { to: StoreId(4) },
     ] {
-        world.join(4, StoreLife::Serving);
+        world.join(4, StoreLifecycle::Serving);
         world.beat(4);
         world.stats(4, |stats| stats.is_out_of_space = true);
         let refused = decide(&world.view, &world.settings, GroupId(2), &request, NOW);

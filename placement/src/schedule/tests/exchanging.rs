@@ -1,6 +1,6 @@
 //! Moves by one joint change (Raft §4.3): the order, the joint state, and what may go wrong.
 
-use super::driving::step;
+use super::operator_steps::step;
 use super::*;
 
 /// Region 1 on stores 1 to 3, its peer on store 3 being moved to store 4 as peer 10001.
@@ -9,7 +9,7 @@ fn moving(leader: u64) -> World {
     world.settings.joint_changes = true;
     world.region(1, &[1, 2, 3]);
     world.report(1, leader, |_| ());
-    world.join(3, StoreLife::Leaving);
+    world.join(3, StoreLifecycle::Leaving);
     world.admit();
     world
 }
@@ -83,7 +83,7 @@ fn the_only_voter_is_exchanged_while_it_leads() {
     let mut world = World::new(2, 1);
     world.settings.joint_changes = true;
     world.region(1, &[1]);
-    world.join(1, StoreLife::Leaving);
+    world.join(1, StoreLifecycle::Leaving);
     world.admit();
     assert_eq!(step(&mut world, NOW), "add learner 10001 on 2");
     world.report(1, 1, |report| {
@@ -164,7 +164,7 @@ fn a_region_in_a_joint_state_refuses_manual_operators() {
     let mut world = moving(1);
     roles(&mut world, 1, Some(LeavingVoter), Some(IncomingVoter));
     world.view.operators = Operators::default();
-    let request = Manual::RemovePeer { from: StoreId(2) };
+    let request = ManualRequest::RemovePeer { from: StoreId(2) };
     let refusal = decide(&world.view, &world.settings, GroupId(1), &request, NOW);
     let refusal = refusal.expect_err("it is changing").to_string();
     assert!(refusal.contains("is changing its members"), "{refusal}");

@@ -13,12 +13,12 @@ fn moves(disturb: impl Fn(&mut World, u64)) -> u64 {
         view: world.view,
         settings: world.settings,
         now: NOW,
-        speed: Speed(None),
+        speed: MoveSpeed(None),
         next_id: world.next_peer,
         begun: Vec::new(),
     };
     assert!(simulation.run());
-    simulation.moves()
+    simulation.move_count()
 }
 
 fn lag(world: &mut World, id: u64) {

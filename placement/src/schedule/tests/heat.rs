@@ -1,7 +1,7 @@
 //! Hot regions: who moves, and what stays where it is.
 
 use super::*;
-use crate::view::{Amount, Counted};
+use crate::view::{Amount, TrafficSample};
 
 /// So much is read and written for a minute. KiB a second.
 fn heat(world: &mut World, id: u64, read: u64, written: u64) {
@@ -10,12 +10,12 @@ fn heat(world: &mut World, id: u64, read: u64, written: u64) {
         bytes: (kib << 10) * seconds,
         keys: 0,
     };
-    let counted = Counted {
+    let counted = TrafficSample {
         read: amount(read),
         written: amount(written),
-        over: Duration::from_secs(seconds),
+        interval: Duration::from_secs(seconds),
     };
-    world.known(id).flow.hear(counted, NOW);
+    world.known(id).flow.record(counted, NOW);
 }
 
 /// Ten regions on stores 1 to 3, three or four led from each; region 1, 4, 7 and 10 from store 1.

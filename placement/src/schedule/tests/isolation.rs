@@ -56,7 +56,7 @@ fn unlabelled_stores_count_as_colocated() {
 fn isolation_ignores_the_replica_being_replaced() {
     let mut world = world(&["a", "b", "c", "c", "a"], 3);
     world.region(1, &[1, 2, 3]);
-    world.join(3, StoreLife::Leaving);
+    world.join(3, StoreLifecycle::Leaving);
     stand(&mut world, 3, "c");
     assert_eq!(world.repairs(), ["1: move 3 to 4 (offline-replica)"]);
 }
@@ -109,9 +109,9 @@ fn isolation_skips_manually_changed_and_unhealthy_regions() {
     let mut world = world(&["a", "a", "b"], 2);
     world.region(1, &[1, 2]);
     assert_eq!(world.planned().len(), 1);
-    world.view.leave_alone(GroupId(1), NOW);
+    world.view.start_cooldown(GroupId(1), NOW);
     assert_eq!(world.planned(), [""; 0]);
-    world.view.left_alone.clear();
+    world.view.cooldowns.clear();
     world.known(1).pending.insert(PeerId(102));
     assert_eq!(world.planned(), [""; 0]);
 }
@@ -148,7 +148,7 @@ fn a_replica_is_not_added_if_it_would_violate_the_isolation_level() {
         &world.view,
         &world.settings,
         GroupId(1),
-        &Manual::AddPeer { to: StoreId(2) },
+        &ManualRequest::AddPeer { to: StoreId(2) },
         NOW,
     );
     let refused = refused.expect_err("too close").to_string();
@@ -157,7 +157,7 @@ fn a_replica_is_not_added_if_it_would_violate_the_isolation_level() {
         "store 2 is too close to another replica of region 1 for isolation_level zone: name a \
          store elsewhere, or change that setting (the region is on stores 1 and 3)"
     );
-    let moved = Manual::MovePeer {
+    let moved = ManualRequest::MovePeer {
         from: StoreId(1),
         to: StoreId(2),
     };

@@ -17,7 +17,7 @@ fn key(bytes: &[u8]) -> Bytes {
     key.into()
 }
 
-fn request(world: &World, request: &Manual) -> Result<Action, String> {
+fn request(world: &World, request: &ManualRequest) -> Result<Action, String> {
     decide(&world.view, &world.settings, ONE, request, NOW)
         .map(|decision| {
             assert_eq!(decision.reason.rule, Rule::Manual);
@@ -26,32 +26,32 @@ fn request(world: &World, request: &Manual) -> Result<Action, String> {
         .map_err(|refusal| refusal.to_string())
 }
 
-fn refused(world: &World, asked: Manual) -> String {
+fn refused(world: &World, asked: ManualRequest) -> String {
     request(world, &asked).expect_err("refused")
 }
 
-fn split(keys: &[Bytes]) -> Manual {
-    Manual::Split {
+fn split(keys: &[Bytes]) -> ManualRequest {
+    ManualRequest::Split {
         keys: keys.to_vec(),
     }
 }
 
-fn to(store: u64) -> Manual {
-    Manual::TransferLeader { to: StoreId(store) }
+fn to(store: u64) -> ManualRequest {
+    ManualRequest::TransferLeader { to: StoreId(store) }
 }
 
-fn add(store: u64) -> Manual {
-    Manual::AddPeer { to: StoreId(store) }
+fn add(store: u64) -> ManualRequest {
+    ManualRequest::AddPeer { to: StoreId(store) }
 }
 
-fn remove(store: u64) -> Manual {
-    Manual::RemovePeer {
+fn remove(store: u64) -> ManualRequest {
+    ManualRequest::RemovePeer {
         from: StoreId(store),
     }
 }
 
-fn moved(from: u64, to: u64) -> Manual {
-    Manual::MovePeer {
+fn moved(from: u64, to: u64) -> ManualRequest {
+    ManualRequest::MovePeer {
         from: StoreId(from),
         to: StoreId(to),
     }
@@ -114,7 +114,7 @@ fn split_keys_must_be_ascending_unique_and_inside_the_region() {
     let sentence = refused(&world, split(std::slice::from_ref(&start)));
     assert!(
         sentence
-            .contains(r"key `\x00\x00\x00\x00\x00\x00\x00\x01` is a border of region 1 already")
+            .contains(r"key `\x00\x00\x00\x00\x00\x00\x00\x01` is already a boundary of region 1")
     );
     let outside = Bytes::from_static(b"zz");
     assert_eq!(
@@ -125,7 +125,7 @@ fn split_keys_must_be_ascending_unique_and_inside_the_region() {
     assert!(refused(&world, split(&[below])).contains("lies outside region 1"));
     let end = 2_u64.to_be_bytes().to_vec();
     let sentence = refused(&world, split(&[end.into()]));
-    assert!(sentence.contains("is a border"), "{sentence}");
+    assert!(sentence.contains("is already a boundary"), "{sentence}");
     let beyond = key(&[0; 128 << 10]);
     let sentence = refused(&world, split(&[beyond]));
     assert!(sentence.contains("of 131080 bytes is longer"), "{sentence}");
@@ -143,11 +143,11 @@ fn split_keys_must_be_ascending_unique_and_inside_the_region() {
     assert!(long.len() < 300, "long keys are cut: {long}");
 }
 
-impl Manual {
+impl ManualRequest {
     /// The same keys, below every region.
-    fn into_outside(self) -> Manual {
+    fn into_outside(self) -> ManualRequest {
         match self {
-            Manual::Split { keys } => Manual::Split {
+            ManualRequest::Split { keys } => ManualRequest::Split {
                 keys: keys.into_iter().map(|key| key.slice(8..)).collect(),
             },
             other => other,
@@ -174,7 +174,7 @@ fn an_unsuitable_store_is_refused_with_the_reason() {
     for unknown in [to(9), add(9), remove(9), moved(9, 4), moved(1, 9)] {
         assert_eq!(
             refused(&world, unknown),
-            "store 9 does not exist: list the stores for those that do"
+            "store 9 does not exist; see `store list`"
         );
     }
     assert!(refused(&world, moved(4, 4)).contains("store 4 has no peer"));
@@ -233,7 +233,7 @@ fn a_busy_or_incomplete_region_refuses_manual_operators() {
     assert_eq!(
         busy.map_err(|refusal| refusal.to_string()),
         Err(
-            "region 1 is busy: operator 10001 (add-replica, missing-replica) is at work on it; \
+            "region 1 is busy: operator 10001 (add-replica, missing-replica) is running on it; \
              wait for it or cancel it"
                 .into()
         )
@@ -263,14 +263,14 @@ fn the_scheduler_skips_a_manually_changed_region_while_it_is_healthy() {
         "2: add on 3 (missing-replica)",
     ];
     assert_eq!(world.repairs(), undone);
-    world.view.leave_alone(ONE, NOW);
-    world.view.leave_alone(GroupId(2), NOW);
+    world.view.start_cooldown(ONE, NOW);
+    world.view.start_cooldown(GroupId(2), NOW);
     assert_eq!(
         world.repairs(),
         ["2: add on 3 (missing-replica)"],
         "what it lacks was not taken by hand"
     );
-    world.view.leave_lacking(GroupId(2), NOW);
+    world.view.start_cooldown_after_removal(GroupId(2), NOW);
     assert_eq!(world.repairs(), [""; 0]);
     world.silent_for(2, 6);
     assert_eq!(
@@ -281,10 +281,10 @@ fn the_scheduler_skips_a_manually_changed_region_while_it_is_healthy() {
     world.beat(2);
     world
         .view
-        .left_alone
+        .cooldowns
         .values_mut()
         .for_each(|alone| alone.until = NOW);
     assert_eq!(world.repairs(), undone, "not for ever");
-    world.view.leave_alone(GroupId(3), NOW);
-    assert_eq!(world.view.left_alone.len(), 1, "the memory is bounded");
+    world.view.start_cooldown(GroupId(3), NOW);
+    assert_eq!(world.view.cooldowns.len(), 1, "the memory is bounded");
 }

@@ -1,8 +1,8 @@
 //! Merges: what is refused, the way to one, and its end.
 
-use super::driving::step;
+use super::operator_steps::step;
 use super::*;
-use crate::view::{Amount, Counted, SplitThresholds};
+use crate::view::{Amount, SplitThresholds, TrafficSample};
 
 const ONE: GroupId = GroupId(1);
 const TWO: GroupId = GroupId(2);
@@ -17,7 +17,7 @@ fn neighbours(one: &[u64], two: &[u64]) -> World {
 
 fn request(world: &World, source: u64, target: u64) -> Result<Decision, String> {
     let target = GroupId(target);
-    let asked = Manual::Merge { target };
+    let asked = ManualRequest::Merge { target };
     let decided = decide(&world.view, &world.settings, GroupId(source), &asked, NOW);
     decided.map_err(|refusal| refusal.to_string())
 }
@@ -118,14 +118,14 @@ fn moves_for_a_merge_preserve_isolation() {
 #[test]
 fn a_merge_blocks_other_operators_on_both_regions() {
     let world = merging(&[1, 2, 3], &[1, 2, 3]);
-    let busy = "is busy: operator 10001 (merge, manual) is at work on it; wait for it or cancel it";
+    let busy = "is busy: operator 10001 (merge, manual) is running on it; wait for it or cancel it";
     for (source, target, region) in [(1, 2, 1), (2, 1, 2)] {
         assert_eq!(
             refused(&world, source, target),
             format!("region {region} {busy}")
         );
     }
-    let asked = Manual::TransferLeader { to: StoreId(2) };
+    let asked = ManualRequest::TransferLeader { to: StoreId(2) };
     let decided = decide(&world.view, &world.settings, TWO, &asked, NOW);
     let sentence = decided.expect_err("busy").to_string();
     assert_eq!(sentence, format!("region 2 {busy}"));
@@ -188,7 +188,7 @@ fn each_merge_refusal_suggests_a_remedy() {
     );
     assert_eq!(
         refused(&world, 1, 9),
-        "region 9 is not known: list the regions for those that are"
+        "region 9 is not known; see `region list`"
     );
     world.known(2).stats.size_bytes = 60 << 20;
     world.known(3).stats.size_bytes = 5 << 20;
@@ -228,7 +228,7 @@ fn each_merge_refusal_suggests_a_remedy() {
 fn a_keyspace_edge_or_a_draining_store_prevents_a_merge() {
     let edge = Bytes::from(tinykv_keys::bootstrap_edges()[0].as_bytes().to_vec());
     let mut world = neighbours(&[1, 2, 3], &[3, 4, 5]);
-    world.join(4, StoreLife::Leaving);
+    world.join(4, StoreLifecycle::Leaving);
     assert_eq!(
         refused(&world, 1, 2),
         "store 4 is offline: name a store that is up"
@@ -238,8 +238,8 @@ fn a_keyspace_edge_or_a_draining_store_prevents_a_merge() {
     assert_eq!(
         refused(&world, 2, 1),
         format!(
-            "the border `{}` between regions 2 and 1 is the edge of a keyspace, which stays: name \
-             a region on the same side of it",
+            "the border `{}` between regions 2 and 1 is the edge of a keyspace, which a merge \
+             cannot cross: name a region on the same side of it",
             edge.escape_ascii()
         )
     );
@@ -330,12 +330,12 @@ fn large_recently_split_or_unhealthy_regions_are_not_merged() {
             serve(world, 2, 0, 20_000);
         }),
         ("split recently", |world| {
-            world.known(2).cut_at = Some(NOW - Duration::from_secs(3_599));
+            world.known(2).split_at = Some(NOW - Duration::from_secs(3_599));
         }),
         ("a peer behind", |world| {
             world.known(2).pending.insert(PeerId(203));
         }),
-        ("left alone", |world| world.view.leave_alone(TWO, NOW)),
+        ("left alone", |world| world.view.start_cooldown(TWO, NOW)),
         ("a new leader of placement", |world| {
             world.view.since = NOW - Duration::from_secs(3_599);
         }),
@@ -359,12 +359,12 @@ fn serve(world: &mut World, id: u64, keys: u64, bytes: u64) {
         bytes: bytes * seconds,
         keys: keys * seconds,
     };
-    let counted = Counted {
+    let counted = TrafficSample {
         read,
         written: Amount::default(),
-        over: Duration::from_secs(seconds),
+        interval: Duration::from_secs(seconds),
     };
-    world.known(id).flow.hear(counted, NOW);
+    world.known(id).flow.record(counted, NOW);
 }
 
 #[test]
@@ -388,7 +388,7 @@ fn regions_well_below_the_split_thresholds_are_merged() {
     world.stats(3, |stats| stats.splits = SplitThresholds::default());
     assert_eq!(merges(&world).len(), 1);
     // Nor is one that is gone.
-    world.join(4, StoreLife::Tombstone);
+    world.join(4, StoreLifecycle::Tombstone);
     world.stats(4, |stats| stats.splits.size_bytes = 1);
     assert_eq!(merges(&world).len(), 1);
 }
@@ -423,22 +423,22 @@ fn merges_do_not_cross_keyspace_edges_or_gaps() {
 #[test]
 fn the_view_records_when_a_region_was_split() {
     let mut world = small(3);
-    let cut_at = |world: &World, id| world.view.regions[&GroupId(id)].cut_at;
+    let cut_at = |world: &World, id| world.view.regions[&GroupId(id)].split_at;
     assert_eq!(cut_at(&world, 1), Some(Duration::ZERO), "its birth");
     let mut region = world.view.regions[&ONE].region.clone();
     region.epoch.version += 1;
     region.end = Bytes::from_static(b"\0\0\0\0\0\0\0\x03");
-    world.view.follow_region(&region, &[], NOW);
+    world.view.sync_region(&region, &[], NOW);
     assert_eq!(cut_at(&world, 1), Some(Duration::ZERO), "it has grown");
     for end in [&b"\0\0\0\0\0\0\0\x02"[..], b""] {
         region.epoch.version += 1;
         region.end = Bytes::copy_from_slice(end);
-        world.view.follow_region(&region, &[], NOW);
+        world.view.sync_region(&region, &[], NOW);
         assert_eq!(cut_at(&world, 1), Some(NOW));
     }
     region.start = Bytes::from_static(b"\0\0\0\0\0\0\0\x01\x01");
     region.epoch.version += 1;
     let later = NOW + Duration::from_secs(1);
-    world.view.follow_region(&region, &[], later);
+    world.view.sync_region(&region, &[], later);
     assert_eq!(cut_at(&world, 1), Some(later));
 }

@@ -58,7 +58,7 @@ fn a_plan_accounts_for_its_earlier_decisions() {
 #[test]
 fn a_store_gets_no_peers_before_its_first_heartbeat() {
     let mut world = World::new(2, 3);
-    world.join(3, StoreLife::Serving);
+    world.join(3, StoreLifecycle::Serving);
     world.region(1, &[1, 2]);
     assert_eq!(world.planned(), [""; 0]);
     world.beat(3);
@@ -71,7 +71,7 @@ fn busy_or_unavailable_stores_get_no_peers() {
         |world| world.silent_for(3, 6),
         |world| world.stats(3, |stats| stats.is_busy = true),
         |world| world.stats(3, |stats| stats.is_stopping = true),
-        |world| world.join(3, StoreLife::Leaving),
+        |world| world.join(3, StoreLifecycle::Leaving),
         |world| world.settings.additions_per_store_max = 0,
     ];
     for edit in edits {
@@ -100,7 +100,7 @@ fn a_learner_is_removed_from_a_draining_store_even_if_it_is_silent() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2]);
     world.learner(1, 3);
-    world.join(3, StoreLife::Leaving);
+    world.join(3, StoreLifecycle::Leaving);
     for seconds in [0, 60, 700] {
         world.silent_for(3, seconds);
         assert_eq!(
@@ -144,7 +144,7 @@ fn the_least_useful_surplus_voter_is_removed() {
         "1: remove from 3 (extra-replica)",
         "the fullest store"
     );
-    world.join(2, StoreLife::Leaving);
+    world.join(2, StoreLifecycle::Leaving);
     assert_eq!(
         world.planned()[0],
         "1: remove from 2 (extra-replica)",
@@ -162,7 +162,7 @@ fn the_least_useful_surplus_voter_is_removed() {
 fn removing_a_surplus_leader_includes_a_leader_transfer() {
     let mut world = World::new(2, 1);
     world.region(1, &[1, 2]);
-    world.join(1, StoreLife::Leaving);
+    world.join(1, StoreLifecycle::Leaving);
     assert_eq!(
         world.planned(),
         ["1: remove from 1, leader to 2 (extra-replica)"]
@@ -190,7 +190,7 @@ fn steps(mut world: World) -> Vec<String> {
 fn a_leaving_store_is_emptied() {
     let mut world = World::new(4, 3);
     world.region(1, &[1, 2, 3]);
-    world.join(1, StoreLife::Leaving);
+    world.join(1, StoreLifecycle::Leaving);
     assert_eq!(world.planned(), ["1: move 1 to 4 (offline-replica)"]);
     assert_eq!(
         steps(world.clone()),
@@ -263,7 +263,7 @@ fn leader_balancing_skips_ineligible_targets() {
         |world| world.silent_for(2, 3),
         |world| world.view.on_stream_ended(StoreId(2)),
         |world| world.stats(2, |stats| stats.is_stopping = true),
-        |world| world.join(2, StoreLife::Leaving),
+        |world| world.join(2, StoreLifecycle::Leaving),
         |world| {
             let store = world.view.stores.get_mut(&StoreId(2)).expect("joined");
             store.steady_since = Some(NOW - Duration::from_secs(2));

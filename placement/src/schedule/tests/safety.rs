@@ -68,7 +68,7 @@ fn build(seed: &Seed) -> World {
         world.damage(id, damaged.remove(&id).unwrap_or_default());
         world.silent_for(id, *silence);
         if *leaving {
-            world.join(id, StoreLife::Leaving);
+            world.join(id, StoreLifecycle::Leaving);
         }
     }
     world
@@ -79,10 +79,10 @@ fn ask(world: &mut World, seed: &Seed) {
     for (region, kind, one, other) in &seed.requests {
         let (one, other) = (StoreId(*one), StoreId(*other));
         let request = match kind {
-            0 => Manual::TransferLeader { to: one },
-            1 => Manual::AddPeer { to: one },
-            2 => Manual::RemovePeer { from: one },
-            _ => Manual::MovePeer {
+            0 => ManualRequest::TransferLeader { to: one },
+            1 => ManualRequest::AddPeer { to: one },
+            2 => ManualRequest::RemovePeer { from: one },
+            _ => ManualRequest::MovePeer {
                 from: one,
                 to: other,
             },
@@ -226,11 +226,11 @@ proptest! {
         }
         // Any operator still running waits for peers that never catch up in this world.
         for operator in world.view.operators.values() {
-            let waits = operator.remaining().iter().any(|step| match step {
+            let waits = operator.remaining_steps().iter().any(|step| match step {
                 Step::AddLearner { peer, .. }
                 | Step::Promote { peer, .. }
                 | Step::Exchange { new: Peer { id: peer, .. }, .. } => {
-                    !world.view.regions[&operator.region].is_current(*peer)
+                    !world.view.regions[&operator.region].is_caught_up(*peer)
                 }
                 Step::Remove { .. }
                 | Step::TransferLeader { .. }

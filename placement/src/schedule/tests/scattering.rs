@@ -46,7 +46,7 @@ fn settle(world: &mut World) {
 
 fn spread(world: &World, ids: impl Iterator<Item = u64>) -> Vec<(u32, u32)> {
     let regions = ids.map(|id| &world.view.regions[&GroupId(id)]);
-    let held = world.view.count(regions);
+    let held = world.view.store_counts_for(regions);
     held.values()
         .map(|held| (held.regions, held.leaders))
         .collect()

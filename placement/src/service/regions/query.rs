@@ -16,8 +16,8 @@ use tinykv_replica::Region;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::super::client_kind::Caller;
-use super::super::{Answers, Service};
-use super::{REGIONS_MAX, check_key, containing, not_bootstrapped, preceding};
+use super::super::{ResponseStream, Service};
+use super::{REGIONS_MAX, check_key, not_bootstrapped, region_before, region_containing};
 use crate::convert::region_to_proto;
 
 impl Service {
@@ -25,7 +25,7 @@ impl Service {
     pub(in super::super) fn region_queries(
         &self,
         request: Request<Streaming<pdpb::QueryRegionRequest>>,
-    ) -> Response<Answers<pdpb::QueryRegionResponse>> {
+    ) -> Response<ResponseStream<pdpb::QueryRegionResponse>> {
         let caller = Caller::of(&request);
         let service = self.clone();
         let answers = stream::unfold(
@@ -49,13 +49,13 @@ impl Service {
         caller: Caller,
         request: pdpb::QueryRegionRequest,
     ) -> Result<pdpb::QueryRegionResponse, Status> {
-        let leadership = self.lead().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.header(request.header.as_ref())?;
         let (keys, prev_keys, ids) = (&request.keys, &request.prev_keys, &request.ids);
         let count = keys.len() + prev_keys.len() + ids.len();
         if count > REGIONS_MAX {
             return Err(Status::invalid_argument(format!(
-                "{count} look-ups in one request are more than {REGIONS_MAX}"
+                "{count} look-ups in one request exceed the limit of {REGIONS_MAX}"
             )));
         }
         let all_keys = || keys.iter().chain(prev_keys);
@@ -63,7 +63,7 @@ impl Service {
         // A single key that is not a valid encoding identifies a raw client.
         let telling = all_keys().find(|key| !memcomparable::is_encoding(key));
         let key = telling.or_else(|| all_keys().next()).map(|key| &**key);
-        let key_view = self.view_of(caller, request.header.as_ref(), key);
+        let key_view = self.key_view_of(caller, request.header.as_ref(), key);
 
         let mut found = BTreeMap::new();
         let (key_ids, prev_key_ids) = {
@@ -83,9 +83,9 @@ impl Service {
             };
             let key_ids = keys
                 .iter()
-                .map(|key| keep(containing(routes, key, key_view)));
+                .map(|key| keep(region_containing(routes, key, key_view)));
             let key_ids: Vec<u64> = key_ids.collect();
-            let before = |key: &Bytes| keep(preceding(routes, key, key_view));
+            let before = |key: &Bytes| keep(region_before(routes, key, key_view));
             let prev_key_ids: Vec<u64> = prev_keys.iter().map(before).collect();
             for id in ids {
                 keep(routes.region(GroupId(*id)));
@@ -94,7 +94,7 @@ impl Service {
         };
         let complete = |(id, region): (GroupId, Region)| {
             let seen = region_to_proto(&region, key_view)?;
-            let found = self.complete(&leadership, region).into_proto(seen);
+            let found = self.attach_view(&leadership, region).into_proto(seen);
             let response = pdpb::RegionResponse {
                 region: found.region,
                 leader: found.leader,

@@ -6,31 +6,31 @@ use tinykv_replica::Region;
 use tonic::{Request, Response, Status};
 
 use super::super::client_kind::Caller;
-use super::super::{Service, failure};
-use super::{REGIONS_MAX, check_key, containing, not_bootstrapped};
+use super::super::{Service, error_header};
+use super::{REGIONS_MAX, check_key, not_bootstrapped, region_containing};
 use crate::convert::region_to_proto;
 use crate::leadership::Leadership;
 use crate::state::Routes;
 
 /// A region, and its message with the bounds in the client's key encoding.
-type Seen = (Region, metapb::Region);
+type ScannedRegion = (Region, metapb::Region);
 
 /// Returns each region that overlaps the ranges once. The ranges must be sorted and disjoint.
-fn within(
+fn regions_in_ranges(
     routes: &Routes,
     ranges: &[pdpb::KeyRange],
     key_view: KeyView,
     limit: usize,
-) -> Vec<Seen> {
-    let mut found: Vec<Seen> = Vec::new();
+) -> Vec<ScannedRegion> {
+    let mut found: Vec<ScannedRegion> = Vec::new();
     for range in ranges {
-        let first = containing(routes, &range.start_key, key_view);
+        let first = region_containing(routes, &range.start_key, key_view);
         let start = first.map_or(&range.start_key, |region| &region.start);
         let last = found.last().map(|(region, _)| region.id);
         let left = limit - found.len();
         found.extend(
             routes
-                .from(start)
+                .iter_from(start)
                 .filter_map(|region| Some((region.clone(), region_to_proto(region, key_view)?)))
                 .take_while(|(_, seen)| {
                     range.end_key.is_empty() || seen.start_key < range.end_key
@@ -44,7 +44,7 @@ fn within(
 }
 
 /// Returns an error message if the ranges are invalid.
-fn mistake(ranges: &[pdpb::KeyRange]) -> Option<&'static str> {
+fn range_error(ranges: &[pdpb::KeyRange]) -> Option<&'static str> {
     let ends_early =
         |range: &pdpb::KeyRange| !range.end_key.is_empty() && range.end_key < range.start_key;
     let overlap = |pair: &[pdpb::KeyRange]| match pair {
@@ -60,7 +60,7 @@ fn mistake(ranges: &[pdpb::KeyRange]) -> Option<&'static str> {
     }
 }
 
-fn limit(told: i32) -> usize {
+fn scan_limit(told: i32) -> usize {
     let told = usize::try_from(told).ok().filter(|limit| *limit > 0);
     told.unwrap_or(REGIONS_MAX).min(REGIONS_MAX)
 }
@@ -78,9 +78,9 @@ impl Service {
             if !state.is_bootstrapped() {
                 return None;
             }
-            within(state.routes(), ranges, key_view, limit)
+            regions_in_ranges(state.routes(), ranges, key_view, limit)
         };
-        let complete = |(region, seen)| self.complete(leadership, region).into_proto(seen);
+        let complete = |(region, seen)| self.attach_view(leadership, region).into_proto(seen);
         Some(found.into_iter().map(complete).collect())
     }
 
@@ -90,14 +90,14 @@ impl Service {
     ) -> Result<Response<pdpb::ScanRegionsResponse>, Status> {
         let caller = Caller::of(&request);
         let message = request.into_inner();
-        let key_view = self.view_of(caller, message.header.as_ref(), Some(&message.start_key));
-        let leadership = self.lead().await?;
+        let key_view = self.key_view_of(caller, message.header.as_ref(), Some(&message.start_key));
+        let leadership = self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let range = pdpb::KeyRange {
             start_key: message.start_key,
             end_key: message.end_key,
         };
-        let found = self.scan(&leadership, &[range], key_view, limit(message.limit));
+        let found = self.scan(&leadership, &[range], key_view, scan_limit(message.limit));
         let Some(regions) = found else {
             return Ok(Response::new(pdpb::ScanRegionsResponse {
                 header: Some(not_bootstrapped(header)),
@@ -127,12 +127,12 @@ impl Service {
         let caller = Caller::of(&request);
         let message = request.into_inner();
         let first = message.ranges.first().map(|range| &*range.start_key);
-        let key_view = self.view_of(caller, message.header.as_ref(), first);
-        let leadership = self.lead().await?;
+        let key_view = self.key_view_of(caller, message.header.as_ref(), first);
+        let leadership = self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         if message.ranges.len() > REGIONS_MAX {
             return Err(Status::invalid_argument(format!(
-                "{} ranges are more than {REGIONS_MAX}",
+                "{} ranges exceed the limit of {REGIONS_MAX}",
                 message.ranges.len()
             )));
         }
@@ -140,12 +140,17 @@ impl Service {
             check_key(&range.start_key)?;
             check_key(&range.end_key)?;
         }
-        let (header, regions) = match mistake(&message.ranges) {
+        let (header, regions) = match range_error(&message.ranges) {
             Some(mistake) => (
-                failure(header, pdpb::ErrorType::Unknown, mistake),
+                error_header(header, pdpb::ErrorType::Unknown, mistake),
                 Vec::new(),
             ),
-            None => match self.scan(&leadership, &message.ranges, key_view, limit(message.limit)) {
+            None => match self.scan(
+                &leadership,
+                &message.ranges,
+                key_view,
+                scan_limit(message.limit),
+            ) {
                 Some(regions) => (header, regions),
                 None => (not_bootstrapped(header), Vec::new()),
             },

@@ -40,14 +40,23 @@ fn id(region: Option<&Region>) -> Option<u64> {
 fn a_raw_key_equal_to_an_encoded_bound_belongs_to_the_left_region() {
     let routes = routes();
     let bound = memcomparable::encode(b"k");
-    assert_eq!(id(containing(&routes, &bound, KeyView::Encoded)), Some(7));
-    assert_eq!(id(containing(&routes, &bound, KeyView::Raw)), Some(1));
+    assert_eq!(
+        id(region_containing(&routes, &bound, KeyView::Encoded)),
+        Some(7)
+    );
+    assert_eq!(
+        id(region_containing(&routes, &bound, KeyView::Raw)),
+        Some(1)
+    );
     let mut above = bound.clone();
     above.push(0);
-    assert_eq!(id(containing(&routes, &above, KeyView::Raw)), Some(7));
-    assert_eq!(id(containing(&routes, b"", KeyView::Raw)), Some(1));
     assert_eq!(
-        id(containing(&routes, &[0xFF; 1000], KeyView::Raw)),
+        id(region_containing(&routes, &above, KeyView::Raw)),
+        Some(7)
+    );
+    assert_eq!(id(region_containing(&routes, b"", KeyView::Raw)), Some(1));
+    assert_eq!(
+        id(region_containing(&routes, &[0xFF; 1000], KeyView::Raw)),
         Some(6)
     );
 }
@@ -65,7 +74,7 @@ fn lookups_traverse_all_regions_in_each_key_view() {
         let mut key = first;
         let mut walked = Vec::new();
         loop {
-            let region = containing(&routes, &key, key_view).expect("no gap");
+            let region = region_containing(&routes, &key, key_view).expect("no gap");
             walked.push(region.id.0);
             let seen = region_to_proto(region, key_view).expect("it contains a key");
             if seen.end_key.is_empty() {
@@ -76,7 +85,7 @@ fn lookups_traverse_all_regions_in_each_key_view() {
         }
         assert_eq!(walked, [1, 7, 2, 3, 4, 5, 6], "{key_view:?}");
         let mut back = Vec::new();
-        while let Some(region) = preceding(&routes, &key, key_view) {
+        while let Some(region) = region_before(&routes, &key, key_view) {
             back.push(region.id.0);
             key = region_to_proto(region, key_view)
                 .expect("not empty")
@@ -109,9 +118,9 @@ fn lookups_skip_regions_that_are_empty_in_the_key_view() {
     routes.insert(region(8, &[0xFF; 40], &[0xFF; 41]));
     routes.insert(region(9, &[0xFF; 41], b""));
     let far = [0xFF; 50];
-    assert_eq!(id(preceding(&routes, &far, KeyView::Raw)), Some(8));
+    assert_eq!(id(region_before(&routes, &far, KeyView::Raw)), Some(8));
     let eight = routes.region(GroupId(8)).expect("there");
     let empty = region_to_proto(eight, KeyView::Encoded).is_none();
-    let before = id(preceding(&routes, &far, KeyView::Encoded));
+    let before = id(region_before(&routes, &far, KeyView::Encoded));
     assert_eq!(before, Some(if empty { 6 } else { 8 }));
 }

@@ -21,7 +21,7 @@ enum Step {
 #[derive(Clone, Default)]
 struct Directory {
     number: u64,
-    starts: Starts,
+    starts: StartHistory,
     /// Every process that ever ran on it, or on what it was copied from.
     seen: BTreeSet<u64>,
 }

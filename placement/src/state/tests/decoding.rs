@@ -6,7 +6,7 @@ use super::*;
 
 fn samples() -> Vec<Command> {
     vec![
-        Command::Found {
+        Command::InitCluster {
             cluster_id: 3,
             version: 1,
         },
@@ -46,7 +46,7 @@ fn samples() -> Vec<Command> {
         },
         Command::SetStoreLife {
             store: StoreId(4),
-            life: StoreLife::Leaving,
+            life: StoreLifecycle::Leaving,
         },
         Command::ForgetStore { store: StoreId(4) },
         Command::EvictLeaders { store: StoreId(4) },
@@ -95,7 +95,7 @@ fn truncated_commands_and_trailing_bytes_are_refused() {
 
 #[test]
 fn a_later_format_is_refused() {
-    let mut bytes = Command::Found {
+    let mut bytes = Command::InitCluster {
         cluster_id: 3,
         version: 1,
     }

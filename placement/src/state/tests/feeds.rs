@@ -1,5 +1,7 @@
 //! The settings of change feeds and bandwidth, which older releases must never meet.
 
+use tinykv_keys::cluster_version::FEEDS_FROM;
+
 use super::*;
 
 fn set(name: &str, value: &str) -> Command {
@@ -13,7 +15,7 @@ fn at_version(version: u32) -> State {
     let (mut state, cluster_id) = (State::default(), 77);
     apply(
         &mut state,
-        Command::Found {
+        Command::InitCluster {
             cluster_id,
             version,
         },

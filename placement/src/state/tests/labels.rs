@@ -101,7 +101,10 @@ fn location_labels_and_the_isolation_level_are_validated() {
     );
     apply(&mut state, Command::PutStore(store(1_003)));
     let refusal = refused(&mut state, change("isolation_level", "zone")).to_string();
-    assert!(refusal.contains("needs stores in 2 of them"), "{refusal}");
+    assert!(
+        refusal.contains("needs stores in 2 locations at that level"),
+        "{refusal}"
+    );
     apply(&mut state, set(1_003, [("zone", "b")]));
     let changed = apply(&mut state, change("isolation_level", "zone"));
     assert_eq!(changed, Reply::Done);

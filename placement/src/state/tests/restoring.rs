@@ -26,12 +26,12 @@ fn command() -> impl Strategy<Value = Command> {
             ..store(id)
         });
     let life = prop_oneof![
-        Just(StoreLife::Serving),
-        Just(StoreLife::Leaving),
-        Just(StoreLife::Tombstone)
+        Just(StoreLifecycle::Serving),
+        Just(StoreLifecycle::Leaving),
+        Just(StoreLifecycle::Tombstone)
     ];
     prop_oneof![
-        1 => (0..3_u64, 1..3_u32).prop_map(|(cluster_id, version)| Command::Found { cluster_id, version }),
+        1 => (0..3_u64, 1..3_u32).prop_map(|(cluster_id, version)| Command::InitCluster { cluster_id, version }),
         2 => (0..200_u32).prop_map(|count| Command::ReserveIds { count }),
         1 => any::<u64>().prop_map(|bound_ms| Command::RaiseTimestampBound { bound_ms }),
         1 => any::<(u64, u64)>().prop_map(|(lag_ms, time_ms)| Command::RecordClockLag { lag_ms, time_ms }),
@@ -118,7 +118,7 @@ proptest! {
                 prop_assert!(state.has_left(*id) || !before.has_left(*id));
             }
             // M1: in key order, each region ends before or where the next one starts.
-            let tiles: Vec<_> = state.routes().from(b"").collect();
+            let tiles: Vec<_> = state.routes().iter_from(b"").collect();
             prop_assert_eq!(tiles.len(), state.routes().len());
             for pair in tiles.windows(2) {
                 prop_assert!(!pair[0].end.is_empty() && pair[0].end <= pair[1].start);

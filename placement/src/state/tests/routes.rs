@@ -72,8 +72,14 @@ fn a_split_replaces_its_parent_whichever_half_is_reported_first() {
             routes.check(part).expect("newer than the parent");
             routes.insert(part.clone());
         }
-        assert_eq!(routes.at(b"n").map(|found| found.id), Some(GroupId(3)));
-        assert_eq!(routes.at(b"z").map(|found| found.id), Some(GroupId(8)));
+        assert_eq!(
+            routes.containing(b"n").map(|found| found.id),
+            Some(GroupId(3))
+        );
+        assert_eq!(
+            routes.containing(b"z").map(|found| found.id),
+            Some(GroupId(8))
+        );
         assert_eq!(routes.len(), 4);
     }
 }
@@ -97,15 +103,15 @@ fn a_merge_removes_its_source() {
 fn lookups_respect_region_bounds() {
     let routes = known();
     let id = |found: Option<&Region>| found.map(|region| region.id.0);
-    assert_eq!(id(routes.at(b"")), Some(1));
-    assert_eq!(id(routes.at(b"c")), Some(1));
-    assert_eq!(id(routes.at(b"d")), Some(2));
-    assert_eq!(id(routes.at(b"zz")), Some(3));
+    assert_eq!(id(routes.containing(b"")), Some(1));
+    assert_eq!(id(routes.containing(b"c")), Some(1));
+    assert_eq!(id(routes.containing(b"d")), Some(2));
+    assert_eq!(id(routes.containing(b"zz")), Some(3));
     assert_eq!(id(routes.before(b"d")), Some(1));
     assert_eq!(id(routes.before(b"")), None);
     let from = |key: &[u8]| {
         routes
-            .from(key)
+            .iter_from(key)
             .map(|region| region.id.0)
             .collect::<Vec<_>>()
     };
@@ -119,13 +125,13 @@ fn a_key_in_a_gap_has_no_region() {
     let mut routes = known();
     routes.insert(at(region(8, "t", "", &[1]), 1, 2));
     assert_eq!(
-        routes.at(b"n"),
+        routes.containing(b"n"),
         None,
         "the other half of the split is not heard yet"
     );
     assert_eq!(
         routes
-            .from(b"n")
+            .iter_from(b"n")
             .map(|region| region.id.0)
             .collect::<Vec<_>>(),
         [8]

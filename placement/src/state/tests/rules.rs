@@ -9,7 +9,7 @@ fn the_cluster_id_is_set_only_once() {
     for proposed in [5, 6] {
         let reply = apply(
             &mut state,
-            Command::Found {
+            Command::InitCluster {
                 cluster_id: proposed,
                 version: 1,
             },
@@ -211,7 +211,7 @@ fn only_one_copy_of_a_store_directory_is_admitted() {
     let late = refused(&mut state, start(&[(1, 10)]));
     assert!(matches!(late, Refusal::CopiedDirectory { .. }), "{late}");
     assert_eq!(apply(&mut state, start(&[(2, 20), (3, 30)])), Reply::Done);
-    let known = state.stores()[&StoreId(1_000)].start();
+    let known = state.stores()[&StoreId(1_000)].last_start();
     let expected = Start {
         number: 3,
         process: 30,
@@ -237,7 +237,7 @@ fn only_one_copy_of_a_member_directory_is_admitted() {
         assert_eq!(apply(&mut state, start(rightful)), Reply::Done);
     }
     let refusal = refused(&mut state, start(&[(2, 20), (3, 31), (4, 41)]));
-    let sentence = "member b was let in at b:1 on another copy of this data directory";
+    let sentence = "member b was admitted at b:1 with another copy of this data directory";
     assert!(refusal.to_string().contains(sentence), "{refusal}");
 }
 
@@ -258,7 +258,7 @@ fn a_drain_is_refused_if_too_few_stores_would_remain() {
     let mut state = bootstrapped();
     let leave = |id| Command::SetStoreLife {
         store: StoreId(id),
-        life: StoreLife::Leaving,
+        life: StoreLifecycle::Leaving,
     };
     let last = refused(&mut state, leave(1_000)).to_string();
     assert!(
@@ -290,7 +290,7 @@ fn a_store_keeps_its_lifecycle_state_at_a_new_address() {
     let id = StoreId(1_000);
     let leave = Command::SetStoreLife {
         store: id,
-        life: StoreLife::Leaving,
+        life: StoreLifecycle::Leaving,
     };
     assert_eq!(apply(&mut state, leave), Reply::Done);
     let mut moved = store(1_000);
@@ -298,7 +298,7 @@ fn a_store_keeps_its_lifecycle_state_at_a_new_address() {
     moved.start_number = 2;
     assert_eq!(apply(&mut state, Command::PutStore(moved)), Reply::Done);
     assert_eq!(state.stores()[&id].address, "127.0.0.1:7");
-    assert_eq!(state.stores()[&id].life, StoreLife::Leaving);
+    assert_eq!(state.stores()[&id].life, StoreLifecycle::Leaving);
 }
 
 #[test]
@@ -309,13 +309,13 @@ fn only_an_empty_store_becomes_a_tombstone_and_it_cannot_rejoin() {
         store: StoreId(id),
         life,
     };
-    refused(&mut state, set(1_003, StoreLife::Tombstone));
-    apply(&mut state, set(1_000, StoreLife::Leaving));
-    refused(&mut state, set(1_000, StoreLife::Tombstone));
-    refused(&mut state, set(1_007, StoreLife::Leaving));
-    apply(&mut state, set(1_003, StoreLife::Leaving));
+    refused(&mut state, set(1_003, StoreLifecycle::Tombstone));
+    apply(&mut state, set(1_000, StoreLifecycle::Leaving));
+    refused(&mut state, set(1_000, StoreLifecycle::Tombstone));
+    refused(&mut state, set(1_007, StoreLifecycle::Leaving));
+    apply(&mut state, set(1_003, StoreLifecycle::Leaving));
     assert_eq!(
-        apply(&mut state, set(1_003, StoreLife::Tombstone)),
+        apply(&mut state, set(1_003, StoreLifecycle::Tombstone)),
         Reply::Done
     );
     let refusal = refused(&mut state, Command::PutStore(store(1_003)));
@@ -343,7 +343,7 @@ fn a_forgotten_tombstone_store_cannot_rejoin() {
     let nobody = StoreId(1_500);
     let unknown = refused(&mut state, Command::ForgetStore { store: nobody });
     assert_eq!(unknown, Refusal::UnknownStore { store: nobody });
-    for life in [StoreLife::Leaving, StoreLife::Tombstone] {
+    for life in [StoreLifecycle::Leaving, StoreLifecycle::Tombstone] {
         let command = Command::SetStoreLife { store: id, life };
         assert_eq!(apply(&mut state, command), Reply::Done);
     }
@@ -382,9 +382,9 @@ fn leaders_may_be_evicted_from_all_stores_but_one() {
     assert_eq!(apply(&mut state, evict(1_000)), Reply::Done);
     assert_eq!(apply(&mut state, evict(1_000)), Reply::Done, "it is");
     assert_eq!(refused(&mut state, evict(1_003)), last(1_003));
-    assert!(state.evicted().contains(&StoreId(1_000)));
+    assert!(state.evicted_stores().contains(&StoreId(1_000)));
     assert_eq!(apply(&mut state, admit(1_000)), Reply::Done);
-    assert!(state.evicted().is_empty());
+    assert!(state.evicted_stores().is_empty());
     assert_eq!(apply(&mut state, admit(1_000)), Reply::Done, "it may");
     for command in [evict(1_500), admit(1_500)] {
         let unknown = refused(&mut state, command);
@@ -456,7 +456,7 @@ fn settings_are_changed_individually_or_refused_with_the_reason() {
         (
             "replicas",
             "3",
-            "there is no setting `replicas`: it is one of replica_count, disconnected",
+            "there is no setting `replicas`: the settings are replica_count, disconnected",
         ),
         (
             "replica_count",

@@ -22,17 +22,17 @@ fn time_slews_toward_a_wall_clock_jump_and_back_after_its_correction() {
     let mut clock = leading();
     let ahead = TODAY + 8 * HOUR;
     assert_eq!(
-        clock.follow(ahead + 20 * SECOND, 20 * SECOND),
+        clock.advance(ahead + 20 * SECOND, 20 * SECOND),
         Some(TODAY + 21 * SECOND)
     );
     assert_eq!(clock.ahead_ms(ahead + 20 * SECOND, 20 * SECOND), 28_799_000);
     assert_eq!(
-        clock.follow(TODAY + 40 * SECOND, 40 * SECOND),
+        clock.advance(TODAY + 40 * SECOND, 40 * SECOND),
         Some(TODAY + 40 * SECOND)
     );
     assert_eq!(clock.ahead_ms(TODAY + 40 * SECOND, 40 * SECOND), 0);
     assert_eq!(
-        clock.follow(TODAY, 60 * SECOND),
+        clock.advance(TODAY, 60 * SECOND),
         Some(TODAY + 59 * SECOND),
         "behind as well"
     );
@@ -42,9 +42,9 @@ fn time_slews_toward_a_wall_clock_jump_and_back_after_its_correction() {
 #[test]
 fn a_new_leader_continues_from_the_time_of_the_old_leader() {
     let mut clock = PhysicalClock::default();
-    clock.hear_leader(TODAY, 100 * SECOND);
+    clock.on_leader_time(TODAY, 100 * SECOND);
     let wrong = TODAY + 8 * HOUR;
-    assert!(!clock.is_doubtful(TODAY, wrong));
+    assert!(!clock.needs_time_from_members(TODAY, wrong));
     clock.begin(TODAY + 3 * SECOND, wrong, 102 * SECOND);
     assert_eq!(clock.at(102 * SECOND), Some(TODAY + 2 * SECOND));
 }
@@ -62,7 +62,7 @@ fn after_a_short_restart_the_wall_clock_is_trusted() {
 fn undecided(wall: Duration) -> PhysicalClock {
     let mut clock = PhysicalClock::default();
     clock.begin(TODAY, wall, SECOND);
-    assert_eq!(clock.follow(wall, 2 * SECOND), None);
+    assert_eq!(clock.advance(wall, 2 * SECOND), None);
     clock
 }
 
@@ -74,25 +74,25 @@ fn stores() -> impl Iterator<Item = StoreId> {
 fn after_a_long_outage_the_wall_clock_is_used_if_no_store_kept_time() {
     let morning = TODAY + 8 * HOUR;
     let mut clock = undecided(morning);
-    clock.hear_store(StoreId(1), None, stores(), (morning, 2 * SECOND));
+    clock.on_store_time(StoreId(1), None, stores(), (morning, 2 * SECOND));
     assert_eq!(clock.at(2 * SECOND), None, "the other one may have gone on");
-    clock.hear_store(StoreId(2), None, stores(), (morning, 2 * SECOND));
+    clock.on_store_time(StoreId(2), None, stores(), (morning, 2 * SECOND));
     assert_eq!(clock.at(2 * SECOND), Some(morning));
 
     let mut alone = undecided(morning);
-    assert_eq!(alone.follow(morning, 6 * SECOND), Some(morning));
+    assert_eq!(alone.advance(morning, 6 * SECOND), Some(morning));
 }
 
 #[test]
 fn the_time_of_a_running_store_overrides_the_wall_clock() {
     for wall in [TODAY + 8 * HOUR, TODAY - 8 * HOUR] {
         let mut clock = undecided(wall);
-        clock.hear_store(StoreId(1), None, stores(), (wall, 2 * SECOND));
+        clock.on_store_time(StoreId(1), None, stores(), (wall, 2 * SECOND));
         let told = TODAY + 30 * SECOND;
-        clock.hear_store(StoreId(2), Some(told), stores(), (wall, 2 * SECOND));
+        clock.on_store_time(StoreId(2), Some(told), stores(), (wall, 2 * SECOND));
         assert_eq!(clock.at(2 * SECOND), Some(told));
         // Only the first one counts.
-        clock.hear_store(StoreId(1), Some(TODAY), stores(), (wall, 2 * SECOND));
+        clock.on_store_time(StoreId(1), Some(TODAY), stores(), (wall, 2 * SECOND));
         assert_eq!(clock.at(3 * SECOND), Some(told + SECOND));
     }
 }
@@ -100,7 +100,7 @@ fn the_time_of_a_running_store_overrides_the_wall_clock() {
 #[test]
 fn a_clock_that_was_set_back_does_not_take_time_below_the_bound() {
     let mut clock = undecided(TODAY - 8 * HOUR);
-    assert_eq!(clock.follow(TODAY - 8 * HOUR, 6 * SECOND), Some(TODAY));
+    assert_eq!(clock.advance(TODAY - 8 * HOUR, 6 * SECOND), Some(TODAY));
 }
 
 proptest! {
@@ -120,7 +120,7 @@ proptest! {
             let passed = Duration::from_millis(passed);
             now += passed;
             error_ms += jump.map_or(0, |seconds| seconds * 1_000);
-            let next = clock.follow(wall(now, error_ms), now).expect("it leads");
+            let next = clock.advance(wall(now, error_ms), now).expect("it leads");
             let advanced = next.checked_sub(time).expect("never back");
             prop_assert!(advanced >= passed * 19 / 20 - Duration::from_nanos(1));
             prop_assert!(advanced <= passed * 21 / 20);
@@ -128,8 +128,8 @@ proptest! {
         }
         // No more jumps: it converges, a twentieth of the time that passes.
         let difference = wall(now, error_ms).abs_diff(time);
-        now += difference * SLEW + SECOND;
-        prop_assert_eq!(clock.follow(wall(now, error_ms), now), Some(wall(now, error_ms)));
+        now += difference * SLEW_DIVISOR + SECOND;
+        prop_assert_eq!(clock.advance(wall(now, error_ms), now), Some(wall(now, error_ms)));
     }
 
     /// Members whose wall clocks differ by hours lead in turn; each hears the leader every second.
@@ -139,19 +139,19 @@ proptest! {
         let walls = [TODAY, TODAY + 8 * HOUR, TODAY - 8 * HOUR];
         let (mut now, mut time) = (Duration::ZERO, TODAY);
         for member in &mut members[1..] {
-            member.hear_leader(TODAY, now);
+            member.on_leader_time(TODAY, now);
         }
         for (leader, seconds) in turns {
             members[leader].begin(time + 3 * SECOND, walls[leader] + now, now);
             for _ in 0..seconds {
                 now += SECOND;
-                let next = members[leader].follow(walls[leader] + now, now).expect("it leads");
+                let next = members[leader].advance(walls[leader] + now, now).expect("it leads");
                 let advanced = next.checked_sub(time).expect("never back");
                 // Between two reports the others carry time on without the correction.
                 prop_assert!(advanced >= SECOND * 9 / 10 && advanced <= SECOND * 11 / 10);
                 time = next;
                 for member in &mut members {
-                    member.hear_leader(time, now);
+                    member.on_leader_time(time, now);
                 }
             }
         }
@@ -185,7 +185,7 @@ fn a_restart_after_a_pause_keeps_the_lag() {
         clock.restore_lag(pause);
         clock.begin(start, wall, Duration::ZERO);
         assert_eq!(
-            clock.follow(wall, DECISION_TIME_MAX),
+            clock.advance(wall, STORE_REPORTS_TIMEOUT),
             Some(start + seconds(60))
         );
     }

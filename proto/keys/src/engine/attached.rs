@@ -8,12 +8,12 @@ use crate::memcomparable;
 
 /// Returns the engine key of a collection's page.
 pub fn page(key: &[u8], generation: u64, number: u64) -> Vec<u8> {
-    attached(Kind::Page, key, [generation, number])
+    encode_attached(Kind::Page, key, [generation, number])
 }
 
 /// Returns the engine key of a call's receipt.
 pub fn receipt(home: &[u8], deadline_ms: u64, nonce: u64) -> Vec<u8> {
-    attached(Kind::Receipt, home, [deadline_ms, nonce])
+    encode_attached(Kind::Receipt, home, [deadline_ms, nonce])
 }
 
 /// Returns the raw key to which a page or a receipt is attached, or `None` for any other engine key.
@@ -26,7 +26,7 @@ pub fn attached_numbers(engine_key: &[u8]) -> Option<[u64; 2]> {
     Some(split(engine_key)?.1)
 }
 
-fn attached(kind: Kind, key: &[u8], numbers: [u64; 2]) -> Vec<u8> {
+fn encode_attached(kind: Kind, key: &[u8], numbers: [u64; 2]) -> Vec<u8> {
     let numbers = numbers.map(u64::to_be_bytes);
     let key = memcomparable::encode(key);
     [&[kind as u8], &key[..], numbers.as_flattened()].concat()

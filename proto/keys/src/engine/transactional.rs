@@ -1,21 +1,21 @@
 //! The engine keys of a transactional key's records.
 
-use super::{Kind, tagged};
+use super::{Kind, tagged_key};
 use crate::memcomparable;
 
 /// Returns the engine key of a transactional key's lock.
 pub fn lock(user_key: &[u8]) -> Vec<u8> {
-    tagged(Kind::Lock, user_key)
+    tagged_key(Kind::Lock, user_key)
 }
 
 /// Returns the engine key of a transactional key's newest committed version.
 pub fn newest(user_key: &[u8]) -> Vec<u8> {
-    tagged(Kind::Newest, user_key)
+    tagged_key(Kind::Newest, user_key)
 }
 
 /// Returns the engine key of a transaction's outcome on a key.
 pub fn past(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
-    of_transaction(Kind::Past, user_key, start_timestamp)
+    versioned_key(Kind::Past, user_key, start_timestamp)
 }
 
 /// Builds the keys of [`lock`], [`newest`] and [`past`], which are looked up together, in a
@@ -27,12 +27,12 @@ pub fn records<'a>(
 ) -> [&'a [u8]; 3] {
     let tagged = 1 + user_key.len();
     buffer.clear();
-    buffer.reserve(2 * tagged + of_transaction_len(user_key));
+    buffer.reserve(2 * tagged + versioned_key_len(user_key));
     for kind in [Kind::Lock, Kind::Newest] {
         buffer.push(kind as u8);
         buffer.extend_from_slice(user_key);
     }
-    push_of_transaction(Kind::Past, user_key, start_timestamp, buffer);
+    push_versioned_key(Kind::Past, user_key, start_timestamp, buffer);
     let (lock, rest) = buffer.split_at(tagged);
     let (newest, past) = rest.split_at(tagged);
     [lock, newest, past]
@@ -40,12 +40,12 @@ pub fn records<'a>(
 
 /// Returns the engine key of the long value that a transaction wrote.
 pub fn body(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
-    of_transaction(Kind::Body, user_key, start_timestamp)
+    versioned_key(Kind::Body, user_key, start_timestamp)
 }
 
 /// Returns the engine key that records when a transaction's long value was replaced.
 pub fn gone(user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
-    of_transaction(Kind::Gone, user_key, start_timestamp)
+    versioned_key(Kind::Gone, user_key, start_timestamp)
 }
 
 /// Parses the user key and the start timestamp of a per-transaction record. Returns `None` for
@@ -72,17 +72,17 @@ pub fn user_key_and_start(engine_key: &[u8]) -> Option<(Vec<u8>, u64)> {
 }
 
 /// Concatenates the kind, the encoded key and the inverted start timestamp.
-fn of_transaction(kind: Kind, user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
-    let mut engine_key = Vec::with_capacity(of_transaction_len(user_key));
-    push_of_transaction(kind, user_key, start_timestamp, &mut engine_key);
+fn versioned_key(kind: Kind, user_key: &[u8], start_timestamp: u64) -> Vec<u8> {
+    let mut engine_key = Vec::with_capacity(versioned_key_len(user_key));
+    push_versioned_key(kind, user_key, start_timestamp, &mut engine_key);
     engine_key
 }
 
-fn of_transaction_len(user_key: &[u8]) -> usize {
+fn versioned_key_len(user_key: &[u8]) -> usize {
     1 + memcomparable::encoded_len(user_key.len()) + 8
 }
 
-fn push_of_transaction(kind: Kind, user_key: &[u8], start_timestamp: u64, out: &mut Vec<u8>) {
+fn push_versioned_key(kind: Kind, user_key: &[u8], start_timestamp: u64, out: &mut Vec<u8>) {
     out.push(kind as u8);
     memcomparable::encode_into(user_key, out);
     out.extend_from_slice(&(!start_timestamp).to_be_bytes());

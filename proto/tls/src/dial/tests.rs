@@ -85,7 +85,7 @@ async fn each_step_has_a_timeout_that_doubles_at_most_twice() {
     let timeouts = Timeouts::new(millisecond, millisecond);
     for (step, first) in [(Step::Lookup, 10), (Step::Connect, 1), (Step::Handshake, 3)] {
         for factor in [1, 2, 4, 4] {
-            let outcome: io::Result<()> = host.limit(step, timeouts, pending()).await;
+            let outcome: io::Result<()> = host.with_timeout(step, timeouts, pending()).await;
             let message = outcome.expect_err("too slow").to_string();
             assert!(
                 message.ends_with(&format!(" {}ms", first * factor)),

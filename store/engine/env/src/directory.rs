@@ -17,7 +17,7 @@ pub fn create_dir_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
             break;
         }
         if env.exists(directory)? {
-            match sync_name(env, directory) {
+            match sync_parent(env, directory) {
                 // An ancestor in a directory that this process cannot read was created by another
                 // program.
                 Err(error) if error.kind() == PermissionDenied && directory != path => {}
@@ -29,12 +29,12 @@ pub fn create_dir_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
     }
     for directory in missing.into_iter().rev() {
         env.create_dir_all(directory)?;
-        sync_name(env, directory)?;
+        sync_parent(env, directory)?;
     }
     Ok(())
 }
 
-fn sync_name(env: &dyn Env, directory: &Path) -> io::Result<()> {
+fn sync_parent(env: &dyn Env, directory: &Path) -> io::Result<()> {
     match directory.parent() {
         Some(parent) => env.sync_dir(parent),
         None => Ok(()),

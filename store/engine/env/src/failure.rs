@@ -144,7 +144,7 @@ pub fn classify(error: &io::Error) -> ErrorClass {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
         ),
     };
-    match source(error) {
+    match find_failed_call(error) {
         _ if is_full => ErrorClass::NoSpace,
         Some(failed) if failed.call.is_sync() => ErrorClass::FailedSync,
         _ => ErrorClass::Retry,
@@ -154,7 +154,7 @@ pub fn classify(error: &io::Error) -> ErrorClass {
 /// Returns whether the error is a temporary lack of descriptors, memory or space. Such an error
 /// never indicates damaged data or a damaged replica, however often it occurs.
 pub fn is_shortage(error: &io::Error) -> bool {
-    const SCARCE: [i32; 5] = [
+    const SHORTAGE_ERRNOS: [i32; 5] = [
         libc::EMFILE,
         libc::ENFILE,
         libc::ENOMEM,
@@ -164,7 +164,7 @@ pub fn is_shortage(error: &io::Error) -> bool {
     match classify(error) {
         ErrorClass::NoSpace => true,
         ErrorClass::FailedSync => false,
-        ErrorClass::Retry => errno(error).is_some_and(|errno| SCARCE.contains(&errno)),
+        ErrorClass::Retry => errno(error).is_some_and(|errno| SHORTAGE_ERRNOS.contains(&errno)),
     }
 }
 
@@ -172,7 +172,7 @@ pub fn is_shortage(error: &io::Error) -> bool {
 /// on some network file systems.
 pub fn is_unsupported(error: &io::Error) -> bool {
     let errno = errno(error);
-    let is_link = source(error).is_some_and(|failed| failed.call == Call::Link);
+    let is_link = find_failed_call(error).is_some_and(|failed| failed.call == Call::Link);
     errno.is_some_and(|errno| {
         [libc::EOPNOTSUPP, libc::ENOSYS, libc::ENOLCK].contains(&errno)
             || is_link && errno == libc::EPERM
@@ -181,11 +181,11 @@ pub fn is_unsupported(error: &io::Error) -> bool {
 
 /// Returns the operating system's error number, if there is one.
 pub fn errno(error: &io::Error) -> Option<i32> {
-    let known = source(error).and_then(|failed| failed.errno);
+    let known = find_failed_call(error).and_then(|failed| failed.errno);
     known.or_else(|| error.raw_os_error())
 }
 
-fn source(error: &io::Error) -> Option<&FailedCall> {
+fn find_failed_call(error: &io::Error) -> Option<&FailedCall> {
     error.get_ref()?.downcast_ref()
 }
 

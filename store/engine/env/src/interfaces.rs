@@ -20,7 +20,7 @@ pub fn interface_addresses() -> io::Result<Vec<IpAddr>> {
     while let Some(entry) = unsafe { next.as_ref() } {
         let is_up = entry.ifa_flags & libc::IFF_UP.unsigned_abs() != 0;
         // SAFETY: `ifa_addr` is null or points to an address of the type that its family specifies.
-        if let Some(address) = unsafe { address(entry.ifa_addr) }.filter(|_| is_up) {
+        if let Some(address) = unsafe { parse_sockaddr(entry.ifa_addr) }.filter(|_| is_up) {
             addresses.push(address);
         }
         next = entry.ifa_next;
@@ -32,7 +32,7 @@ pub fn interface_addresses() -> io::Result<Vec<IpAddr>> {
 
 /// # Safety
 /// `raw` must be null or point to a socket address of the length that its family implies.
-unsafe fn address(raw: *const libc::sockaddr) -> Option<IpAddr> {
+unsafe fn parse_sockaddr(raw: *const libc::sockaddr) -> Option<IpAddr> {
     // SAFETY: guaranteed by the caller (see above); every socket address begins with its family.
     let family = i32::from(unsafe { raw.as_ref() }?.sa_family);
     match family {

@@ -23,7 +23,7 @@ impl OsEnv {
     }
 }
 
-fn file_system(path: &Path) -> io::Result<libc::statvfs> {
+fn stat_file_system(path: &Path) -> io::Result<libc::statvfs> {
     let name = std::ffi::CString::new(path.as_os_str().as_bytes())
         .map_err(|e| io::Error::new(io::ErrorKind::InvalidInput, e))?;
     let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
@@ -122,21 +122,21 @@ impl Env for OsEnv {
     }
 
     fn available_space(&self, path: &Path) -> io::Result<u64> {
-        let stat = file_system(path)?;
+        let stat = stat_file_system(path)?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 
     fn total_space(&self, path: &Path) -> Option<u64> {
-        let stat = file_system(path).ok()?;
+        let stat = stat_file_system(path).ok()?;
         Some(stat.f_blocks.saturating_mul(stat.f_frsize))
     }
 
     fn now(&self) -> Duration {
-        clock(libc::CLOCK_BOOTTIME)
+        read_clock(libc::CLOCK_BOOTTIME)
     }
 
     fn wall_clock(&self) -> Duration {
-        clock(libc::CLOCK_REALTIME)
+        read_clock(libc::CLOCK_REALTIME)
     }
 
     fn random_u64(&self) -> u64 {
@@ -285,7 +285,7 @@ fn open(call: Call, path: &Path, options: &OpenOptions) -> io::Result<FileHandle
     }))
 }
 
-fn clock(id: libc::clockid_t) -> Duration {
+fn read_clock(id: libc::clockid_t) -> Duration {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,

@@ -99,7 +99,7 @@ struct Machine {
     /// The injected faults.
     faults: Faults,
     /// The number of restarts. Files opened before the last restart are unusable.
-    life: u64,
+    boot: u64,
     /// The directories locked since the last restart.
     locked: Vec<PathBuf>,
 }
@@ -122,7 +122,7 @@ impl SimEnv {
                 break_promise_from: None,
                 has_broken_promise: false,
                 faults: Faults::new(seed),
-                life: 0,
+                boot: 0,
                 locked: Vec::new(),
             })),
         }
@@ -169,7 +169,7 @@ impl SimEnv {
         machine.fail_sync_at = None;
         machine.break_promise_from = None;
         machine.has_broken_promise = false;
-        machine.life += 1;
+        machine.boot += 1;
         machine.locked.clear();
     }
 
@@ -239,7 +239,7 @@ impl SimEnv {
     pub fn flip(&self, path: &Path, offset: u64, mask: u8) -> io::Result<()> {
         let mut machine = self.machine.lock();
         let inode = machine.disk.find_file(path)?;
-        machine.disk.file_mut(inode, path)?.flip(offset, mask);
+        machine.disk.file_mut(inode, path)?.flip_bits(offset, mask);
         Ok(())
     }
 
@@ -250,7 +250,7 @@ impl SimEnv {
         f: impl FnOnce(&Disk) -> io::Result<T>,
     ) -> io::Result<T> {
         let mut machine = self.machine.lock();
-        machine.enter(call, path)?;
+        machine.begin_call(call, path)?;
         f(&machine.disk)
     }
 
@@ -274,7 +274,7 @@ impl Machine {
     }
 
     /// Starts a call, failing it if the machine has stopped or a fault matches.
-    fn enter(&mut self, call: Call, path: &Path) -> io::Result<()> {
+    fn begin_call(&mut self, call: Call, path: &Path) -> io::Result<()> {
         self.check(call, path)?;
         match self.faults.on_call(call) {
             None => Ok(()),
@@ -288,13 +288,13 @@ impl Machine {
         path: &Path,
         f: impl FnOnce(&mut Disk) -> io::Result<T>,
     ) -> io::Result<T> {
-        self.enter(call, path)?;
-        self.alter(call, path, f)
+        self.begin_call(call, path)?;
+        self.perform_io(call, path, f)
     }
 
     /// Counts and performs an I/O operation. At the crash point it still reaches the volatile
     /// cache, but returns an error.
-    fn alter<T>(
+    fn perform_io<T>(
         &mut self,
         call: Call,
         path: &Path,
@@ -327,7 +327,7 @@ impl Machine {
             && self
                 .break_promise_from
                 .is_some_and(|n| self.sync_count >= n)
-            && file.is_some_and(|file| self.disk.holds_promises(file))
+            && file.is_some_and(|file| self.disk.may_hold_acked_data(file))
         {
             self.break_promise_from = None;
             self.has_broken_promise = true;
@@ -359,14 +359,14 @@ impl Env for SimEnv {
     fn create(&self, path: &Path) -> io::Result<FileHandle> {
         let mut machine = self.machine.lock();
         let inode = machine.change(Call::Create, path, |disk| disk.create(path))?;
-        Ok(self.handle(machine.life, inode, path))
+        Ok(self.handle(machine.boot, inode, path))
     }
 
     fn open(&self, path: &Path) -> io::Result<FileHandle> {
         let mut machine = self.machine.lock();
-        machine.enter(Call::Open, path)?;
+        machine.begin_call(Call::Open, path)?;
         let inode = machine.disk.find_file(path)?;
-        Ok(self.handle(machine.life, inode, path))
+        Ok(self.handle(machine.boot, inode, path))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
@@ -399,7 +399,7 @@ impl Env for SimEnv {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut machine = self.machine.lock();
-        machine.enter(Call::OpenDir, path)?;
+        machine.begin_call(Call::OpenDir, path)?;
         // Directory entries are metadata, so they stay pending after an error.
         machine.sync(
             Call::SyncDir,
@@ -412,16 +412,16 @@ impl Env for SimEnv {
 
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
         let mut machine = self.machine.lock();
-        machine.enter(Call::Lock, path)?;
+        machine.begin_call(Call::Lock, path)?;
         machine.disk.find(path)?;
         if machine.locked.iter().any(|locked| locked == path) {
             return Err(error(io::ErrorKind::WouldBlock, path, "in use"));
         }
         machine.locked.push(path.to_owned());
-        let life = machine.life;
+        let life = machine.boot;
         Ok(Box::new(SimDirLock {
             env: self.clone(),
-            life,
+            boot: life,
             path: path.to_owned(),
         }))
     }
@@ -447,7 +447,7 @@ impl SimEnv {
     fn handle(&self, life: u64, inode: Inode, path: &Path) -> FileHandle {
         Arc::new(SimFile {
             env: self.clone(),
-            life,
+            boot: life,
             inode,
             path: path.to_owned(),
         })
@@ -457,7 +457,7 @@ impl SimEnv {
 #[derive(Debug)]
 struct SimFile {
     env: SimEnv,
-    life: u64,
+    boot: u64,
     inode: Inode,
     path: PathBuf,
 }
@@ -465,7 +465,7 @@ struct SimFile {
 impl SimFile {
     fn machine(&self, call: Call) -> io::Result<parking_lot::MutexGuard<'_, Machine>> {
         let machine = self.env.machine.lock();
-        if machine.life != self.life {
+        if machine.boot != self.boot {
             let error = io::Error::other("was opened before a crash");
             return Err(failed_call(call, &self.path, &error));
         }
@@ -474,7 +474,9 @@ impl SimFile {
     }
 
     fn write(&self, disk: &mut Disk, buf: &[u8], offset: u64) -> io::Result<()> {
-        let growth = disk.file(self.inode, &self.path)?.growth(offset, buf.len());
+        let growth = disk
+            .file(self.inode, &self.path)?
+            .growth_bytes(offset, buf.len());
         if growth > disk.available() {
             return Err(system_error(Call::Write, &self.path, SystemError::DiskFull));
         }
@@ -490,7 +492,7 @@ impl File for SimFile {
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut machine = self.machine(Call::Read)?;
-        machine.enter(Call::Read, &self.path)?;
+        machine.begin_call(Call::Read, &self.path)?;
         Ok(machine.disk.file(self.inode, &self.path)?.read(buf, offset))
     }
 
@@ -512,13 +514,13 @@ impl File for SimFile {
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let mut machine = self.machine(Call::Write)?;
-        if let Err(error) = machine.enter(Call::Write, &self.path) {
+        if let Err(error) = machine.begin_call(Call::Write, &self.path) {
             // A failed write may still write a prefix, if there is space for it.
-            let part = machine.faults.written_part(buf.len());
+            let part = machine.faults.partial_write_len(buf.len());
             self.write(&mut machine.disk, &buf[..part], offset).ok();
             return Err(error);
         }
-        machine.alter(Call::Write, &self.path, |disk| {
+        machine.perform_io(Call::Write, &self.path, |disk| {
             self.write(disk, buf, offset)
         })
     }
@@ -541,7 +543,7 @@ impl File for SimFile {
 
     fn len(&self) -> io::Result<u64> {
         let mut machine = self.machine(Call::Stat)?;
-        machine.enter(Call::Stat, &self.path)?;
+        machine.begin_call(Call::Stat, &self.path)?;
         Ok(machine.disk.file(self.inode, &self.path)?.len())
     }
 
@@ -557,7 +559,7 @@ impl File for SimFile {
 #[derive(Debug)]
 struct SimDirLock {
     env: SimEnv,
-    life: u64,
+    boot: u64,
     path: PathBuf,
 }
 
@@ -566,7 +568,7 @@ impl DirLock for SimDirLock {}
 impl Drop for SimDirLock {
     fn drop(&mut self) {
         let mut machine = self.env.machine.lock();
-        if machine.life == self.life {
+        if machine.boot == self.boot {
             machine.locked.retain(|locked| *locked != self.path);
         }
     }

@@ -18,10 +18,10 @@ use crate::version::{FileMeta, TableFile, table_path};
 use crate::{CompactionFilter, LsmError};
 
 /// Bytes written between two progress reports.
-const REPORT_BYTES: u64 = 256 << 10;
+const REPORT_INTERVAL_BYTES: u64 = 256 << 10;
 
 /// Parameters of the output tables.
-pub(crate) struct Output<'a> {
+pub(crate) struct OutputOptions<'a> {
     /// The level of the output tables.
     pub(crate) level: usize,
     pub(crate) settings: TableSettings,
@@ -45,7 +45,7 @@ pub(crate) struct Output<'a> {
 pub(crate) fn build_tables(
     inner: &Arc<Inner>,
     merge: &mut Merge,
-    output: &Output<'_>,
+    output: &OutputOptions<'_>,
     nothing_below: impl Fn(&[u8]) -> bool,
     wrote: &mut dyn FnMut(u64),
 ) -> Result<Vec<(usize, Arc<TableFile>)>, LsmError> {
@@ -53,11 +53,11 @@ pub(crate) fn build_tables(
         inner,
         output,
         open: None,
-        cut: output.start.map(<[u8]>::to_vec),
+        table_start: output.start.map(<[u8]>::to_vec),
         created: Vec::new(),
         finished: Vec::new(),
-        unreported: 0,
-        wrote,
+        unreported_bytes: 0,
+        on_progress: wrote,
     };
     let built = builder.build(merge, nothing_below).and_then(|()| {
         if builder.finished.is_empty() {
@@ -74,16 +74,16 @@ pub(crate) fn build_tables(
 
 struct Builder<'a> {
     inner: &'a Arc<Inner>,
-    output: &'a Output<'a>,
+    output: &'a OutputOptions<'a>,
     open: Option<(u64, TableWriter)>,
     /// The user key at which the last table ended; initially the start of the output range.
-    cut: Option<Vec<u8>>,
+    table_start: Option<Vec<u8>>,
     /// Numbers of all files created.
     created: Vec<u64>,
     finished: Vec<(usize, Arc<TableFile>)>,
     /// Bytes of keys and values since `wrote` was last called.
-    unreported: u64,
-    wrote: &'a mut dyn FnMut(u64),
+    unreported_bytes: u64,
+    on_progress: &'a mut dyn FnMut(u64),
 }
 
 impl Builder<'_> {
@@ -99,7 +99,7 @@ impl Builder<'_> {
         }
         while merge.valid() {
             let internal = merge.key();
-            let user = key::user(internal);
+            let user = key::user_key(internal);
             if self.output.end.is_some_and(|end| end <= user) {
                 break;
             }
@@ -111,7 +111,7 @@ impl Builder<'_> {
             last_user.clear();
             last_user.extend_from_slice(user);
             let (sequence, kind) = key::split_trailer(internal).unwrap_or((0, 0));
-            let covered = self.output.covering.cover(user, u64::MAX) > sequence;
+            let covered = self.output.covering.covering_sequence(user, u64::MAX) > sequence;
             let value = merge.value();
             let unneeded = match self.output.filter {
                 _ if kind == Kind::Delete as u8 => true,
@@ -125,9 +125,12 @@ impl Builder<'_> {
             }
             merge.step()?;
         }
-        let rest = self.output.kept.clip(self.cut.as_deref(), self.output.end);
+        let rest = self
+            .output
+            .kept
+            .clip(self.table_start.as_deref(), self.output.end);
         if self.open.is_some() || !rest.is_empty() {
-            let (number, writer) = self.writer()?;
+            let (number, writer) = self.take_or_create_writer()?;
             self.finish(number, writer, &rest)?;
         }
         Ok(())
@@ -136,23 +139,26 @@ impl Builder<'_> {
     fn add(&mut self, internal: &[u8], value: &[u8]) -> Result<(), LsmError> {
         let full = |writer: &TableWriter| writer.size() >= self.output.bytes_max;
         if let Some((number, writer)) = self.open.take_if(|(_, writer)| full(writer)) {
-            let user = key::user(internal).to_vec();
-            let tombstones = self.output.kept.clip(self.cut.as_deref(), Some(&user));
+            let user = key::user_key(internal).to_vec();
+            let tombstones = self
+                .output
+                .kept
+                .clip(self.table_start.as_deref(), Some(&user));
             self.finish(number, writer, &tombstones)?;
-            self.cut = Some(user);
+            self.table_start = Some(user);
         }
-        let (number, mut writer) = self.writer()?;
+        let (number, mut writer) = self.take_or_create_writer()?;
         writer.add(internal, value)?;
         self.open = Some((number, writer));
-        self.unreported += (internal.len() + value.len()) as u64;
-        if self.unreported >= REPORT_BYTES {
-            (self.wrote)(std::mem::take(&mut self.unreported));
+        self.unreported_bytes += (internal.len() + value.len()) as u64;
+        if self.unreported_bytes >= REPORT_INTERVAL_BYTES {
+            (self.on_progress)(std::mem::take(&mut self.unreported_bytes));
         }
         Ok(())
     }
 
     /// Takes the open table, or creates a new one.
-    fn writer(&mut self) -> Result<(u64, TableWriter), LsmError> {
+    fn take_or_create_writer(&mut self) -> Result<(u64, TableWriter), LsmError> {
         if let Some(open) = self.open.take() {
             return Ok(open);
         }

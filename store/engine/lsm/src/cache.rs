@@ -26,7 +26,7 @@ pub(crate) type CacheKey = (u64, u64);
 
 /// A cached block or filter.
 #[derive(Clone, Debug)]
-pub(crate) enum Cached {
+pub(crate) enum CacheEntry {
     /// A data block or an index block.
     Block(Arc<Block>),
     /// A filter partition.
@@ -35,7 +35,7 @@ pub(crate) enum Cached {
 
 /// The block cache, with its counters and the open table files.
 pub(crate) struct BlockCache {
-    cache: Cache<CacheKey, Cached, Weigh, FixedState>,
+    cache: Cache<CacheKey, CacheEntry, BlockWeighter, DeterministicBuildHasher>,
     hits: AtomicU64,
     misses: AtomicU64,
     pub(crate) filters: FilterCounters,
@@ -53,7 +53,7 @@ pub(crate) struct FilterCounters {
 
 impl FilterCounters {
     /// Counts a filter check. `passes` is true if the filter did not rule out the key.
-    pub(crate) fn asked(&self, passes: bool) {
+    pub(crate) fn record_check(&self, passes: bool) {
         self.checks.fetch_add(1, Ordering::Relaxed);
         if !passes {
             self.skips.fetch_add(1, Ordering::Relaxed);
@@ -61,7 +61,7 @@ impl FilterCounters {
     }
 
     /// Counts a false positive.
-    pub(crate) fn missed(&self) {
+    pub(crate) fn record_false_positive(&self) {
         self.misses.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -96,7 +96,12 @@ impl BlockCache {
             .build()
             .expect("both capacities are given");
         BlockCache {
-            cache: Cache::with_options(options, Weigh, FixedState, DefaultLifecycle::default()),
+            cache: Cache::with_options(
+                options,
+                BlockWeighter,
+                DeterministicBuildHasher,
+                DefaultLifecycle::default(),
+            ),
             hits: AtomicU64::new(0),
             misses: AtomicU64::new(0),
             filters: FilterCounters::default(),
@@ -112,7 +117,7 @@ impl BlockCache {
         }
     }
 
-    pub(crate) fn get(&self, key: CacheKey) -> Option<Cached> {
+    pub(crate) fn get(&self, key: CacheKey) -> Option<CacheEntry> {
         let found = self.cache.get(&key);
         let counter = if found.is_some() {
             &self.hits
@@ -123,7 +128,7 @@ impl BlockCache {
         found
     }
 
-    pub(crate) fn insert(&self, key: CacheKey, value: Cached) {
+    pub(crate) fn insert(&self, key: CacheKey, value: CacheEntry) {
         self.cache.insert(key, value);
     }
 
@@ -141,13 +146,13 @@ impl BlockCache {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Weigh;
+struct BlockWeighter;
 
-impl Weighter<CacheKey, Cached> for Weigh {
-    fn weight(&self, _: &CacheKey, value: &Cached) -> u64 {
+impl Weighter<CacheKey, CacheEntry> for BlockWeighter {
+    fn weight(&self, _: &CacheKey, value: &CacheEntry) -> u64 {
         let bytes = match value {
-            Cached::Block(block) => block.size(),
-            Cached::Filter(filter) => filter.size(),
+            CacheEntry::Block(block) => block.size(),
+            CacheEntry::Filter(filter) => filter.size(),
         };
         (bytes + ENTRY_OVERHEAD_BYTES) as u64
     }
@@ -155,21 +160,21 @@ impl Weighter<CacheKey, Cached> for Weigh {
 
 /// A deterministic hasher builder.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct FixedState;
+pub(crate) struct DeterministicBuildHasher;
 
-impl BuildHasher for FixedState {
-    type Hasher = FixedHasher;
+impl BuildHasher for DeterministicBuildHasher {
+    type Hasher = DeterministicHasher;
 
-    fn build_hasher(&self) -> FixedHasher {
-        FixedHasher(0)
+    fn build_hasher(&self) -> DeterministicHasher {
+        DeterministicHasher(0)
     }
 }
 
 /// A multiply-and-mix hasher for keys of a few integers.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FixedHasher(u64);
+pub(crate) struct DeterministicHasher(u64);
 
-impl Hasher for FixedHasher {
+impl Hasher for DeterministicHasher {
     fn finish(&self) -> u64 {
         let mixed = (self.0 ^ (self.0 >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         mixed ^ (mixed >> 29)

@@ -20,7 +20,7 @@ pub struct Changes {
 struct Shared {
     /// A leaf lock: no other lock is acquired while it is held.
     count: Mutex<u64>,
-    risen: Condvar,
+    changed: Condvar,
 }
 
 impl Changes {
@@ -32,14 +32,14 @@ impl Changes {
     /// Increments the count and wakes all waiters.
     pub fn note(&self) {
         *self.shared.count.lock() += 1;
-        self.shared.risen.notify_all();
+        self.shared.changed.notify_all();
     }
 
     /// Waits until the count differs from `seen`, for at most `patience`. May return early.
     pub fn wait(&self, seen: u64, patience: Duration) {
         let mut count = self.shared.count.lock();
         if *count == seen {
-            self.shared.risen.wait_for(&mut count, patience);
+            self.shared.changed.wait_for(&mut count, patience);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::LsmError;
 use crate::iter::{Merge, Source};
-use crate::table::{Fetch, TableSettings, TableWriter};
+use crate::table::{ReadPolicy, TableSettings, TableWriter};
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
 use crate::version::{FileMeta, ManifestState, Version, table_path, write_fresh};
@@ -21,7 +21,11 @@ pub(crate) fn run(inner: &Arc<Inner>, dir: &Path) -> Result<(), LsmError> {
 }
 
 /// Copies the contents of a snapshot into `dir`, without applied indexes.
-pub(crate) fn of_snapshot(inner: &Inner, snapshot: &Snapshot, dir: &Path) -> Result<(), LsmError> {
+pub(crate) fn write_snapshot(
+    inner: &Inner,
+    snapshot: &Snapshot,
+    dir: &Path,
+) -> Result<(), LsmError> {
     prepare(inner, dir)?;
     let (number, version) = (inner.new_file_number(), &snapshot.state.version);
     let linked = version
@@ -53,7 +57,7 @@ fn write_memtables(
         TableWriter::create(env, &path, TableSettings::new(&inner.options, false), false)?;
     let tables = memtables()
         .flat_map(|it| it.tables())
-        .map(|it| it.source(Fetch::ReadOnce));
+        .map(|it| it.source(ReadPolicy::ReadOnce));
     let mut merge = Merge::new(
         memtables()
             .map(|it| Source::Memtable(it.iter()))
@@ -63,8 +67,8 @@ fn write_memtables(
     let mut last: Option<Vec<u8>> = None;
     merge.first()?;
     while merge.valid() {
-        let (user, sequence) = (key::user(merge.key()), key::sequence(merge.key()));
-        if (tombstones.cover(user, visible)..=visible).contains(&sequence)
+        let (user, sequence) = (key::user_key(merge.key()), key::sequence(merge.key()));
+        if (tombstones.covering_sequence(user, visible)..=visible).contains(&sequence)
             && last.as_deref() != Some(user)
         {
             user.clone_into(last.get_or_insert_default());
@@ -80,7 +84,7 @@ fn write_memtables(
 }
 
 fn prepare(inner: &Inner, dir: &Path) -> Result<(), LsmError> {
-    inner.check()?;
+    inner.check_not_failed()?;
     let env = &inner.context.env;
     env.create_dir_all(dir)?;
     if !env.list_dir(dir)?.is_empty() {

@@ -6,7 +6,7 @@ mod pick;
 mod run;
 
 pub use filter::CompactionFilter;
-pub(crate) use pick::{Busy, Choice, debt_bytes, pick, pick_small, pick_wanted};
+pub(crate) use pick::{CompactionTask, Reservation, debt_bytes, pick, pick_matching, pick_small};
 pub(crate) use run::Compaction;
 
 #[cfg(test)]

@@ -14,11 +14,11 @@ use bytes::Bytes;
 use crate::memtable::Memtable;
 use crate::range::KeyRange;
 use crate::snapshot::SuperVersion;
-use crate::table::{Stretch, Table};
+use crate::table::{KeySpan, Table};
 use crate::version::{TableFile, Version};
 
-/// A stretch is subdivided if it holds more than `1 / FINENESS` of all bytes.
-const FINENESS: u64 = 64;
+/// A stretch is subdivided if it holds more than `1 / SUBDIVISION_DIVISOR` of all bytes.
+const SUBDIVISION_DIVISOR: u64 = 64;
 
 /// The approximate amount of table data in a key range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub(crate) fn size_inside(file: &TableFile, start: &[u8], end: &[u8]) -> u64 {
 }
 
 /// See [`Lsm::approximate_contents`](crate::Lsm::approximate_contents).
-pub(crate) fn contents(version: &Version, start: &[u8], end: &[u8]) -> Contents {
+pub(crate) fn approximate_contents(version: &Version, start: &[u8], end: &[u8]) -> Contents {
     let mut contents = Contents::default();
     for (_, file) in version.files() {
         let bytes = size_inside(file, start, end);
@@ -75,21 +75,21 @@ fn is_outside(range: &KeyRange, start: &[u8], end: &[u8]) -> bool {
 }
 
 /// See [`Lsm::approximate_middle`](crate::Lsm::approximate_middle).
-pub(crate) fn middle(state: &SuperVersion, start: &[u8], end: &[u8]) -> Option<Bytes> {
-    let mut cuts = Cuts::new(start, end);
+pub(crate) fn approximate_middle(state: &SuperVersion, start: &[u8], end: &[u8]) -> Option<Bytes> {
+    let mut cuts = SplitCandidates::new(start, end);
     let files = state.version.files().map(|(_, file)| file);
     let files: Vec<&Arc<TableFile>> = files
         .filter(|file| !is_outside(&file.meta().range, start, end))
         .collect();
     let mut in_memory: Vec<&Arc<Memtable>> = state.memtables().collect();
     let in_tables: u64 = files.iter().map(|file| file.meta().size).sum();
-    in_memory.retain(|memtable| memtable.bytes() > in_tables / FINENESS);
+    in_memory.retain(|memtable| memtable.bytes() > in_tables / SUBDIVISION_DIVISOR);
     let in_memory_bytes: u64 = in_memory.iter().map(|memtable| memtable.bytes()).sum();
-    let fine = (in_tables + in_memory_bytes) / FINENESS;
+    let fine = (in_tables + in_memory_bytes) / SUBDIVISION_DIVISOR;
     for memtable in in_memory {
-        memtable.stretches(start, end, |stretch| cuts.add(&stretch));
+        memtable.for_each_span(start, end, |stretch| cuts.add(&stretch));
     }
-    let mut partitions: Vec<(Arc<Table>, usize, Stretch)> = Vec::new();
+    let mut partitions: Vec<(Arc<Table>, usize, KeySpan)> = Vec::new();
     for file in files {
         let meta = file.meta();
         let table = if meta.size > fine {
@@ -99,22 +99,23 @@ pub(crate) fn middle(state: &SuperVersion, start: &[u8], end: &[u8]) -> Option<B
         };
         match table {
             Some(table) => {
-                let stretches = table.partition_stretches();
+                let stretches = table.partition_spans();
                 let stretches = stretches.into_iter().enumerate();
-                let inside = stretches.filter(|(_, stretch)| cuts.meets(stretch));
+                let inside = stretches.filter(|(_, stretch)| cuts.overlaps(stretch));
                 partitions.extend(inside.map(|(number, s)| (table.clone(), number, s)));
             }
-            None => cuts.add(&Stretch {
+            None => cuts.add(&KeySpan {
                 after: meta.range.start.clone(),
                 last: meta.range.end.clone(),
                 bytes: meta.size,
             }),
         }
     }
-    let fine = (partitions.iter().map(|(_, _, s)| s.bytes).sum::<u64>() + cuts.bytes) / FINENESS;
+    let fine = (partitions.iter().map(|(_, _, s)| s.bytes).sum::<u64>() + cuts.bytes)
+        / SUBDIVISION_DIVISOR;
     for (table, number, stretch) in partitions {
         let blocks = if stretch.bytes > fine {
-            table.block_stretches(number, stretch.after.clone()).ok()
+            table.block_spans(number, stretch.after.clone()).ok()
         } else {
             None
         };
@@ -127,7 +128,7 @@ pub(crate) fn middle(state: &SuperVersion, start: &[u8], end: &[u8]) -> Option<B
 
 /// Returns ascending keys that split the stretches into `parts` parts of about equal size. Returns
 /// fewer keys if there are not enough boundaries.
-pub(crate) fn divide(mut stretches: Vec<Stretch>, parts: usize) -> Vec<Bytes> {
+pub(crate) fn split_keys(mut stretches: Vec<KeySpan>, parts: usize) -> Vec<Bytes> {
     let total: u64 = stretches.iter().map(|stretch| stretch.bytes).sum();
     stretches.sort_by(|a, b| a.last.cmp(&b.last));
     let mut before = 0;
@@ -143,7 +144,7 @@ pub(crate) fn divide(mut stretches: Vec<Stretch>, parts: usize) -> Vec<Bytes> {
 }
 
 /// Candidate split keys of a range, with the amount of data before each.
-struct Cuts<'a> {
+struct SplitCandidates<'a> {
     start: &'a [u8],
     /// The end of the range; empty for no upper bound.
     end: &'a [u8],
@@ -152,17 +153,17 @@ struct Cuts<'a> {
     /// The smallest start key of the added stretches.
     first: Option<Bytes>,
     /// Keys strictly inside the range, each with the size of the stretch that ends at it.
-    places: Vec<(Bytes, u64)>,
+    candidates: Vec<(Bytes, u64)>,
 }
 
-impl<'a> Cuts<'a> {
-    fn new(start: &'a [u8], end: &'a [u8]) -> Cuts<'a> {
-        Cuts {
+impl<'a> SplitCandidates<'a> {
+    fn new(start: &'a [u8], end: &'a [u8]) -> SplitCandidates<'a> {
+        SplitCandidates {
             start,
             end,
             bytes: 0,
             first: None,
-            places: Vec::new(),
+            candidates: Vec::new(),
         }
     }
 
@@ -170,12 +171,12 @@ impl<'a> Cuts<'a> {
         !self.end.is_empty() && self.end <= key
     }
 
-    fn meets(&self, stretch: &Stretch) -> bool {
+    fn overlaps(&self, stretch: &KeySpan) -> bool {
         stretch.last.as_ref() > self.start && !self.ends_by(&stretch.after)
     }
 
-    fn add(&mut self, stretch: &Stretch) {
-        if !self.meets(stretch) {
+    fn add(&mut self, stretch: &KeySpan) {
+        if !self.overlaps(stretch) {
             return;
         }
         let behind = self.ends_by(&stretch.last);
@@ -195,18 +196,18 @@ impl<'a> Cuts<'a> {
             self.first = Some(stretch.after.clone());
         }
         if !behind {
-            self.places.push((stretch.last.clone(), bytes));
+            self.candidates.push((stretch.last.clone(), bytes));
         }
     }
 
     /// Returns the candidate with closest to half of the bytes before it, or `None` if no candidate
     /// has data on both sides.
     fn middle(mut self) -> Option<Bytes> {
-        self.places.sort();
+        self.candidates.sort();
         let half = self.bytes / 2;
         let mut before = 0;
         let mut best: Option<(u64, &Bytes)> = None;
-        for places in self.places.chunk_by(|a, b| a.0 == b.0) {
+        for places in self.candidates.chunk_by(|a, b| a.0 == b.0) {
             before += places.iter().map(|(_, bytes)| bytes).sum::<u64>();
             let off = before.abs_diff(half);
             let something_before = places.first().map(|(key, _)| key) > self.first.as_ref();
@@ -223,11 +224,11 @@ impl<'a> Cuts<'a> {
 mod tests {
     use bytes::Bytes;
 
-    use super::divide;
-    use crate::table::Stretch;
+    use super::split_keys;
+    use crate::table::KeySpan;
 
-    fn stretch(last: &str, bytes: u64) -> Stretch {
-        Stretch {
+    fn stretch(last: &str, bytes: u64) -> KeySpan {
+        KeySpan {
             after: Bytes::new(),
             last: Bytes::copy_from_slice(last.as_bytes()),
             bytes,
@@ -238,7 +239,7 @@ mod tests {
     fn a_range_divides_into_parts_of_about_equal_size() {
         let cut = |names: &str, parts| {
             let stretches = names.chars().map(|name| stretch(&name.to_string(), 10));
-            let cuts = divide(stretches.collect(), parts);
+            let cuts = split_keys(stretches.collect(), parts);
             String::from_utf8(cuts.concat()).expect("letters")
         };
         assert_eq!(cut("", 4), "");
@@ -254,6 +255,6 @@ mod tests {
     #[test]
     fn a_single_large_span_is_not_divided() {
         let stretches = vec![stretch("a", 1), stretch("b", 100), stretch("c", 1)];
-        assert_eq!(divide(stretches, 3), ["b", "c"]);
+        assert_eq!(split_keys(stretches, 3), ["b", "c"]);
     }
 }

@@ -16,24 +16,24 @@ use tinykv_mutants::{Mutant, planted};
 
 use crate::LsmError;
 use crate::batch::{AppliedChange, OriginId};
-use crate::build::{Output, build_tables};
-use crate::compaction::Busy;
+use crate::build::{OutputOptions, build_tables};
+use crate::compaction::Reservation;
 use crate::iter::{Merge, Source};
 use crate::job::{JobReport, RangeClaim};
 use crate::key;
 use crate::memtable::Memtable;
 use crate::options::LsmOptions;
-use crate::pace::{self, Pace};
+use crate::pace::{self, RateLimiter};
 use crate::range::KeyRange;
 use crate::reclaim;
-use crate::table::{Fetch, Getter, Lookup, TableSettings};
+use crate::table::{Lookup, PointReader, ReadPolicy, TableSettings};
 use crate::table_image::AttachedTable;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
-use crate::version::{FileMeta, TableFile, VersionEdit, any_touches};
+use crate::version::{FileMeta, TableFile, VersionEdit, any_has_data_in};
 
-/// A flush fills at most `1 / WARMED_SHARE` of the cache.
-const WARMED_SHARE: u64 = 4;
+/// A flush fills at most `1 / WARM_UP_DIVISOR` of the cache.
+const WARM_UP_DIVISOR: u64 = 4;
 
 /// Returns the combined applied index changes of `memtables`, which are ordered oldest first.
 pub(crate) fn applied_changes(memtables: &[Arc<Memtable>]) -> BTreeMap<OriginId, AppliedChange> {
@@ -73,10 +73,10 @@ pub(crate) fn run(
         let is_kept = is_alone && !table.image.meta().is_small(&inner.options);
         match is_kept.then(|| claim_level(inner, range)).flatten() {
             Some((level, claim)) => whole.push((level, table, claim)),
-            None => sources.push(table.source(Fetch::ReadOnce)),
+            None => sources.push(table.source(ReadPolicy::ReadOnce)),
         }
     }
-    let output = Output {
+    let output = OutputOptions {
         level: 0,
         settings: TableSettings::new(&inner.options, false),
         bytes_max: u64::MAX,
@@ -87,10 +87,10 @@ pub(crate) fn run(
         end: None,
     };
     let mut merge = Merge::new(sources);
-    let pace = Pace::default();
+    let pace = RateLimiter::default();
     let mut wrote = |bytes| {
         let rate = pace::flush_rate(&inner.state(), &inner.options);
-        pause(pace.wrote(bytes, rate, inner.context.env.now()));
+        pause(pace.on_write(bytes, rate, inner.context.env.now()));
     };
     let mut added = build_tables(inner, &mut merge, &output, |_| false, &mut wrote)?;
     if let Some((_, table)) = added.first() {
@@ -99,9 +99,9 @@ pub(crate) fn run(
         let _stays_cold = warm_up(&inner.options, memtables, table);
     }
     if !whole.is_empty() {
-        let written = whole
-            .iter()
-            .try_for_each(|(level, table, _)| write_whole(inner, *level, table, &mut added));
+        let written = whole.iter().try_for_each(|(level, table, _)| {
+            write_attached_table(inner, *level, table, &mut added)
+        });
         written
             .and_then(|()| inner.sync_dir())
             .inspect_err(|error| {
@@ -129,7 +129,7 @@ pub(crate) fn run(
         ..VersionEdit::default()
     };
     inner.commit_or_remove(edit, added, memtables, None)?;
-    inner.counters.flushed(&report);
+    inner.counters.record_flush(&report);
     Ok(report)
 }
 
@@ -139,13 +139,13 @@ fn warm_up(
     memtables: &[Arc<Memtable>],
     table: &TableFile,
 ) -> Result<(), LsmError> {
-    let mut bytes_left = options.cache_bytes_max / WARMED_SHARE;
+    let mut bytes_left = options.cache_bytes_max / WARM_UP_DIVISOR;
     for memtable in memtables.iter().rev() {
         let mut getter = None;
         for user in memtable.keys_read() {
             let getter = match &mut getter {
                 Some(getter) => getter,
-                None => getter.insert(Getter::new(table.table()?, Fetch::Read)),
+                None => getter.insert(PointReader::new(table.table()?, ReadPolicy::Read)),
             };
             let seek = key::encode_seek(user, key::SEQUENCE_MAX);
             if !getter.stays_in_block(&seek)
@@ -168,7 +168,7 @@ fn claim_level(inner: &Arc<Inner>, range: &KeyRange) -> Option<(usize, RangeClai
     // Keys only move down, so the result stays valid without the lock. An unreadable table may hold
     // any key.
     let is_above = |(_, files): &(usize, &[Arc<TableFile>])| {
-        any_touches(*files, range).is_ok_and(|touches| !touches)
+        any_has_data_in(*files, range).is_ok_and(|touches| !touches)
     };
     let depth = inner.state().version.levels().take_while(is_above).count();
 
@@ -176,9 +176,12 @@ fn claim_level(inner: &Arc<Inner>, range: &KeyRange) -> Option<(usize, RangeClai
     let state = inner.state();
     let level = (1..depth).rev().find(|&level| {
         !state.version.overlaps(level, range)
-            && !jobs.busy.values().any(|it| it.meets((level, level), range))
+            && !jobs
+                .busy
+                .values()
+                .any(|it| it.conflicts_with((level, level), range))
     })?;
-    let busy = Busy {
+    let busy = Reservation {
         levels: (level, level),
         range: range.clone(),
         files: BTreeSet::new(),
@@ -189,7 +192,7 @@ fn claim_level(inner: &Arc<Inner>, range: &KeyRange) -> Option<(usize, RangeClai
 
 /// Writes and syncs an attached table's file. The file is pushed to `added` as soon as it is
 /// created.
-fn write_whole(
+fn write_attached_table(
     inner: &Inner,
     level: usize,
     table: &AttachedTable,

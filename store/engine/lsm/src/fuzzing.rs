@@ -53,17 +53,17 @@ pub const TARGETS: [Target; 7] = [
     },
     Target {
         name: "tombstones",
-        run: tombstones,
+        run: fuzz_tombstones,
         seed: tombstones_seed,
     },
     Target {
         name: "manifest",
-        run: manifest,
+        run: fuzz_manifest,
         seed: manifest_seed,
     },
 ];
 
-fn tombstones(data: &[u8]) {
+fn fuzz_tombstones(data: &[u8]) {
     if let Ok(fragments) = Fragments::decode(data) {
         assert!(fragments.len() <= data.len());
         assert_eq!(
@@ -75,15 +75,14 @@ fn tombstones(data: &[u8]) {
 }
 
 fn tombstones_seed() -> Vec<u8> {
-    let fragments =
-        Fragments::default()
-            .with(&"b".into(), &"m".into(), 4)
-            .with(&"d".into(), &"z".into(), 9);
+    let fragments = Fragments::default()
+        .with_delete(&"b".into(), &"m".into(), 4)
+        .with_delete(&"d".into(), &"z".into(), 9);
     fragments.encode()
 }
 
 /// Decodes `data` as a sequence of length-prefixed edits, as in a MANIFEST with valid frames.
-fn manifest(data: &[u8]) {
+fn fuzz_manifest(data: &[u8]) {
     let mut state = ManifestState::default();
     let mut reader = Reader::new(data);
     while let Ok(bytes) = reader.bytes() {
@@ -101,8 +100,8 @@ fn manifest(data: &[u8]) {
 
 /// Checks that these tables are either rejected or form a version with disjoint sorted levels.
 fn check_levels(state: &ManifestState) {
-    static NOWHERE: OnceLock<Arc<FileContext>> = OnceLock::new();
-    let context = NOWHERE.get_or_init(|| {
+    static DUMMY_CONTEXT: OnceLock<Arc<FileContext>> = OnceLock::new();
+    let context = DUMMY_CONTEXT.get_or_init(|| {
         Arc::new(FileContext {
             env: SimEnv::new(1).shared(),
             dir: PathBuf::from("/none"),

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use crate::LsmError;
 use crate::batch::{AppliedChange, OriginId};
-use crate::compaction::Busy;
+use crate::compaction::Reservation;
 use crate::job::RangeClaim;
 use crate::range::KeyRange;
 use crate::table::{Table, TableSettings, TableSource, TableWriter};
@@ -36,7 +36,7 @@ pub struct Ingest {
 }
 
 /// The planned changes of an ingest to the levels.
-struct Placement {
+struct IngestPlan {
     /// The tables to remove.
     removed: BTreeSet<u64>,
     /// The dropped ranges that overlap remaining tables, and so need range tombstones.
@@ -48,24 +48,24 @@ struct Placement {
 
 /// A guard that stops merges within level 0 from overtaking an ingest's tables before they are
 /// installed.
-struct Pending<'a> {
+struct IngestGuard<'a> {
     inner: &'a Inner,
     from: u64,
 }
 
-impl Pending<'_> {
+impl IngestGuard<'_> {
     /// Registers an ingest. Must be called before its sequence numbers are reserved.
-    fn new(inner: &Inner) -> Pending<'_> {
+    fn new(inner: &Inner) -> IngestGuard<'_> {
         let mut jobs = inner.jobs.lock();
         let state = inner.state();
         let newest = state.version.level(0).first();
         let from = newest.map_or(0, |file| file.meta().largest_sequence) + 1;
         jobs.ingests.push(from);
-        Pending { inner, from }
+        IngestGuard { inner, from }
     }
 }
 
-impl Drop for Pending<'_> {
+impl Drop for IngestGuard<'_> {
     fn drop(&mut self) {
         let ingests = &mut self.inner.jobs.lock().ingests;
         if let Some(at) = ingests.iter().position(|from| *from == self.from) {
@@ -76,8 +76,8 @@ impl Drop for Pending<'_> {
 
 /// Runs an ingest. The caller must not write to its ranges concurrently.
 pub(crate) fn run(inner: &Arc<Inner>, ingest: &Ingest) -> Result<(), LsmError> {
-    inner.check()?;
-    inner.settle()?;
+    inner.check_not_failed()?;
+    inner.repair_manifest()?;
     let drops = drop_ranges(ingest)?;
     let tables = open_tables(inner, ingest)?;
     let ranges: Vec<KeyRange> = drops
@@ -87,8 +87,8 @@ pub(crate) fn run(inner: &Arc<Inner>, ingest: &Ingest) -> Result<(), LsmError> {
         .collect();
     let origin = ingest.applied.map(|(origin, _)| origin);
     flush_overlapping(inner, &ranges, origin)?;
-    let placement = place(inner, &drops, &tables);
-    let _pending = Pending::new(inner);
+    let placement = plan_placement(inner, &drops, &tables);
+    let _pending = IngestGuard::new(inner);
     let sequences = inner.reserve_for_ingest(ingest.applied)?;
     let mut created = Vec::new();
     let built = build(inner, &tables, &placement, sequences, &mut created);
@@ -176,7 +176,7 @@ fn flush_overlapping(
 ) -> Result<(), LsmError> {
     let state = inner.state();
     let overlapped = state.memtables().any(|memtable| {
-        origin.is_some_and(|origin| memtable.mentions(origin))
+        origin.is_some_and(|origin| memtable.has_applied_change(origin))
             || ranges.iter().any(|r| memtable.overlaps(&r.start, &r.end))
             || memtable
                 .tables()
@@ -185,7 +185,10 @@ fn flush_overlapping(
     });
     // Also flush if ingested tables are piling up: they cannot be merged with each other while an
     // older memtable exists.
-    let (tables, from) = (state.version.level(0).iter(), state.unflushed_from());
+    let (tables, from) = (
+        state.version.level(0).iter(),
+        state.oldest_unflushed_sequence(),
+    );
     let ahead = tables
         .filter(|file| file.meta().largest_sequence >= from)
         .count();
@@ -199,10 +202,10 @@ fn flush_overlapping(
 
 /// Chooses the tables to remove and the levels of the new ones, and claims the ranges to exclude
 /// compactions.
-fn place(inner: &Arc<Inner>, drops: &[KeyRange], tables: &[Arc<Table>]) -> Placement {
+fn plan_placement(inner: &Arc<Inner>, drops: &[KeyRange], tables: &[Arc<Table>]) -> IngestPlan {
     let mut jobs = inner.jobs.lock();
     let version = inner.state().version.clone();
-    let busy = jobs.busy_list();
+    let busy = jobs.reservations();
     let removed: BTreeSet<u64> = version
         .files()
         .map(|(_, file)| file.meta())
@@ -226,7 +229,7 @@ fn place(inner: &Arc<Inner>, drops: &[KeyRange], tables: &[Arc<Table>]) -> Place
             if busy.iter().any(|b| b.range.overlaps(&range)) {
                 return 0;
             }
-            deepest_free(&version, &range, &stays)
+            deepest_free_level(&version, &range, &stays)
         })
         .collect();
     let deepest = version.level_count() - 1;
@@ -236,7 +239,7 @@ fn place(inner: &Arc<Inner>, drops: &[KeyRange], tables: &[Arc<Table>]) -> Place
         .cloned()
         .chain(tables.iter().map(|t| range_of(t)))
     {
-        let busy = Busy {
+        let busy = Reservation {
             levels: (0, deepest),
             range,
             files: removed.clone(),
@@ -244,7 +247,7 @@ fn place(inner: &Arc<Inner>, drops: &[KeyRange], tables: &[Arc<Table>]) -> Place
         };
         claims.push(jobs.claim(inner, busy));
     }
-    Placement {
+    IngestPlan {
         removed,
         masked,
         levels,
@@ -253,7 +256,11 @@ fn place(inner: &Arc<Inner>, drops: &[KeyRange], tables: &[Arc<Table>]) -> Place
 }
 
 /// Returns the deepest level such that no table in it or above it overlaps the range.
-fn deepest_free(version: &Version, range: &KeyRange, stays: &impl Fn(&TableFile) -> bool) -> usize {
+fn deepest_free_level(
+    version: &Version,
+    range: &KeyRange,
+    stays: &impl Fn(&TableFile) -> bool,
+) -> usize {
     let occupied = |level: usize| {
         let mut files = version.level(level).iter();
         files.any(|file| stays(file) && file.meta().range.overlaps(range))
@@ -266,7 +273,7 @@ fn deepest_free(version: &Version, range: &KeyRange, stays: &impl Fn(&TableFile)
 fn build(
     inner: &Arc<Inner>,
     tables: &[Arc<Table>],
-    placement: &Placement,
+    placement: &IngestPlan,
     (drop_sequence, sequence): (u64, u64),
     created: &mut Vec<u64>,
 ) -> Result<Vec<(usize, Arc<TableFile>)>, LsmError> {
@@ -277,7 +284,7 @@ fn build(
             .masked
             .iter()
             .fold(Fragments::default(), |all, range| {
-                all.with(&range.start, &range.end, drop_sequence)
+                all.with_delete(&range.start, &range.end, drop_sequence)
             });
         let number = inner.new_file_number();
         let path = table_path(&context.dir, number);

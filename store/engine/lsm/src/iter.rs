@@ -94,7 +94,7 @@ impl Iter {
     }
 
     /// Restricts the iterator to keys of this length.
-    pub(crate) fn of_length(self, key_len: usize) -> Iter {
+    pub(crate) fn with_key_len(self, key_len: usize) -> Iter {
         Iter {
             key_len: Some(key_len),
             ..self
@@ -104,7 +104,7 @@ impl Iter {
     /// Moves to the first key at or after `key`. Returns `false` if there is none within the
     /// bounds.
     pub fn seek(&mut self, key: &[u8]) -> Result<bool, LsmError> {
-        self.leave(Position::Behind);
+        self.leave_key(Position::Behind);
         let from = key.max(&self.lower);
         self.merge
             .seek(&key::encode_seek(from, key::SEQUENCE_MAX))?;
@@ -114,7 +114,7 @@ impl Iter {
     /// Moves to the last key at or before `key`. Returns `false` if there is none within the
     /// bounds.
     pub fn seek_back(&mut self, key: &[u8]) -> Result<bool, LsmError> {
-        self.leave(Position::Before);
+        self.leave_key(Position::Before);
         if !self.upper.is_empty() && key >= self.upper.as_ref() {
             return self.last();
         }
@@ -130,7 +130,7 @@ impl Iter {
 
     /// Moves to the last key.
     pub fn last(&mut self) -> Result<bool, LsmError> {
-        self.leave(Position::Before);
+        self.leave_key(Position::Before);
         if self.upper.is_empty() {
             self.merge.last()?;
         } else {
@@ -151,12 +151,12 @@ impl Iter {
             Position::Start | Position::Before => self.first(),
             Position::Behind => Ok(false),
             Position::AtForward => {
-                self.leave(Position::Behind);
+                self.leave_key(Position::Behind);
                 self.skip_versions()?;
                 self.find_forward()
             }
             Position::AtBackward => {
-                self.leave(Position::Behind);
+                self.leave_key(Position::Behind);
                 self.merge.seek(&key::encode(&self.key, 0, Kind::Delete))?;
                 self.skip_versions()?;
                 self.find_forward()
@@ -171,11 +171,11 @@ impl Iter {
             Position::Start | Position::Behind => self.last(),
             Position::Before => Ok(false),
             Position::AtBackward => {
-                self.leave(Position::Before);
+                self.leave_key(Position::Before);
                 self.find_backward()
             }
             Position::AtForward => {
-                self.leave(Position::Before);
+                self.leave_key(Position::Before);
                 let first = key::encode_seek(&self.key, key::SEQUENCE_MAX);
                 self.merge.seek_before(&first)?;
                 self.find_backward()
@@ -205,16 +205,17 @@ impl Iter {
     pub fn mark_garbage(&mut self) {
         self.skips.live = self.skips.live.saturating_sub(1);
         self.skips.has_garbage = true;
-        self.on_dead();
+        self.on_dead_entry();
     }
 
     /// Counts a dead entry of `self.key`.
-    fn on_dead(&mut self) {
-        self.skips.on_dead(&self.key, &self.snapshot.state.sweeps);
+    fn on_dead_entry(&mut self) {
+        self.skips
+            .on_dead_entry(&self.key, &self.snapshot.state.sweeps);
     }
 
     /// Leaves the current key. `self.key` is kept as the starting point of the next move.
-    fn leave(&mut self, position: Position) {
+    fn leave_key(&mut self, position: Position) {
         self.position = position;
         self.value = Bytes::new();
     }
@@ -222,7 +223,7 @@ impl Iter {
     /// Moves forward past all versions of `self.key`.
     fn skip_versions(&mut self) -> Result<(), LsmError> {
         let mut steps = 0;
-        while self.merge.valid() && key::user(self.merge.key()) == self.key {
+        while self.merge.valid() && key::user_key(self.merge.key()) == self.key {
             steps += 1;
             match steps {
                 // Most keys have one version.
@@ -233,7 +234,7 @@ impl Iter {
                 _ => self.merge.step_over_versions()?,
             }
             if steps > 1 {
-                self.on_dead();
+                self.on_dead_entry();
             }
         }
         Ok(())
@@ -242,7 +243,7 @@ impl Iter {
     fn find_forward(&mut self) -> Result<bool, LsmError> {
         while self.merge.valid() {
             let internal = self.merge.key();
-            let user = key::user(internal);
+            let user = key::user_key(internal);
             if !self.upper.is_empty() && user >= self.upper.as_ref() {
                 break;
             }
@@ -253,13 +254,13 @@ impl Iter {
             }
             self.key.clear();
             self.key.extend_from_slice(user);
-            if self.shows(sequence, kind) {
+            if self.is_visible(sequence, kind) {
                 self.value = self.merge.value();
                 self.position = Position::AtForward;
                 self.skips.live += 1;
                 return Ok(true);
             }
-            self.on_dead();
+            self.on_dead_entry();
             self.skip_versions()?;
         }
         Ok(false)
@@ -267,7 +268,7 @@ impl Iter {
 
     fn find_backward(&mut self) -> Result<bool, LsmError> {
         while self.merge.valid() {
-            let user = key::user(self.merge.key());
+            let user = key::user_key(self.merge.key());
             if user < self.lower.as_ref() {
                 break;
             }
@@ -275,7 +276,7 @@ impl Iter {
             self.key.extend_from_slice(user);
             // The oldest version comes first, so the last visible one is the newest.
             let mut newest = None;
-            while self.merge.valid() && key::user(self.merge.key()) == self.key {
+            while self.merge.valid() && key::user_key(self.merge.key()) == self.key {
                 let (sequence, kind) =
                     key::split_trailer(self.merge.key()).unwrap_or((u64::MAX, 0));
                 if sequence <= self.sequence
@@ -283,28 +284,28 @@ impl Iter {
                         .replace((sequence, kind, self.merge.value()))
                         .is_some()
                 {
-                    self.on_dead();
+                    self.on_dead_entry();
                 }
                 self.merge.step()?;
             }
             if let Some((sequence, kind, value)) = newest
-                && self.shows(sequence, kind)
+                && self.is_visible(sequence, kind)
             {
                 self.value = value;
                 self.position = Position::AtBackward;
                 self.skips.live += 1;
                 return Ok(true);
             }
-            self.on_dead();
+            self.on_dead_entry();
         }
         Ok(false)
     }
 
     /// Returns whether this version of `self.key` is a visible value.
-    fn shows(&self, sequence: u64, kind: u8) -> bool {
+    fn is_visible(&self, sequence: u64, kind: u8) -> bool {
         kind == Kind::Put as u8
             && self.key_len.is_none_or(|len| len == self.key.len())
-            && self.tombstones.cover(&self.key, self.sequence) < sequence
-            && !(self.losses.as_ref()).is_some_and(|losses| losses.hide(&self.key, sequence))
+            && self.tombstones.covering_sequence(&self.key, self.sequence) < sequence
+            && !(self.losses.as_ref()).is_some_and(|losses| losses.may_shadow(&self.key, sequence))
     }
 }

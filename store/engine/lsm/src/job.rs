@@ -7,7 +7,7 @@ use tinykv_sync::atomic::Ordering;
 
 use crate::LsmError;
 use crate::batch::{AppliedChange, OriginId};
-use crate::compaction::{self, Busy, Choice, Compaction};
+use crate::compaction::{self, Compaction, CompactionTask, Reservation};
 use crate::flush;
 use crate::memtable::Memtable;
 use crate::reclaim;
@@ -64,7 +64,7 @@ enum Work {
     Compaction {
         compaction: Arc<Compaction>,
         /// Set when joining a compaction that another thread started.
-        _seat: Option<Seat>,
+        _seat: Option<HelperSlot>,
     },
     Purge,
 }
@@ -77,25 +77,25 @@ pub(crate) struct Jobs {
     /// Whether a flush is claimed. Only one runs at a time, because memtables are flushed in order.
     pub(crate) flushing: bool,
     /// The claims of compactions and ingests, by claim number.
-    pub(crate) busy: BTreeMap<u64, Busy>,
+    pub(crate) busy: BTreeMap<u64, Reservation>,
     /// Compactions that other threads may join. Some may have finished.
     shared: Vec<Weak<Compaction>>,
     /// The number of threads that have joined a compaction or are about to.
-    seats: usize,
+    helpers: usize,
     next_claim: u64,
 }
 
 impl Jobs {
-    pub(crate) fn busy_list(&self) -> Vec<&Busy> {
+    pub(crate) fn reservations(&self) -> Vec<&Reservation> {
         self.busy.values().collect()
     }
 
     /// Returns the number of compactions and joined parts in progress.
     pub(crate) fn compactions(&self) -> usize {
-        self.busy.len() + self.seats
+        self.busy.len() + self.helpers
     }
 
-    pub(crate) fn claim(&mut self, inner: &Arc<Inner>, busy: Busy) -> RangeClaim {
+    pub(crate) fn claim(&mut self, inner: &Arc<Inner>, busy: Reservation) -> RangeClaim {
         self.next_claim += 1;
         self.busy.insert(self.next_claim, busy);
         RangeClaim {
@@ -136,13 +136,13 @@ impl Drop for RangeClaim {
 
 /// The right to join a compaction that another thread claimed, released on drop.
 #[derive(Debug)]
-struct Seat {
+struct HelperSlot {
     inner: Arc<Inner>,
 }
 
-impl Drop for Seat {
+impl Drop for HelperSlot {
     fn drop(&mut self) {
-        self.inner.jobs.lock().seats -= 1;
+        self.inner.jobs.lock().helpers -= 1;
         self.inner.context.changes.note();
     }
 }
@@ -178,7 +178,7 @@ pub(crate) fn plan_compaction(inner: &Arc<Inner>) -> Option<Job> {
         // estimates.
         reclaim::mark_covered(&inner.state().version);
     }
-    let room = space::room(inner);
+    let room = space::compaction_budget(inner);
     let mut jobs = inner.jobs.lock();
     if jobs.compactions() >= inner.options.compactions_max {
         return None;
@@ -188,7 +188,7 @@ pub(crate) fn plan_compaction(inner: &Arc<Inner>) -> Option<Job> {
     let shared: Vec<Arc<Compaction>> = jobs.shared.iter().filter_map(Weak::upgrade).collect();
     let (compaction, seat) = match join(inner, &mut jobs, &shared) {
         Some((compaction, seat)) => (Some(compaction), Some(seat)),
-        None => (begin(inner, &mut jobs, room, pick_any), None),
+        None => (claim_compaction(inner, &mut jobs, room, pick_any), None),
     };
     drop(jobs);
     drop(shared);
@@ -208,11 +208,11 @@ fn join(
     inner: &Arc<Inner>,
     jobs: &mut Jobs,
     shared: &[Arc<Compaction>],
-) -> Option<(Arc<Compaction>, Seat)> {
+) -> Option<(Arc<Compaction>, HelperSlot)> {
     let mut shared = shared.iter();
-    let compaction = shared.find(|shared| shared.parts_left() > jobs.seats)?;
-    jobs.seats += 1;
-    let seat = Seat {
+    let compaction = shared.find(|shared| shared.parts_left() > jobs.helpers)?;
+    jobs.helpers += 1;
+    let seat = HelperSlot {
         inner: inner.clone(),
     };
     Some((compaction.clone(), seat))
@@ -220,9 +220,9 @@ fn join(
 
 /// Plans a merge of small tables, ignoring the concurrency limit.
 pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
-    let room = space::room(inner);
+    let room = space::compaction_budget(inner);
     let mut jobs = inner.jobs.lock();
-    let compaction = begin(
+    let compaction = claim_compaction(
         inner,
         &mut jobs,
         room,
@@ -245,38 +245,40 @@ pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
 fn pick_any(
     inner: &Inner,
     version: &Version,
-    busy: &[&Busy],
+    busy: &[&Reservation],
     room: u64,
     pending_from: u64,
-) -> Option<Choice> {
+) -> Option<CompactionTask> {
     let (options, sweep) = (&inner.options, inner.state().sweeps.latest());
     let before = inner.revisit_before.load(Ordering::Relaxed);
     let is_old = |file: &TableFile| file.meta().number < before;
     let pick = |room| {
         let wanted = |goes_down: &dyn Fn(&TableFile) -> bool,
                       is_rewritten: &dyn Fn(&TableFile) -> bool| {
-            compaction::pick_wanted(version, options, busy, room, goes_down, is_rewritten)
+            compaction::pick_matching(version, options, busy, room, goes_down, is_rewritten)
         };
         compaction::pick(version, options, busy, room, pending_from)
             .or_else(|| {
                 let sweep = sweep.as_ref()?;
-                wanted(&|file| sweep.moves(file), &|file| sweep.rewrites(file))
+                wanted(&|file| sweep.must_move(file), &|file| {
+                    sweep.must_rewrite(file)
+                })
             })
             .or_else(|| wanted(&is_old, &is_old))
     };
     let choice = pick(room);
     inner
         .space
-        .set_short(choice.is_none() && pick(u64::MAX).is_some());
+        .set_short_of_space(choice.is_none() && pick(u64::MAX).is_some());
     choice
 }
 
 /// Picks a compaction with `pick` and claims it.
-fn begin(
+fn claim_compaction(
     inner: &Arc<Inner>,
     jobs: &mut Jobs,
     room: u64,
-    pick: impl Fn(&Inner, &Version, &[&Busy], u64, u64) -> Option<Choice>,
+    pick: impl Fn(&Inner, &Version, &[&Reservation], u64, u64) -> Option<CompactionTask>,
 ) -> Option<Arc<Compaction>> {
     let state = inner.state();
     let version = state.version.clone();
@@ -284,11 +286,11 @@ fn begin(
         .ingests
         .iter()
         .copied()
-        .fold(state.unflushed_from(), u64::min);
+        .fold(state.oldest_unflushed_sequence(), u64::min);
     let in_progress: u64 = jobs.busy.values().map(|busy| busy.output_bytes).sum();
     let room = room.saturating_sub(in_progress);
-    let choice = pick(inner, &version, &jobs.busy_list(), room, pending_from)?;
-    let claim = jobs.claim(inner, choice.busy());
+    let choice = pick(inner, &version, &jobs.reservations(), room, pending_from)?;
+    let claim = jobs.claim(inner, choice.reservation());
     let compaction = Arc::new(Compaction::new(choice, version, claim));
     jobs.shared.retain(|shared| shared.strong_count() > 0);
     jobs.shared.push(Arc::downgrade(&compaction));
@@ -309,8 +311,8 @@ impl Job {
         match &self.work {
             Work::Flush { .. } => JobKind::Flush,
             Work::Compaction { compaction, .. } => JobKind::Compaction {
-                from: compaction.choice.from,
-                to: compaction.choice.to,
+                from: compaction.task.from,
+                to: compaction.task.to,
             },
             Work::Purge => JobKind::Purge,
         }
@@ -352,19 +354,19 @@ impl Job {
 
     fn run_with(self, pause: &mut dyn FnMut(Duration)) -> Result<JobReport, LsmError> {
         let inner = self.inner;
-        inner.check()?;
+        inner.check_not_failed()?;
         if !matches!(self.work, Work::Purge) {
-            inner.settle()?;
+            inner.repair_manifest()?;
         }
         let done = match self.work {
             Work::Flush { memtables, _claim } => flush::run(&inner, &memtables, pause),
             Work::Compaction { compaction, _seat } => {
                 let done = compaction.run(&inner, pause);
                 if done.as_ref().is_err_and(LsmError::is_disk_full) {
-                    let bytes = compaction.choice.output_bytes();
-                    let available = space::available(&inner);
+                    let bytes = compaction.task.output_bytes();
+                    let available = space::available_bytes(&inner);
                     let now = inner.context.env.now();
-                    inner.space.on_refused(bytes, available, now);
+                    inner.space.on_no_space(bytes, available, now);
                 }
                 // Unless other threads are still working on the compaction, this releases its
                 // inputs for the purge below.
@@ -373,7 +375,7 @@ impl Job {
             }
             Work::Purge => return inner.purge().map(|()| JobReport::default()),
         };
-        let report = inner.note(done)?;
+        let report = inner.record_if_fatal(done)?;
         // Files that cannot be removed stay queued, and a purge job will report the error.
         let _ = inner.purge();
         Ok(report)

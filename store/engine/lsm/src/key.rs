@@ -87,7 +87,7 @@ fn seek_trailer(sequence: u64) -> [u8; TRAILER_BYTES] {
 }
 
 /// Returns the user key of an internal key.
-pub(crate) fn user(internal: &[u8]) -> &[u8] {
+pub(crate) fn user_key(internal: &[u8]) -> &[u8] {
     &internal[..internal.len().saturating_sub(TRAILER_BYTES)]
 }
 
@@ -107,13 +107,13 @@ pub(crate) fn sequence(internal: &[u8]) -> u64 {
 pub(crate) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     let (user_a, trailer_a) = a.split_at(a.len().saturating_sub(TRAILER_BYTES));
     let (user_b, trailer_b) = b.split_at(b.len().saturating_sub(TRAILER_BYTES));
-    compare_users(user_a, user_b).then_with(|| compare_users(trailer_a, trailer_b))
+    compare_user_keys(user_a, user_b).then_with(|| compare_user_keys(trailer_a, trailer_b))
 }
 
 /// Compares two byte strings word by word. Most keys differ within a few words, where calling
 /// `memcmp` costs more.
 #[inline]
-pub(crate) fn compare_users(a: &[u8], b: &[u8]) -> Ordering {
+pub(crate) fn compare_user_keys(a: &[u8], b: &[u8]) -> Ordering {
     let Some(last) = a.len().min(b.len()).checked_sub(8) else {
         return a.cmp(b);
     };

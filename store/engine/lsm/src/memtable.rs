@@ -5,7 +5,7 @@
 //! readers. A reader sees only entries up to its sequence number, so later inserts do not affect
 //! it. Range deletes and tables are inserted by one writer at a time (`tree::write`).
 
-mod stretches;
+mod spans;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,8 +19,8 @@ use tinykv_sync::{ArcSwap, Mutex};
 use crate::LsmError;
 use crate::batch::{AppliedChange, Operation, OriginId, WriteBatch};
 use crate::key::{self, Kind};
-use crate::skiplist::{self, SEARCHES, SkipList, Turn};
-use crate::table::{Fetch, Getter, Lookup};
+use crate::skiplist::{self, INTERLEAVED_SEARCHES, SkipList, WriteSlot};
+use crate::table::{Lookup, PointReader, ReadPolicy};
 use crate::table_image::AttachedTable;
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
@@ -34,11 +34,11 @@ const RANGE_TOMBSTONES_MAX: usize = 1024;
 /// them.
 const TABLES_MAX: u64 = 64;
 /// Bytes written per sampled key.
-const SAMPLE_BYTES: u64 = 16 << 10;
+const SAMPLE_INTERVAL_BYTES: u64 = 16 << 10;
 
 /// The newest visible version of a key in one memtable or table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct KeyVersion {
     /// The version's sequence number.
     pub(crate) sequence: u64,
     /// The value, or `None` if the version is a delete.
@@ -62,8 +62,8 @@ pub(crate) struct Memtable {
     /// The number of point deletes.
     deletes: AtomicU64,
     /// The state of the timer that flushes the memtable to reclaim deleted space.
-    rest: Mutex<Option<Rest>>,
-    /// One sampled user key for every [`SAMPLE_BYTES`] written.
+    delete_timer: Mutex<Option<DeleteTimer>>,
+    /// One sampled user key for every [`SAMPLE_INTERVAL_BYTES`] written.
     samples: Mutex<Vec<Bytes>>,
     /// The last change to each origin's applied index in this memtable.
     applied: Mutex<BTreeMap<OriginId, AppliedChange>>,
@@ -71,12 +71,12 @@ pub(crate) struct Memtable {
 
 /// The timer for deletes in a memtable, which free no disk space until they are flushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Rest {
+pub(crate) struct DeleteTimer {
     /// The time of the first delete, or of the first one since a flush was last found not to be
     /// worthwhile.
     pub(crate) since: Duration,
     /// Whether the deletes were found not to be worth a flush.
-    pub(crate) is_over: bool,
+    pub(crate) is_flush_declined: bool,
 }
 
 impl fmt::Debug for Memtable {
@@ -99,7 +99,7 @@ impl Memtable {
             first_sequence: AtomicU64::new(u64::MAX),
             last_sequence: AtomicU64::new(0),
             deletes: AtomicU64::new(0),
-            rest: Mutex::new(None),
+            delete_timer: Mutex::new(None),
             samples: Mutex::new(Vec::new()),
             applied: Mutex::new(BTreeMap::new()),
         }
@@ -107,7 +107,7 @@ impl Memtable {
 
     /// Records the sequence numbers, from `first`, and the applied indexes of a batch that is about
     /// to be inserted. The caller must hold the tree's write lock, which orders these calls.
-    pub(crate) fn announce(&self, batch: &WriteBatch, first: u64) {
+    pub(crate) fn register_batch(&self, batch: &WriteBatch, first: u64) {
         if !batch.operations().is_empty() {
             if !self.has_data() {
                 self.first_sequence.store(first, Ordering::Release);
@@ -123,7 +123,7 @@ impl Memtable {
     }
 
     /// Inserts the operations of an announced batch. Returns whether it contains a delete.
-    pub(crate) fn insert(&self, tree: &Inner, batch: &WriteBatch, turn: Turn) -> bool {
+    pub(crate) fn insert(&self, tree: &Inner, batch: &WriteBatch, turn: WriteSlot) -> bool {
         let before = self.bytes();
         let mut bytes = before;
         let mut deletes = 0;
@@ -131,10 +131,10 @@ impl Memtable {
         let mut list = self.list.writer(turn);
         let mut hints = None;
         for (at, operation) in batch.operations().iter().enumerate() {
-            if at % SEARCHES == 0 {
+            if at % INTERLEAVED_SEARCHES == 0 {
                 let keys = batch.operations()[at..]
                     .iter()
-                    .take(SEARCHES)
+                    .take(INTERLEAVED_SEARCHES)
                     .map(Operation::first_key);
                 // Ascending keys are usually adjacent in the list, so they need no search.
                 if keys.clone().is_sorted() {
@@ -144,12 +144,14 @@ impl Memtable {
                 }
             }
             let sequence = turn.after + 1 + at as u64;
-            let hint = hints.as_ref().map(|hints| &hints[at % SEARCHES]);
+            let hint = hints
+                .as_ref()
+                .map(|hints| &hints[at % INTERLEAVED_SEARCHES]);
             let mut insert = |key: &[u8], kind, value: &Bytes| match hint {
                 Some(hint) => list.insert_at(hint, key::trailer(sequence, kind), value) as u64,
                 None => list.insert(key, key::trailer(sequence, kind), value) as u64,
             };
-            let sampled = bytes / SAMPLE_BYTES;
+            let sampled = bytes / SAMPLE_INTERVAL_BYTES;
             bytes += match operation {
                 Operation::Put { key, value } => insert(key, Kind::Put, value),
                 Operation::Delete { key } => {
@@ -158,7 +160,7 @@ impl Memtable {
                 }
                 Operation::DeleteRange { start, end } => {
                     let old = fragments.unwrap_or_else(|| Fragments::clone(&self.fragments.load()));
-                    fragments = Some(old.with(start, end, sequence));
+                    fragments = Some(old.with_delete(start, end, sequence));
                     RANGE_OVERHEAD_BYTES + operation.bytes()
                 }
                 Operation::Ingest(image) => {
@@ -168,7 +170,7 @@ impl Memtable {
                     operation.bytes()
                 }
             };
-            if bytes / SAMPLE_BYTES > sampled
+            if bytes / SAMPLE_INTERVAL_BYTES > sampled
                 && let Operation::Put { key, .. } | Operation::Delete { key } = operation
             {
                 self.samples.lock().push(Bytes::copy_from_slice(key));
@@ -212,12 +214,12 @@ impl Memtable {
         self.deletes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn rest(&self) -> Option<Rest> {
-        *self.rest.lock()
+    pub(crate) fn delete_timer(&self) -> Option<DeleteTimer> {
+        *self.delete_timer.lock()
     }
 
-    pub(crate) fn set_rest(&self, rest: Rest) {
-        *self.rest.lock() = Some(rest);
+    pub(crate) fn set_delete_timer(&self, rest: DeleteTimer) {
+        *self.delete_timer.lock() = Some(rest);
     }
 
     pub(crate) fn last_sequence(&self) -> u64 {
@@ -245,7 +247,7 @@ impl Memtable {
         self.applied.lock().clone()
     }
 
-    pub(crate) fn mentions(&self, origin: OriginId) -> bool {
+    pub(crate) fn has_applied_change(&self, origin: OriginId) -> bool {
         self.applied.lock().contains_key(&origin)
     }
 
@@ -257,7 +259,7 @@ impl Memtable {
     pub(crate) fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
         let seek = key::encode_seek(start, key::SEQUENCE_MAX);
         let first = self.list.seek(&seek);
-        let hit = first.is_some_and(|entry| key::user(entry.key()) <= end);
+        let hit = first.is_some_and(|entry| key::user_key(entry.key()) <= end);
         hit || self
             .fragments
             .load()
@@ -266,15 +268,16 @@ impl Memtable {
     }
 
     /// Returns the newest version of a key at or before `sequence`.
-    pub(crate) fn get(&self, user: &[u8], sequence: u64) -> Result<Option<Found>, LsmError> {
-        let listed = self.get_listed(user, sequence);
+    pub(crate) fn get(&self, user: &[u8], sequence: u64) -> Result<Option<KeyVersion>, LsmError> {
+        let listed = self.get_from_list(user, sequence);
         for attached in self.tables().iter().rev() {
             if attached.image.spans(user)
                 && listed
                     .as_ref()
                     .is_none_or(|it| it.sequence < attached.sequence)
-                && let Lookup::Found(found) = Getter::new(Arc::clone(&attached.table), Fetch::Read)
-                    .get(user, &key::encode_seek(user, sequence))?
+                && let Lookup::Found(found) =
+                    PointReader::new(Arc::clone(&attached.table), ReadPolicy::Read)
+                        .get(user, &key::encode_seek(user, sequence))?
             {
                 return Ok(Some(found));
             }
@@ -292,17 +295,17 @@ impl Memtable {
         self.list.keys_read()
     }
 
-    fn get_listed(&self, user: &[u8], sequence: u64) -> Option<Found> {
+    fn get_from_list(&self, user: &[u8], sequence: u64) -> Option<KeyVersion> {
         let entry = self.list.get(user, sequence)?;
-        self.list.note_read(entry);
+        self.list.mark_read(entry);
         let (sequence, kind) = key::split_trailer(entry.key())?;
         let value = (kind == Kind::Put as u8).then(|| entry.value());
-        Some(Found { sequence, value })
+        Some(KeyVersion { sequence, value })
     }
 
     /// Returns the sequence number of the newest range delete at or before `sequence` that covers
     /// the key, or 0 if there is none.
-    pub(crate) fn cover(&self, user: &[u8], sequence: u64) -> u64 {
-        self.fragments.load().cover(user, sequence)
+    pub(crate) fn covering_sequence(&self, user: &[u8], sequence: u64) -> u64 {
+        self.fragments.load().covering_sequence(user, sequence)
     }
 }

@@ -17,15 +17,15 @@ use crate::changes::Changes;
 use crate::codec::Malformed;
 use crate::job::Jobs;
 use crate::memtable::Memtable;
-use crate::pace::Pace;
-use crate::pressure::Stalls;
+use crate::pace::RateLimiter;
+use crate::pressure::StallTimer;
 use crate::snapshot::SuperVersion;
-use crate::space::Space;
+use crate::space::SpaceTracker;
 use crate::statistics::Counters;
 use crate::sweep::Sweeps;
 use crate::tree::{Inner, Writer};
 use crate::version::{
-    CURRENT_TMP, FileContext, Manifest, ManifestState, ObsoleteFiles, Recovered, TableFile,
+    CURRENT_TMP, FileContext, Manifest, ManifestState, ObsoleteFiles, RecoveredManifest, TableFile,
     Version, is_manifest_name, manifest_name, recover, table_path,
 };
 use crate::{LsmError, LsmOptions};
@@ -44,7 +44,7 @@ pub(crate) fn open(
         _ => error.into(),
     })?;
     let entries = env.list_dir(dir)?;
-    let (mut state, manifest_in_force) = match read(&env, dir, &entries)? {
+    let (mut state, manifest_in_force) = match read_manifest(&env, dir, &entries)? {
         Some(recovered) => (recovered.state, Some(recovered.number)),
         None => (ManifestState::default(), None),
     };
@@ -58,7 +58,7 @@ pub(crate) fn open(
         changes: Changes::default(),
         env,
     });
-    let version = version_of(&context, &options, &state, manifest_in_force)?;
+    let version = build_version(&context, &options, &state, manifest_in_force)?;
     let env = &context.env;
     if let Some(number) = manifest_in_force {
         // A killed process may have left edits and directory entries unsynced. Make them durable
@@ -86,7 +86,7 @@ pub(crate) fn open(
         }
     }
     let mut manifest = Manifest::create(env, dir, number, state)?;
-    manifest.settle()?;
+    manifest.repair()?;
     if let Some(old) = manifest_in_force {
         env.remove_file(&dir.join(manifest_name(old)))?;
     }
@@ -98,7 +98,7 @@ pub(crate) fn open(
             floor: last_sequence,
             sweeps: Arc::new(Sweeps::new(context.changes.clone())),
         }),
-        structure: Mutex::new(()),
+        super_version_lock: Mutex::new(()),
         visible: AtomicU64::new(last_sequence),
         writer: Mutex::new(Writer::new(last_sequence, applied.clone())),
         written: Condvar::new(),
@@ -110,9 +110,9 @@ pub(crate) fn open(
         changed: Condvar::new(),
         failure: OnceLock::new(),
         counters: Counters::default(),
-        stalls: Stalls::default(),
-        pace: Pace::default(),
-        space: Space::default(),
+        stalls: StallTimer::default(),
+        rate_limiter: RateLimiter::default(),
+        space: SpaceTracker::default(),
         options,
         context,
         _lock: lock,
@@ -120,27 +120,27 @@ pub(crate) fn open(
 }
 
 /// Reads the MANIFEST, if there is a tree. Fails if any of the tree's files is missing.
-fn read(
+fn read_manifest(
     env: &Arc<dyn Env>,
     dir: &Path,
     entries: &[DirEntry],
-) -> Result<Option<Recovered>, LsmError> {
+) -> Result<Option<RecoveredManifest>, LsmError> {
     let recovered = recover(env, dir)?;
     if let Some(recovered) = &recovered {
-        refuse_missing(dir, &recovered.state, entries)?;
+        check_tables_exist(dir, &recovered.state, entries)?;
     }
     Ok(recovered)
 }
 
 /// See [`Lsm::look`](crate::Lsm::look).
-pub(crate) fn look(
+pub(crate) fn inspect(
     env: &Arc<dyn Env>,
     dir: &Path,
 ) -> Result<Option<BTreeMap<OriginId, u64>>, LsmError> {
     if !env.exists(dir)? {
         return Ok(None);
     }
-    let recovered = read(env, dir, &env.list_dir(dir)?)?;
+    let recovered = read_manifest(env, dir, &env.list_dir(dir)?)?;
     Ok(recovered.map(|recovered| recovered.state.applied))
 }
 
@@ -149,7 +149,11 @@ fn table_number(name: &str) -> Option<u64> {
 }
 
 /// Fails if a table in the MANIFEST is missing, which means that part of the directory was lost.
-fn refuse_missing(dir: &Path, state: &ManifestState, entries: &[DirEntry]) -> Result<(), LsmError> {
+fn check_tables_exist(
+    dir: &Path,
+    state: &ManifestState,
+    entries: &[DirEntry],
+) -> Result<(), LsmError> {
     let present: BTreeMap<u64, u64> = entries
         .iter()
         .filter_map(|entry| Some((table_number(&entry.name)?, entry.len)))
@@ -168,7 +172,7 @@ fn refuse_missing(dir: &Path, state: &ManifestState, entries: &[DirEntry]) -> Re
     }
 }
 
-fn version_of(
+fn build_version(
     context: &Arc<FileContext>,
     options: &LsmOptions,
     state: &ManifestState,

@@ -15,28 +15,28 @@ use crate::snapshot::SuperVersion;
 use crate::version::Version;
 
 /// Maximum idle time that can be spent later as a burst.
-const BURST: Duration = Duration::from_millis(100);
+const BURST_MAX: Duration = Duration::from_millis(100);
 /// Maximum pause, regardless of the bytes written. The cap lets a rate increase take effect, and
 /// keeps a job that ignores its pauses from delaying the others.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A token bucket. All compactions of a tree share one, and each flush has its own.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct RateLimiter {
     /// The time at which the writes so far would finish at their permitted rates.
-    paid_until: Mutex<Duration>,
+    next_free_at: Mutex<Duration>,
 }
 
-impl Pace {
+impl RateLimiter {
     /// Records that `bytes` were written, and returns the time to pause.
-    pub(crate) fn wrote(&self, bytes: u64, rate: Option<f64>, now: Duration) -> Duration {
-        let mut paid_until = self.paid_until.lock();
+    pub(crate) fn on_write(&self, bytes: u64, rate: Option<f64>, now: Duration) -> Duration {
+        let mut paid_until = self.next_free_at.lock();
         let Some(rate) = rate else {
             // Without a limit, clear any outstanding delay.
             *paid_until = now;
             return Duration::ZERO;
         };
-        let earliest = now.saturating_sub(BURST);
+        let earliest = now.saturating_sub(BURST_MAX);
         let cost = Duration::from_secs_f64(bytes as f64 / rate);
         *paid_until = ((*paid_until).max(earliest) + cost).min(now + PAUSE_MAX);
         paid_until.saturating_sub(now)
@@ -69,7 +69,7 @@ fn rate_at(urgency: f64, least: f64) -> Option<f64> {
 mod tests {
     use std::time::Duration;
 
-    use super::{BURST, PAUSE_MAX, Pace, rate_at};
+    use super::{BURST_MAX, PAUSE_MAX, RateLimiter, rate_at};
 
     #[test]
     fn the_rate_limit_rises_smoothly_and_is_lifted_under_pressure() {
@@ -87,29 +87,29 @@ mod tests {
 
     #[test]
     fn pauses_enforce_the_rate_limit() {
-        let pace = Pace::default();
+        let pace = RateLimiter::default();
         let begun = Duration::from_secs(100);
         let mut now = begun;
         for _ in 0..1000 {
-            now += pace.wrote(1000, Some(100_000.0), now);
+            now += pace.on_write(1000, Some(100_000.0), now);
         }
         let took = now - begun;
         let expected = Duration::from_secs(10);
-        assert!(took <= expected && took + BURST >= expected, "{took:?}");
+        assert!(took <= expected && took + BURST_MAX >= expected, "{took:?}");
     }
 
     #[test]
     fn bursts_and_pauses_are_capped() {
-        let pace = Pace::default();
+        let pace = RateLimiter::default();
         let second = Duration::from_secs(1);
-        assert!(pace.wrote(1_000_000, Some(1000.0), second) == PAUSE_MAX);
+        assert!(pace.on_write(1_000_000, Some(1000.0), second) == PAUSE_MAX);
         // An unlimited write causes no pause, either then or later.
-        assert_eq!(pace.wrote(1_000_000, None, second), Duration::ZERO);
-        let pause = pace.wrote(10, Some(1000.0), second);
+        assert_eq!(pace.on_write(1_000_000, None, second), Duration::ZERO);
+        let pause = pace.on_write(10, Some(1000.0), second);
         assert_eq!(pause, Duration::from_millis(10));
         // The burst is small even after a long idle period.
         let later = 1000 * second;
-        let pause = pace.wrote(200, Some(1000.0), later);
-        assert_eq!(pause, Duration::from_millis(200) - BURST);
+        let pause = pace.on_write(200, Some(1000.0), later);
+        assert_eq!(pause, Duration::from_millis(200) - BURST_MAX);
     }
 }

@@ -35,7 +35,7 @@ impl PrefixRule {
     /// Returns the key without its suffix, or the whole key if the rule does not apply.
     pub fn prefix<'a>(&self, key: &'a [u8]) -> &'a [u8] {
         let cut = key.len().saturating_sub(usize::from(self.suffix_bytes));
-        if cut > 0 && self.cuts(key) {
+        if cut > 0 && self.applies_to(key) {
             &key[..cut]
         } else {
             key
@@ -44,11 +44,11 @@ impl PrefixRule {
 
     /// Returns whether the rule maps every key that consists of `prefix` and `suffix_bytes` more
     /// bytes to exactly `prefix`.
-    pub(crate) fn leaves(&self, prefix: &[u8], suffix_bytes: usize) -> bool {
-        suffix_bytes == usize::from(self.suffix_bytes) && self.cuts(prefix)
+    pub(crate) fn yields_prefix(&self, prefix: &[u8], suffix_bytes: usize) -> bool {
+        suffix_bytes == usize::from(self.suffix_bytes) && self.applies_to(prefix)
     }
 
-    fn cuts(&self, key: &[u8]) -> bool {
+    fn applies_to(&self, key: &[u8]) -> bool {
         key.first()
             .is_some_and(|byte| self.first_bytes[usize::from(byte / 64)] >> (byte % 64) & 1 == 1)
     }
@@ -92,10 +92,10 @@ mod tests {
         }
         assert_eq!(rule.prefix(&[0xff; 5]), [0xff; 2]);
         assert_eq!(rule.prefix(&[0; 5]), [0; 2]);
-        assert!(rule.leaves(b"v", 3));
-        assert!(!rule.leaves(b"v", 4));
-        assert!(!rule.leaves(b"x", 3));
-        assert!(!rule.leaves(b"", 3));
+        assert!(rule.yields_prefix(b"v", 3));
+        assert!(!rule.yields_prefix(b"v", 4));
+        assert!(!rule.yields_prefix(b"x", 3));
+        assert!(!rule.yields_prefix(b"", 3));
     }
 
     #[test]

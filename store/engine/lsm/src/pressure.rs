@@ -34,7 +34,7 @@ pub enum PressureCause {
 
 /// The time that pressure has spent at its maximum.
 #[derive(Debug, Default)]
-pub(crate) struct Stalls {
+pub(crate) struct StallTimer {
     state: Mutex<StallState>,
 }
 
@@ -46,9 +46,9 @@ struct StallState {
     total: Duration,
 }
 
-impl Stalls {
+impl StallTimer {
     /// Records the pressure at time `now`.
-    pub(crate) fn note(&self, pressure: &Pressure, now: Duration) {
+    pub(crate) fn record(&self, pressure: &Pressure, now: Duration) {
         let mut state = self.state.lock();
         if pressure.fraction >= 1.0 {
             state.since.get_or_insert(now);
@@ -122,7 +122,7 @@ fn ramp(value: f64, low: f64, high: f64) -> f64 {
 mod tests {
     use std::time::Duration;
 
-    use super::{Pressure, PressureCause, Stalls, ramp};
+    use super::{Pressure, PressureCause, StallTimer, ramp};
 
     #[test]
     fn pressure_starts_at_zero_and_rises_steadily() {
@@ -142,18 +142,18 @@ mod tests {
             fraction,
             cause: PressureCause::Debt,
         };
-        let stalls = Stalls::default();
+        let stalls = StallTimer::default();
         let seconds = Duration::from_secs;
-        stalls.note(&at(0.9), seconds(10));
+        stalls.record(&at(0.9), seconds(10));
         assert_eq!(stalls.total(seconds(20)), seconds(0));
-        stalls.note(&at(1.0), seconds(20));
-        stalls.note(&at(1.0), seconds(25));
+        stalls.record(&at(1.0), seconds(20));
+        stalls.record(&at(1.0), seconds(25));
         assert_eq!(stalls.total(seconds(27)), seconds(7));
-        stalls.note(&at(0.5), seconds(30));
-        stalls.note(&at(0.5), seconds(40));
+        stalls.record(&at(0.5), seconds(30));
+        stalls.record(&at(0.5), seconds(40));
         assert_eq!(stalls.total(seconds(50)), seconds(10));
-        stalls.note(&at(1.0), seconds(50));
-        stalls.note(&at(0.0), seconds(51));
+        stalls.record(&at(1.0), seconds(50));
+        stalls.record(&at(0.0), seconds(51));
         assert_eq!(stalls.total(seconds(60)), seconds(11));
     }
 }

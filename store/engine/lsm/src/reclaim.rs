@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::compaction::Busy;
+use crate::compaction::Reservation;
 use crate::extent;
 use crate::job::RangeClaim;
-use crate::memtable::{Memtable, Rest};
+use crate::memtable::{DeleteTimer, Memtable};
 use crate::range::KeyRange;
 use crate::snapshot::SuperVersion;
 use crate::tombstone::Fragments;
@@ -25,15 +25,15 @@ use crate::{LsmError, LsmOptions};
 
 /// Delay before a memtable is flushed for its deletes. Deletes that arrive meanwhile share the
 /// flush.
-const REST: Duration = Duration::from_secs(10);
-/// Deletes justify a flush if they free more than `1 / MEMTABLE_PARTS` of a memtable's size.
-const MEMTABLE_PARTS: u64 = 16;
-/// In a small tree, deletes justify a flush if they free more than `1 / TREE_PARTS` of the size of
-/// all tables.
-const TREE_PARTS: u64 = 8;
+const DELETE_FLUSH_DELAY: Duration = Duration::from_secs(10);
+/// Deletes justify a flush if they free more than `1 / MEMTABLE_DIVISOR` of a memtable's size.
+const MEMTABLE_DIVISOR: u64 = 16;
+/// In a small tree, deletes justify a flush if they free more than `1 / TREE_DIVISOR` of the size
+/// of all tables.
+const TREE_DIVISOR: u64 = 8;
 
 /// The tables that a flush removes, and the range tombstones that are still needed.
-pub(crate) struct Covered {
+pub(crate) struct CoveredTables {
     /// The numbers of the tables that range deletes cover completely.
     pub(crate) removed: Vec<u64>,
     /// The range tombstones that overlap remaining tables.
@@ -45,9 +45,9 @@ pub(crate) struct Covered {
 /// Finds and claims the tables that `tombstones` cover completely. The tombstones must be newer
 /// than every table. Inputs of a running compaction are skipped; its output is removed later, when
 /// the tombstones are compacted.
-pub(crate) fn claim_covered(inner: &Arc<Inner>, tombstones: &Fragments) -> Covered {
+pub(crate) fn claim_covered(inner: &Arc<Inner>, tombstones: &Fragments) -> CoveredTables {
     let Some((start, end)) = tombstones.span() else {
-        return Covered {
+        return CoveredTables {
             removed: Vec::new(),
             kept: Fragments::default(),
             _claim: None,
@@ -55,7 +55,7 @@ pub(crate) fn claim_covered(inner: &Arc<Inner>, tombstones: &Fragments) -> Cover
     };
     let mut jobs = inner.jobs.lock();
     let version = inner.state().version.clone();
-    let busy = jobs.busy_list();
+    let busy = jobs.reservations();
     let covered: BTreeSet<u64> = version
         .files()
         .map(|(_, file)| file.meta())
@@ -72,7 +72,7 @@ pub(crate) fn claim_covered(inner: &Arc<Inner>, tombstones: &Fragments) -> Cover
     let removed = covered.iter().copied().collect();
     // Claim only the tables, not their key range, so that compactions of other tables can continue.
     let claim = (!covered.is_empty()).then(|| {
-        let busy = Busy {
+        let busy = Reservation {
             levels: (0, 0),
             range: KeyRange::half_open(start.clone(), end.clone()),
             files: covered,
@@ -80,7 +80,7 @@ pub(crate) fn claim_covered(inner: &Arc<Inner>, tombstones: &Fragments) -> Cover
         };
         jobs.claim(inner, busy)
     });
-    Covered {
+    CoveredTables {
         removed,
         kept,
         _claim: claim,
@@ -110,10 +110,13 @@ pub(crate) fn mark_covered(version: &Version) {
 /// Starts the active memtable's delete timer unless it is running, and notifies workers of the new
 /// deadline.
 pub(crate) fn on_delete(inner: &Inner, active: &Memtable) {
-    if active.rest().is_none_or(|rest| rest.is_over) {
-        active.set_rest(Rest {
+    if active
+        .delete_timer()
+        .is_none_or(|rest| rest.is_flush_declined)
+    {
+        active.set_delete_timer(DeleteTimer {
             since: inner.context.env.now(),
-            is_over: false,
+            is_flush_declined: false,
         });
         inner.context.changes.note();
     }
@@ -121,36 +124,40 @@ pub(crate) fn on_delete(inner: &Inner, active: &Memtable) {
 
 /// Returns the time until the active memtable may need a flush for its deletes, or `None` if no
 /// deletes are pending.
-pub(crate) fn due_in(inner: &Inner) -> Option<Duration> {
-    let rest = inner.state().active.rest().filter(|rest| !rest.is_over)?;
-    Some((rest.since + REST).saturating_sub(inner.context.env.now()))
+pub(crate) fn time_until_delete_flush(inner: &Inner) -> Option<Duration> {
+    let rest = inner
+        .state()
+        .active
+        .delete_timer()
+        .filter(|rest| !rest.is_flush_declined)?;
+    Some((rest.since + DELETE_FLUSH_DELAY).saturating_sub(inner.context.env.now()))
 }
 
 /// Seals the active memtable if its delete timer has expired and its deletes free enough space.
 pub(crate) fn rotate_if_due(inner: &Inner) {
-    if due_in(inner) != Some(Duration::ZERO) {
+    if time_until_delete_flush(inner) != Some(Duration::ZERO) {
         return;
     }
     let state = inner.state();
     // Stop the timer before the estimate, so that concurrent deletes start a new one.
-    state.active.set_rest(Rest {
+    state.active.set_delete_timer(DeleteTimer {
         since: inner.context.env.now(),
-        is_over: true,
+        is_flush_declined: true,
     });
-    if frees_much(&state, &inner.options) {
+    if is_worth_flushing(&state, &inner.options) {
         inner.rotate();
     }
 }
 
 /// Returns whether flushing the active memtable frees enough space to justify the compaction that
 /// may follow.
-fn frees_much(state: &SuperVersion, options: &LsmOptions) -> bool {
+fn is_worth_flushing(state: &SuperVersion, options: &LsmOptions) -> bool {
     let (mut bytes, mut entries) = (0, 0);
     for (_, file) in state.version.files() {
         bytes += file.meta().size;
         entries += file.meta().entries;
     }
-    let enough = (options.memtable_bytes_max / MEMTABLE_PARTS).min(bytes / TREE_PARTS);
+    let enough = (options.memtable_bytes_max / MEMTABLE_DIVISOR).min(bytes / TREE_DIVISOR);
     // Assume that each delete removes an entry of average size.
     let mut freed = state.active.deletes().saturating_mul(bytes) / entries.max(1);
     let fragments = state.active.fragments();
@@ -159,7 +166,7 @@ fn frees_much(state: &SuperVersion, options: &LsmOptions) -> bool {
         let Some(fragment) = fragments.next() else {
             return false;
         };
-        freed += extent::contents(&state.version, &fragment.start, &fragment.end).bytes;
+        freed += extent::approximate_contents(&state.version, &fragment.start, &fragment.end).bytes;
     }
     true
 }

@@ -27,7 +27,7 @@ impl Inner {
         self.commit(edit, added, flushed, floor)
             .inspect_err(|error| {
                 if !error.is_final() {
-                    self.let_go(tables);
+                    self.queue_for_removal(tables);
                     // Files that cannot be removed yet stay queued.
                     let _ = self.purge();
                 }
@@ -35,9 +35,9 @@ impl Inner {
     }
 
     /// Queues files for the next purge as soon as no recovery can need them.
-    fn let_go(&self, files: Vec<PathBuf>) {
+    fn queue_for_removal(&self, files: Vec<PathBuf>) {
         let mut manifest = self.manifest.lock();
-        manifest.let_go(files);
+        manifest.queue_for_removal(files);
         for path in manifest.take_unneeded() {
             self.context.obsolete_files.push(path);
         }
@@ -45,10 +45,10 @@ impl Inner {
 
     /// Rolls back any edit that ran out of space. Call this before writing tables, because the next
     /// edit would also fail until the rollback succeeds.
-    pub(crate) fn settle(&self) -> Result<(), LsmError> {
-        let settled = self.manifest.lock().settle();
-        self.note(settled)?;
-        self.let_go(Vec::new());
+    pub(crate) fn repair_manifest(&self) -> Result<(), LsmError> {
+        let settled = self.manifest.lock().repair();
+        self.record_if_fatal(settled)?;
+        self.queue_for_removal(Vec::new());
         Ok(())
     }
 }

@@ -42,7 +42,7 @@ impl Losses {
 
     /// Records that a part of a table is unreadable. Returns the last key that it may have held, or
     /// `None` if the error is not specific to this table.
-    pub(crate) fn note(&self, file: &TableFile, error: &LsmError) -> Option<Bytes> {
+    pub(crate) fn record(&self, file: &TableFile, error: &LsmError) -> Option<Bytes> {
         let (offset, reason) = match error {
             LsmError::Corruption { offset, reason, .. } => (*offset, reason.clone()),
             LsmError::Io { source } => (0, source.to_string()),
@@ -51,7 +51,7 @@ impl Losses {
         let range = &file.meta().range;
         let is_damage = matches!(error, LsmError::Corruption { .. });
         let table = file.table().ok().filter(|_| is_damage);
-        let (first, last) = match table.and_then(|table| table.stretch_at(offset)) {
+        let (first, last) = match table.and_then(|table| table.key_range_at(offset)) {
             Some(stretch) => (stretch.after, stretch.last),
             None => (range.start.clone(), range.end.clone()),
         };
@@ -71,7 +71,7 @@ impl Losses {
     }
 
     /// Returns whether lost data may have overwritten or deleted this version of a key.
-    pub(crate) fn hide(&self, key: &[u8], sequence: u64) -> bool {
+    pub(crate) fn may_shadow(&self, key: &[u8], sequence: u64) -> bool {
         let all = self.0.lock();
         all.iter().any(|loss| {
             sequence <= loss.sequence && loss.first.as_ref() <= key && key <= loss.last.as_ref()

@@ -24,13 +24,13 @@ use bytes::Bytes;
 use tinykv_sync::Mutex;
 
 use crate::key;
-use entries::{Entries, Place};
+use entries::{Arena, NodePtr};
 use index::Index;
 use writer::Lane;
 
-pub(crate) use hints::SEARCHES;
+pub(crate) use hints::INTERLEAVED_SEARCHES;
 pub(crate) use iter::Iter;
-pub(crate) use writer::{LANES, Turn};
+pub(crate) use writer::{LANES, WriteSlot};
 
 /// Maximum number of levels. An entry reaches each further level with probability 1/4, so this
 /// suffices for sixteen million entries.
@@ -43,11 +43,11 @@ const CHAIN_STEPS_MAX: usize = 6;
 /// A skip list with a hash index for point lookups.
 pub(crate) struct SkipList {
     /// The sentinel that precedes the first entry on every level. It has no key.
-    head: Place,
+    head: NodePtr,
     /// The number of levels in use.
     height: AtomicUsize,
     index: Index,
-    /// Whether [`SkipList::note_read`] was called for any entry.
+    /// Whether [`SkipList::mark_read`] was called for any entry.
     was_read: AtomicBool,
     /// Whether two writers have inserted the same key at the same time. The index may then hold its
     /// versions in the wrong order, so lookups search the list.
@@ -66,7 +66,7 @@ impl fmt::Debug for SkipList {
 impl SkipList {
     /// Creates a list with an expected full size of `bytes`.
     pub(crate) fn new(bytes: u64) -> SkipList {
-        let mut entries = Entries::new();
+        let mut entries = Arena::new();
         let (head, _) = entries.add(HEIGHT_MAX, [&[], &[]], &Bytes::new());
         SkipList {
             head,
@@ -75,7 +75,7 @@ impl SkipList {
             was_read: AtomicBool::new(false),
             is_index_unordered: AtomicBool::new(false),
             lanes: std::array::from_fn(|number| {
-                let entries = std::mem::replace(&mut entries, Entries::new());
+                let entries = std::mem::replace(&mut entries, Arena::new());
                 Mutex::new(Lane::new(number, entries, head))
             }),
         }
@@ -100,13 +100,13 @@ impl SkipList {
             false => CHAIN_STEPS_MAX,
         };
         for _ in 0..steps {
-            if key::user(place.key()) == user && key::sequence(place.key()) <= sequence {
+            if key::user_key(place.key()) == user && key::sequence(place.key()) <= sequence {
                 return Some(Entry::new(place));
             }
             place = place.earlier_in_bucket().load()?;
         }
         self.seek(&key::encode_seek(user, sequence))
-            .filter(|entry| key::user(entry.key()) == user)
+            .filter(|entry| key::user_key(entry.key()) == user)
     }
 
     /// Prefetches the memory that [`SkipList::get`] accesses first.
@@ -116,9 +116,9 @@ impl SkipList {
 
     /// Marks an entry as read. Only the first call writes to memory, so that readers can share the
     /// cache line.
-    pub(crate) fn note_read(&self, entry: Entry<'_>) {
+    pub(crate) fn mark_read(&self, entry: Entry<'_>) {
         if !entry.place.was_read() {
-            entry.place.note_read();
+            entry.place.mark_read();
             if !self.was_read.load(Memory::Relaxed) {
                 self.was_read.store(true, Memory::Relaxed);
             }
@@ -131,11 +131,11 @@ impl SkipList {
         let first = first.filter(|_| self.was_read.load(Memory::Relaxed));
         let places = std::iter::successors(first, |place| place.next(0));
         let read = places.filter(|place| place.was_read());
-        read.map(|place| key::user(place.key()))
+        read.map(|place| key::user_key(place.key()))
     }
 
     /// Returns the entry directly before `place`, or `None` if that is the first.
-    fn previous(&self, place: Place) -> Option<Place> {
+    fn previous(&self, place: NodePtr) -> Option<NodePtr> {
         let mut previous = place.earlier().unwrap_or(self.head);
         while let Some(next) = previous.next(0)
             && next != place
@@ -145,7 +145,7 @@ impl SkipList {
         (previous != self.head).then_some(previous)
     }
 
-    fn last(&self) -> Option<Place> {
+    fn last(&self) -> Option<NodePtr> {
         let mut place = self.head;
         for level in (0..self.height.load(Memory::Acquire)).rev() {
             while let Some(next) = place.next(level) {
@@ -157,7 +157,7 @@ impl SkipList {
 
     /// Returns the last entry before an internal key, or the head. Calls `passed` with the
     /// predecessor on each level.
-    fn find(&self, internal: &[u8], mut passed: impl FnMut(usize, Place)) -> Place {
+    fn find(&self, internal: &[u8], mut passed: impl FnMut(usize, NodePtr)) -> NodePtr {
         let mut place = self.head;
         // An entry found to be past the key on one level is not compared again on the next.
         let mut behind = None;
@@ -182,12 +182,12 @@ impl SkipList {
 /// A reference to an entry, valid while the list is borrowed.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a> {
-    place: Place,
+    place: NodePtr,
     list: PhantomData<&'a SkipList>,
 }
 
 impl<'a> Entry<'a> {
-    fn new(place: Place) -> Entry<'a> {
+    fn new(place: NodePtr) -> Entry<'a> {
         Entry {
             place,
             list: PhantomData,

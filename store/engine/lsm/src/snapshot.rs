@@ -16,7 +16,7 @@ use crate::memtable::Memtable;
 use crate::range::KeyRange;
 use crate::salvage::Losses;
 use crate::sweep::Sweeps;
-use crate::table::Fetch;
+use crate::table::ReadPolicy;
 use crate::tombstone::Fragments;
 use crate::version::{TableFile, Version};
 
@@ -39,7 +39,7 @@ pub(crate) struct SuperVersion {
 
 impl SuperVersion {
     /// Returns the oldest sequence number in any memtable, or `u64::MAX` if there is none.
-    pub(crate) fn unflushed_from(&self) -> u64 {
+    pub(crate) fn oldest_unflushed_sequence(&self) -> u64 {
         self.memtables()
             .map(|it| it.first_sequence())
             .fold(u64::MAX, u64::min)
@@ -96,11 +96,11 @@ impl Snapshot {
         let mut upper = prefix.to_vec();
         upper.resize(prefix.len() + suffix_bytes, 0xff);
         upper.push(0);
-        let iter = self.iter_where(prefix, &upper, Fetch::Read, None, |file| {
+        let iter = self.iter_where(prefix, &upper, ReadPolicy::Read, None, |file| {
             let table = file.table()?;
             Ok(table.may_contain_versions(prefix, suffix_bytes))
         })?;
-        Ok(iter.of_length(prefix.len() + suffix_bytes))
+        Ok(iter.with_key_len(prefix.len() + suffix_bytes))
     }
 
     /// Returns an iterator over `lower..upper`, positioned before the first key. An empty `upper`
@@ -110,7 +110,7 @@ impl Snapshot {
     /// Fails if a table with range tombstones cannot be read. This call reads those tables
     /// immediately.
     pub fn iter(&self, lower: &[u8], upper: &[u8]) -> Result<Iter, LsmError> {
-        self.iter_where(lower, upper, Fetch::Read, None, |_| Ok(true))
+        self.iter_where(lower, upper, ReadPolicy::Read, None, |_| Ok(true))
     }
 
     /// Like [`Snapshot::iter`], but adds no blocks to the cache. Use it for background scans, whose
@@ -119,7 +119,7 @@ impl Snapshot {
     /// # Errors
     /// Same as [`Snapshot::iter`].
     pub fn iter_once(&self, lower: &[u8], upper: &[u8]) -> Result<Iter, LsmError> {
-        self.iter_where(lower, upper, Fetch::ReadOnce, None, |_| Ok(true))
+        self.iter_where(lower, upper, ReadPolicy::ReadOnce, None, |_| Ok(true))
     }
 
     /// Returns a forward-only iterator over `lower..upper` of a damaged tree. It records unreadable
@@ -128,7 +128,7 @@ impl Snapshot {
     /// # Errors
     /// Fails only for reasons unrelated to the contents of a table.
     pub fn salvage(&self, lower: &[u8], upper: &[u8], losses: &Losses) -> Result<Iter, LsmError> {
-        self.iter_where(lower, upper, Fetch::Read, Some(losses), |_| Ok(true))
+        self.iter_where(lower, upper, ReadPolicy::Read, Some(losses), |_| Ok(true))
     }
 
     /// Returns an iterator that skips the keys of tables for which `wanted` is false.
@@ -136,7 +136,7 @@ impl Snapshot {
         &self,
         lower: &[u8],
         upper: &[u8],
-        fetch: Fetch,
+        fetch: ReadPolicy,
         losses: Option<&Losses>,
         wanted: impl Fn(&TableFile) -> Result<bool, LsmError>,
     ) -> Result<Iter, LsmError> {
@@ -163,7 +163,7 @@ impl Snapshot {
                 if file.meta().range_tombstones > 0 {
                     match file.table() {
                         Ok(table) => tombstones.push(table.tombstones().clone()),
-                        Err(error) => match losses.and_then(|losses| losses.note(file, &error)) {
+                        Err(error) => match losses.and_then(|losses| losses.record(file, &error)) {
                             Some(_) => continue,
                             None => return Err(error),
                         },

@@ -12,27 +12,27 @@ use tinykv_sync::Mutex;
 use crate::snapshot::SuperVersion;
 use crate::tree::Inner;
 
-/// Space equal to `1 / SLACK_PARTS` of a memtable is reserved for the log and the MANIFEST.
-const SLACK_PARTS: u64 = 4;
+/// Space equal to `1 / SLACK_DIVISOR` of a memtable is reserved for the log and the MANIFEST.
+const SLACK_DIVISOR: u64 = 4;
 /// Initial backoff for compactions at least as large as one that ran out of space.
-const WAIT_MIN: Duration = Duration::from_secs(5);
+const BACKOFF_MIN: Duration = Duration::from_secs(5);
 /// Maximum backoff after repeatedly running out of space.
-const WAIT_MAX: Duration = Duration::from_secs(300);
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Interval between checks of free space while compactions are waiting for it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of compactions that lack disk space.
 #[derive(Debug, Default)]
-pub(crate) struct Space {
-    refused: Mutex<Option<Refused>>,
+pub(crate) struct SpaceTracker {
+    backoff: Mutex<Option<NoSpaceBackoff>>,
     /// Whether the last planning round skipped a compaction for lack of space.
     is_short: Mutex<bool>,
 }
 
 /// A compaction that ran out of space.
 #[derive(Clone, Copy, Debug)]
-struct Refused {
+struct NoSpaceBackoff {
     /// Its estimated output size, in bytes.
     bytes: u64,
     /// The free space that the file system reported, in bytes.
@@ -42,13 +42,13 @@ struct Refused {
     until: Duration,
 }
 
-impl Space {
+impl SpaceTracker {
     /// Records that a compaction of `bytes` ran out of space although the file system reported
     /// `available` bytes free.
-    pub(crate) fn on_refused(&self, bytes: u64, available: u64, now: Duration) {
-        let mut refused = self.refused.lock();
-        let wait = refused.map_or(WAIT_MIN, |before| (before.wait * 2).min(WAIT_MAX));
-        *refused = Some(Refused {
+    pub(crate) fn on_no_space(&self, bytes: u64, available: u64, now: Duration) {
+        let mut refused = self.backoff.lock();
+        let wait = refused.map_or(BACKOFF_MIN, |before| (before.wait * 2).min(BACKOFF_MAX));
+        *refused = Some(NoSpaceBackoff {
             bytes,
             available,
             wait,
@@ -58,11 +58,11 @@ impl Space {
 
     /// Ends the backoff, because files were removed.
     pub(crate) fn on_freed(&self) {
-        *self.refused.lock() = None;
+        *self.backoff.lock() = None;
     }
 
     /// Records whether compactions are being skipped for lack of space.
-    pub(crate) fn set_short(&self, is_short: bool) {
+    pub(crate) fn set_short_of_space(&self, is_short: bool) {
         *self.is_short.lock() = is_short;
     }
 
@@ -73,25 +73,25 @@ impl Space {
     }
 
     fn bytes_max(&self, available: u64, now: Duration) -> u64 {
-        let still_holds = |refused: &Refused| {
+        let still_holds = |refused: &NoSpaceBackoff| {
             now < refused.until && available <= refused.available.saturating_add(refused.bytes)
         };
-        let refused = self.refused.lock().filter(still_holds);
+        let refused = self.backoff.lock().filter(still_holds);
         refused.map_or(u64::MAX, |refused| refused.bytes.saturating_sub(1))
     }
 }
 
 /// Returns the free space that the file system reports, or `u64::MAX` if the query fails.
-pub(crate) fn available(inner: &Inner) -> u64 {
+pub(crate) fn available_bytes(inner: &Inner) -> u64 {
     let context = &inner.context;
     let available = context.env.available_space(&context.dir);
     available.unwrap_or(u64::MAX)
 }
 
 /// Returns the bytes that a compaction may write, without subtracting the compactions in progress.
-pub(crate) fn room(inner: &Inner) -> u64 {
-    let available = available(inner);
-    let kept = unflushed_bytes(&inner.state()) + inner.options.memtable_bytes_max / SLACK_PARTS;
+pub(crate) fn compaction_budget(inner: &Inner) -> u64 {
+    let available = available_bytes(inner);
+    let kept = unflushed_bytes(&inner.state()) + inner.options.memtable_bytes_max / SLACK_DIVISOR;
     let room = available.saturating_sub(kept);
     room.min(inner.space.bytes_max(available, inner.context.env.now()))
 }

@@ -98,7 +98,7 @@ pub(crate) fn add_external(
     key: &[u8],
     value: &[u8],
 ) -> Result<(), LsmError> {
-    if !writer.last_key().is_empty() && key <= key::user(writer.last_key()) {
+    if !writer.last_key().is_empty() && key <= key::user_key(writer.last_key()) {
         return Err(LsmError::invalid("keys of a table must be ascending"));
     }
     key::check_lengths(key.len(), value.len())?;

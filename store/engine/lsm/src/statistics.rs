@@ -147,17 +147,17 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    pub(crate) fn written(&self, bytes: u64) {
+    pub(crate) fn record_write(&self, bytes: u64) {
         self.bytes_in.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub(crate) fn flushed(&self, report: &JobReport) {
+    pub(crate) fn record_flush(&self, report: &JobReport) {
         self.flushes.fetch_add(1, Ordering::Relaxed);
         self.flush_bytes
             .fetch_add(report.bytes_written, Ordering::Relaxed);
     }
 
-    pub(crate) fn compacted(&self, report: &JobReport, parts: usize) {
+    pub(crate) fn record_compaction(&self, report: &JobReport, parts: usize) {
         self.compaction_parts
             .fetch_add(parts as u64, Ordering::Relaxed);
         self.compactions.fetch_add(1, Ordering::Relaxed);

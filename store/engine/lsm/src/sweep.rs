@@ -19,11 +19,11 @@ use crate::tree::Inner;
 use crate::version::{TableFile, Version};
 
 /// Number of dead entries that an iterator skips between reports.
-const REPORT_ENTRIES: u64 = 256;
+const REPORT_INTERVAL_ENTRIES: u64 = 256;
 
 /// Minimum number of skipped entries that justifies a flush. Workers are woken each time a range
 /// gains this many.
-const SKIPPED_MIN: u64 = 256 * REPORT_ENTRIES;
+const SKIPPED_MIN: u64 = 256 * REPORT_INTERVAL_ENTRIES;
 
 /// Minimum interval between sweeps, because each one seals a memtable early.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -42,13 +42,13 @@ pub(crate) struct Sweeps {
 #[derive(Debug, Default)]
 struct State {
     /// The tracked ranges, highest count first.
-    skipped: Vec<Skipped>,
+    skipped: Vec<SkippedRange>,
     latest: Option<Sweep>,
 }
 
 /// The dead entries that reads have skipped in a range.
 #[derive(Clone, Debug)]
-struct Skipped {
+struct SkippedRange {
     range: KeyRange,
     entries: u64,
     /// Whether only the compaction filter can remove some of them.
@@ -59,7 +59,7 @@ struct Skipped {
 #[derive(Clone, Debug)]
 pub(crate) struct Sweep {
     range: KeyRange,
-    begun: Duration,
+    started_at: Duration,
     /// Entries up to this sequence number are moved to the last level.
     sequence: u64,
     /// Last-level tables with lower file numbers pass through the compaction filter again.
@@ -79,9 +79,9 @@ pub(crate) struct SkipCounter {
 
 impl SkipCounter {
     /// Counts a dead entry of `key`.
-    pub(crate) fn on_dead(&mut self, key: &[u8], sweeps: &Sweeps) {
+    pub(crate) fn on_dead_entry(&mut self, key: &[u8], sweeps: &Sweeps) {
         self.dead += 1;
-        if self.dead.is_multiple_of(REPORT_ENTRIES) && self.dead > self.live {
+        if self.dead.is_multiple_of(REPORT_INTERVAL_ENTRIES) && self.dead > self.live {
             self.report(key, sweeps);
         }
     }
@@ -90,13 +90,13 @@ impl SkipCounter {
     fn report(&mut self, key: &[u8], sweeps: &Sweeps) {
         let key = Bytes::copy_from_slice(key);
         let first = self.first.get_or_insert_with(|| key.clone());
-        sweeps.add(Skipped {
+        sweeps.add(SkippedRange {
             range: KeyRange {
                 start: key.clone().min(first.clone()),
                 end: key.max(first.clone()),
                 end_excluded: false,
             },
-            entries: REPORT_ENTRIES,
+            entries: REPORT_INTERVAL_ENTRIES,
             has_garbage: self.has_garbage,
         });
     }
@@ -116,7 +116,7 @@ impl Sweeps {
         self.state.lock().latest.clone()
     }
 
-    fn add(&self, mut new: Skipped) {
+    fn add(&self, mut new: SkippedRange) {
         let mut state = self.state.lock();
         let mut largest = 0;
         let range = new.range.clone();
@@ -139,12 +139,12 @@ impl Sweeps {
 
 impl Sweep {
     /// Returns whether a table above the last level must be moved down.
-    pub(crate) fn moves(&self, file: &TableFile) -> bool {
+    pub(crate) fn must_move(&self, file: &TableFile) -> bool {
         file.meta().smallest_sequence <= self.sequence && file.meta().range.overlaps(&self.range)
     }
 
     /// Returns whether a table of the last level must be rewritten.
-    pub(crate) fn rewrites(&self, file: &TableFile) -> bool {
+    pub(crate) fn must_rewrite(&self, file: &TableFile) -> bool {
         file.meta().number < self.filter_before && file.meta().range.overlaps(&self.range)
     }
 }
@@ -153,18 +153,18 @@ impl Sweep {
 pub(crate) fn begin_if_due(inner: &Inner) {
     let tree = inner.state();
     let mut state = tree.sweeps.state.lock();
-    let is_due = |it: &Skipped| it.entries >= SKIPPED_MIN.max(cost(&tree.version, &it.range));
+    let is_due = |it: &SkippedRange| it.entries >= SKIPPED_MIN.max(cost(&tree.version, &it.range));
     let Some(at) = state.skipped.iter().position(is_due) else {
         return;
     };
     let begun = inner.context.env.now();
-    if (state.latest.as_ref()).is_some_and(|latest| begun < latest.begun + INTERVAL) {
+    if (state.latest.as_ref()).is_some_and(|latest| begun < latest.started_at + INTERVAL) {
         return;
     }
     let skipped = state.skipped.remove(at);
     state.latest = Some(Sweep {
         range: skipped.range,
-        begun,
+        started_at: begun,
         sequence: inner.visible.load(Ordering::Acquire),
         filter_before: match skipped.has_garbage {
             true => inner.next_file.load(Ordering::Relaxed),

@@ -14,7 +14,6 @@
 //! codec byte and a checksum. The checksum covers the file's salt, the block's offset, its bytes
 //! and the codec byte, so a block that was moved or belongs to another file fails verification.
 
-mod ahead;
 mod block;
 mod compress;
 mod damage;
@@ -22,10 +21,11 @@ mod filter;
 mod format;
 mod get;
 mod iter;
+mod key_span;
 mod medium;
 mod open_files;
+mod read_ahead;
 mod reader;
-mod stretch;
 mod writer;
 
 #[cfg(any(test, feature = "fuzzing"))]
@@ -34,12 +34,12 @@ pub(crate) mod fuzz;
 pub(crate) use block::Block;
 pub(crate) use filter::Filter;
 pub(crate) use format::Properties;
-pub(crate) use get::Getter;
+pub(crate) use get::PointReader;
 pub(crate) use iter::TableIter;
-pub(crate) use medium::Medium;
+pub(crate) use key_span::KeySpan;
+pub(crate) use medium::TableStorage;
 pub(crate) use open_files::OpenFiles;
-pub(crate) use reader::{Fetch, Lookup, Table, TableSource};
-pub(crate) use stretch::Stretch;
+pub(crate) use reader::{Lookup, ReadPolicy, Table, TableSource};
 pub(crate) use writer::{TableSettings, TableSummary, TableWriter};
 
 #[cfg(test)]

@@ -13,7 +13,9 @@ use crate::iter::Source;
 use crate::key;
 use crate::range::KeyRange;
 use crate::sst_writer::add_external;
-use crate::table::{Fetch, Medium, Table, TableIter, TableSettings, TableSource, TableWriter};
+use crate::table::{
+    ReadPolicy, Table, TableIter, TableSettings, TableSource, TableStorage, TableWriter,
+};
 use crate::version::FileMeta;
 use crate::{LsmError, LsmOptions};
 
@@ -59,7 +61,7 @@ impl TableImage {
     /// # Errors
     /// Fails if the bytes are not a valid, non-empty table built for ingestion.
     pub fn parse(bytes: Bytes) -> Result<TableImage, LsmError> {
-        let table = open_alone(&bytes)?;
+        let table = open_standalone(&bytes)?;
         let meta = Arc::new(FileMeta::from_parts(
             0,
             table.size(),
@@ -96,11 +98,14 @@ impl TableImage {
     pub fn pairs(&self) -> Result<Vec<(Bytes, Bytes)>, LsmError> {
         let (mut pairs, mut iter) = (
             Vec::new(),
-            TableIter::new(open_alone(&self.bytes)?, Fetch::FileOnly),
+            TableIter::new(open_standalone(&self.bytes)?, ReadPolicy::FileOnly),
         );
         iter.first()?;
         while iter.valid() {
-            pairs.push((Bytes::copy_from_slice(key::user(iter.key())), iter.value()));
+            pairs.push((
+                Bytes::copy_from_slice(key::user_key(iter.key())),
+                iter.value(),
+            ));
             iter.next()?;
         }
         Ok(pairs)
@@ -131,12 +136,12 @@ impl AttachedTable {
         &self.image.meta.range
     }
 
-    pub(crate) fn source(&self, fetch: Fetch) -> Source {
+    pub(crate) fn source(&self, fetch: ReadPolicy) -> Source {
         Source::Table(TableIter::new(Arc::clone(&self.table), fetch))
     }
 }
 
-fn open_alone(bytes: &Bytes) -> Result<Arc<Table>, LsmError> {
+fn open_standalone(bytes: &Bytes) -> Result<Arc<Table>, LsmError> {
     open(bytes, None, 0, &Arc::new(BlockCache::new(0, 0)))
 }
 
@@ -153,5 +158,5 @@ fn open(
         size: None,
         sequence,
     };
-    Table::open_in(Medium::Memory(bytes.clone()), source, cache).map(Arc::new)
+    Table::open_in(TableStorage::Memory(bytes.clone()), source, cache).map(Arc::new)
 }

@@ -50,7 +50,7 @@ impl Fragments {
 
     /// Returns the sequence number of the newest delete at or before `sequence` that covers the
     /// key, or 0 if there is none.
-    pub(crate) fn cover(&self, user: &[u8], sequence: u64) -> u64 {
+    pub(crate) fn covering_sequence(&self, user: &[u8], sequence: u64) -> u64 {
         let index = self.list.partition_point(|f| f.end.as_ref() <= user);
         match self.list.get(index) {
             Some(fragment) if fragment.start.as_ref() <= user => fragment
@@ -83,7 +83,7 @@ impl Fragments {
     }
 
     /// Returns a copy with one more range delete, which must be newer than all existing ones.
-    pub(crate) fn with(&self, start: &Bytes, end: &Bytes, sequence: u64) -> Fragments {
+    pub(crate) fn with_delete(&self, start: &Bytes, end: &Bytes, sequence: u64) -> Fragments {
         let mut list = Vec::with_capacity(self.list.len() + 2);
         // The part of `start..end` below this bound has been emitted.
         let mut reached = start.clone();
@@ -208,7 +208,7 @@ impl Fragments {
     }
 
     /// Returns the oldest and the newest sequence number.
-    pub(crate) fn sequences(&self) -> Option<(u64, u64)> {
+    pub(crate) fn sequence_bounds(&self) -> Option<(u64, u64)> {
         let all = || self.list.iter().flat_map(|f| f.sequences.iter().copied());
         Some((all().min()?, all().max()?))
     }

@@ -4,10 +4,10 @@
 //! writer of the MANIFEST file. Data reads and writes never take it.
 //!
 //! * `writer` is held to begin and to end a write, and to replace the active memtable (`write`).
-//! * `structure` is held to replace the super version (a few pointers).
+//! * `super_version_lock` is held to replace the super version (a few pointers).
 //! * `manifest` is held to make an edit durable and then install it.
 //!
-//! Lock order: `manifest`, `jobs` or `writer` before `structure`.
+//! Lock order: `manifest`, `jobs` or `writer` before `super_version_lock`.
 
 mod write;
 
@@ -29,10 +29,10 @@ use crate::extent::Contents;
 use crate::job::{self, Job, Jobs};
 use crate::key::Sequence;
 use crate::memtable::Memtable;
-use crate::pace::Pace;
-use crate::pressure::{self, Pressure, Stalls};
+use crate::pace::RateLimiter;
+use crate::pressure::{self, Pressure, StallTimer};
 use crate::snapshot::{Snapshot, SuperVersion};
-use crate::space::Space;
+use crate::space::SpaceTracker;
 use crate::statistics::{self, Counters, Statistics};
 use crate::version::{
     FileContext, Manifest, ManifestState, TableFile, Version, VersionEdit, manifest_name,
@@ -54,7 +54,7 @@ pub(crate) struct Inner {
     pub(crate) context: Arc<FileContext>,
     pub(crate) state: ArcSwap<SuperVersion>,
     /// Serialises replacements of the super version.
-    pub(crate) structure: Mutex<()>,
+    pub(crate) super_version_lock: Mutex<()>,
     /// The newest sequence number visible to snapshots.
     pub(crate) visible: AtomicU64,
     pub(crate) writer: Mutex<Writer>,
@@ -72,9 +72,9 @@ pub(crate) struct Inner {
     /// The first fatal error.
     pub(crate) failure: OnceLock<LsmError>,
     pub(crate) counters: Counters,
-    pub(crate) stalls: Stalls,
-    pub(crate) pace: Pace,
-    pub(crate) space: Space,
+    pub(crate) stalls: StallTimer,
+    pub(crate) rate_limiter: RateLimiter,
+    pub(crate) space: SpaceTracker,
     /// The directory lock, held for the lifetime of the tree.
     pub(crate) _lock: Box<dyn DirLock>,
 }
@@ -108,7 +108,7 @@ impl Lsm {
         env: &Arc<dyn Env>,
         dir: &Path,
     ) -> Result<Option<BTreeMap<OriginId, u64>>, LsmError> {
-        open::look(env, dir)
+        open::inspect(env, dir)
     }
 
     /// Applies a batch in memory and makes it visible. It is durable once [`Lsm::flushed`] reaches
@@ -122,7 +122,7 @@ impl Lsm {
     /// Returns `InvalidInput`, without writing anything, if a key or value is too long or an
     /// applied index decreases. Returns `Final` or `Closed` if the tree has failed or is closed.
     pub fn write(&self, batch: &WriteBatch) -> Result<Sequence, LsmError> {
-        self.inner.check()?;
+        self.inner.check_not_failed()?;
         batch.validate()?;
         self.inner.write(batch).map(Sequence)
     }
@@ -162,7 +162,7 @@ impl Lsm {
     /// # Errors
     /// Returns `Final` or `Closed` if the tree has failed or is closed.
     pub fn rotate(&self) -> Result<bool, LsmError> {
-        self.inner.check()?;
+        self.inner.check_not_failed()?;
         Ok(self.inner.rotate())
     }
 
@@ -180,7 +180,7 @@ impl Lsm {
     /// free memory, then compactions, then file removal.
     pub fn plan(&self) -> Option<Job> {
         self.plan_brief().or_else(|| {
-            self.inner.check().ok()?;
+            self.inner.check_not_failed().ok()?;
             job::plan_compaction(&self.inner).or_else(|| job::plan_purge(&self.inner))
         })
     }
@@ -189,7 +189,7 @@ impl Lsm {
     /// running, or else a merge of small level 0 tables. Neither takes longer than a flush.
     /// Intended for a dedicated thread.
     pub fn plan_brief(&self) -> Option<Job> {
-        self.inner.check().ok()?;
+        self.inner.check_not_failed().ok()?;
         reclaim::rotate_if_due(&self.inner);
         sweep::begin_if_due(&self.inner);
         job::plan_flush(&self.inner).or_else(|| job::plan_small_merge(&self.inner))
@@ -228,7 +228,7 @@ impl Lsm {
     /// none will. Such work is a flush that frees deleted space after writes have stopped, or a
     /// compaction that is waiting for disk space.
     pub fn work_due_in(&self) -> Option<Duration> {
-        let due = reclaim::due_in(&self.inner);
+        let due = reclaim::time_until_delete_flush(&self.inner);
         let checked = self.inner.space.next_check();
         due.into_iter().chain(checked).min()
     }
@@ -253,7 +253,7 @@ impl Lsm {
     /// Returns `InvalidInput` if tables overlap or are not from [`SstWriter`](crate::SstWriter),
     /// and `Corruption` if one fails verification. In both cases nothing is changed.
     pub fn ingest(&self, ingest: &Ingest) -> Result<(), LsmError> {
-        self.inner.note(ingest::run(&self.inner, ingest))
+        self.inner.record_if_fatal(ingest::run(&self.inner, ingest))
     }
 
     /// Copies the tree, including all earlier writes, into a new or empty directory on the same
@@ -262,7 +262,8 @@ impl Lsm {
     /// # Errors
     /// Returns `InvalidInput` if the directory is not empty.
     pub fn checkpoint(&self, dir: &Path) -> Result<(), LsmError> {
-        self.inner.note(checkpoint::run(&self.inner, dir))
+        self.inner
+            .record_if_fatal(checkpoint::run(&self.inner, dir))
     }
 
     /// Copies one of this tree's snapshots into `dir`. The copy has no applied indexes.
@@ -270,7 +271,7 @@ impl Lsm {
     /// # Errors
     /// Same as [`Lsm::checkpoint`].
     pub fn checkpoint_at(&self, snapshot: &Snapshot, dir: &Path) -> Result<(), LsmError> {
-        checkpoint::of_snapshot(&self.inner, snapshot, dir)
+        checkpoint::write_snapshot(&self.inner, snapshot, dir)
     }
 
     /// Returns the approximate size of `start..end` in tables, in bytes, excluding memtables. An
@@ -283,7 +284,7 @@ impl Lsm {
     /// overwritten versions and deletes. For a table that extends beyond the range, entries are
     /// assumed to be distributed like its bytes.
     pub fn approximate_contents(&self, start: &[u8], end: &[u8]) -> Contents {
-        extent::contents(&self.inner.state().version, start, end)
+        extent::approximate_contents(&self.inner.state().version, start, end)
     }
 
     /// Returns the approximate number of memtable entries in `start..end`, including overwritten
@@ -304,7 +305,7 @@ impl Lsm {
     /// Reads at most 63 index blocks and a few thousand memtable keys. It reads no data blocks, so
     /// overwritten data still counts.
     pub fn approximate_middle(&self, start: &[u8], end: &[u8]) -> Option<Bytes> {
-        extent::middle(&self.inner.state(), start, end)
+        extent::approximate_middle(&self.inner.state(), start, end)
     }
 
     /// Verifies every block of every table on disk, and returns one error per damaged table.
@@ -341,14 +342,14 @@ impl Inner {
     }
 
     /// Returns the first fatal error, if there was one.
-    pub(crate) fn check(&self) -> Result<(), LsmError> {
+    pub(crate) fn check_not_failed(&self) -> Result<(), LsmError> {
         self.failure
             .get()
             .map_or(Ok(()), |error| Err(error.clone()))
     }
 
     /// Records a fatal error for all later callers, and passes `result` through.
-    pub(crate) fn note<T>(&self, result: Result<T, LsmError>) -> Result<T, LsmError> {
+    pub(crate) fn record_if_fatal<T>(&self, result: Result<T, LsmError>) -> Result<T, LsmError> {
         if let Err(error) = &result
             && error.is_final()
         {
@@ -366,13 +367,13 @@ impl Inner {
             return Ok(());
         }
         let synced = self.context.env.sync_dir(&self.context.dir);
-        self.note(synced.map_err(LsmError::from_sync))
+        self.record_if_fatal(synced.map_err(LsmError::from_sync))
     }
 
     /// Replaces the active memtable with an empty one. The caller must hold the write lock, and no
     /// write may be in progress.
     fn replace_active(&self) {
-        let _structure = self.structure.lock();
+        let _structure = self.super_version_lock.lock();
         let old = self.state();
         let immutables = std::iter::once(&old.active).chain(&old.immutables);
         self.state.store(Arc::new(SuperVersion {
@@ -382,24 +383,24 @@ impl Inner {
             floor: old.floor,
             sweeps: Arc::clone(&old.sweeps),
         }));
-        self.note_pressure();
+        self.update_stall_timer();
         self.context.changes.note();
     }
 
     /// Updates the stall timer. Called whenever pressure may have reached or left its maximum.
-    fn note_pressure(&self) {
+    fn update_stall_timer(&self) {
         let pressure = pressure::measure(&self.state(), &self.options);
-        self.stalls.note(&pressure, self.context.env.now());
+        self.stalls.record(&pressure, self.context.env.now());
     }
 
     pub(crate) fn flush(self: &Arc<Inner>) -> Result<(), LsmError> {
-        self.check()?;
+        self.check_not_failed()?;
         self.rotate();
         let Some(newest) = self.state().immutables.first().cloned() else {
             return Ok(());
         };
         loop {
-            self.check()?;
+            self.check_not_failed()?;
             let waits = |inner: &Inner| {
                 let state = inner.state();
                 state.immutables.iter().any(|m| Arc::ptr_eq(m, &newest))
@@ -436,13 +437,13 @@ impl Inner {
         // The lock is deliberately held across I/O. Its holder is the single writer of the
         // MANIFEST, and versions are installed in the order of their edits.
         let mut manifest = self.manifest.lock();
-        self.check()?;
+        self.check_not_failed()?;
         edit.next_file = self.next_file.load(Ordering::Relaxed);
         let appended = manifest
-            .settle()
+            .repair()
             .and_then(|()| self.roll_if_large(&mut manifest))
             .and_then(|()| manifest.append(&edit));
-        self.note(appended)?;
+        self.record_if_fatal(appended)?;
         // Publish the indexes before removing the memtables, because callers waiting for a flush
         // treat the removal as its completion.
         self.flushed
@@ -450,7 +451,7 @@ impl Inner {
         let removed: BTreeSet<u64> = edit.removed.iter().copied().collect();
         let moved: BTreeSet<u64> = added.iter().map(|(_, f)| f.meta().number).collect();
         {
-            let _structure = self.structure.lock();
+            let _structure = self.super_version_lock.lock();
             let old = self.state();
             for (_, file) in old.version.files() {
                 let number = file.meta().number;
@@ -471,7 +472,7 @@ impl Inner {
         if let Some(floor) = floor {
             self.visible.fetch_max(floor, Ordering::AcqRel);
         }
-        self.note_pressure();
+        self.update_stall_timer();
         self.context.changes.note();
         Ok(())
     }
@@ -497,8 +498,8 @@ impl Inner {
             }
         };
         let mut old = std::mem::replace(manifest, new);
-        manifest.let_go(old.take_unneeded());
-        manifest.let_go([context.dir.join(manifest_name(old.number()))]);
+        manifest.queue_for_removal(old.take_unneeded());
+        manifest.queue_for_removal([context.dir.join(manifest_name(old.number()))]);
         for path in manifest.take_unneeded() {
             context.obsolete_files.push(path);
         }

@@ -10,10 +10,13 @@ mod file;
 mod manifest;
 
 pub(crate) use edit::VersionEdit;
-pub(crate) use file::{FileContext, FileMeta, ObsoleteFiles, TableFile, any_touches, table_path};
+pub(crate) use file::{
+    FileContext, FileMeta, ObsoleteFiles, TableFile, any_has_data_in, table_path,
+};
 pub(crate) use manifest::CURRENT_TMP;
 pub(crate) use manifest::{
-    Manifest, ManifestState, Recovered, is_manifest_name, manifest_name, recover, write_fresh,
+    Manifest, ManifestState, RecoveredManifest, is_manifest_name, manifest_name, recover,
+    write_fresh,
 };
 
 use std::cmp::Reverse;

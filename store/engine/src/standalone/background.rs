@@ -13,20 +13,20 @@ use tinykv_raft::{EntryId, LogIndex, Payload};
 use tinykv_wal::{Batch, Record};
 
 use super::commit::Log;
-use super::{Inner, LOCAL, TERM, command};
+use super::{Inner, LOCAL_GROUP, TERM, command};
 use crate::{Engine, EngineError, Job};
 
 /// Interval between rounds of log maintenance in an idle store, and the delay after a failed job.
-const MAINTENANCE_EVERY: Duration = Duration::from_millis(100);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum delay of a small write under back-pressure. Also the wait between checks while writes
 /// are stalled.
-const BRAKE: Duration = Duration::from_millis(10);
+const THROTTLE_DELAY: Duration = Duration::from_millis(10);
 /// Size of a small write, in bytes. A larger write is delayed proportionally longer.
-const BRAKE_BYTES: u64 = 64 << 10;
+const SMALL_WRITE_BYTES: u64 = 64 << 10;
 /// Maximum delay of any write, unless writes are stalled.
-const BRAKE_MAX: Duration = Duration::from_millis(250);
+const THROTTLE_DELAY_MAX: Duration = Duration::from_millis(250);
 /// Bytes of log read at a time during replay.
-const REPLAY_BYTES: usize = 4 << 20;
+const REPLAY_CHUNK_BYTES: usize = 4 << 20;
 
 /// Starts the background threads.
 pub(super) fn start(inner: &Arc<Inner>) -> Result<Vec<JoinHandle<()>>, EngineError> {
@@ -34,7 +34,7 @@ pub(super) fn start(inner: &Arc<Inner>) -> Result<Vec<JoinHandle<()>>, EngineErr
     for number in 0..inner.options.background_threads {
         let inner = inner.clone();
         let thread = Builder::new().name(format!("tinykv-engine-{number}"));
-        threads.push(thread.spawn(move || inner.work(number == 0))?);
+        threads.push(thread.spawn(move || inner.run_worker(number == 0))?);
     }
     Ok(threads)
 }
@@ -42,16 +42,16 @@ pub(super) fn start(inner: &Arc<Inner>) -> Result<Vec<JoinHandle<()>>, EngineErr
 impl Inner {
     /// The main loop of a background thread. The first thread also maintains the log, but no more
     /// often than an idle store needs, because maintenance syncs an idle log.
-    fn work(&self, maintains_log: bool) {
+    fn run_worker(&self, maintains_log: bool) {
         let mut maintained = self.env.now();
         while !self.committer.is_closed() {
-            if maintains_log && self.env.now().saturating_sub(maintained) >= MAINTENANCE_EVERY {
+            if maintains_log && self.env.now().saturating_sub(maintained) >= MAINTENANCE_INTERVAL {
                 maintained = self.env.now();
                 // The committer records a fatal error and returns it to writers.
-                let _ = self.maintenance();
+                let _ = self.run_maintenance();
             }
             if !matches!(self.run_paced(), Ok(true)) {
-                self.committer.wait_for_work(MAINTENANCE_EVERY);
+                self.committer.wait_for_work(MAINTENANCE_INTERVAL);
             }
         }
     }
@@ -80,20 +80,20 @@ impl Inner {
             }
             if pressure < 1.0 {
                 if own_threads {
-                    self.committer.brake(brake_time(pressure, bytes))?;
+                    self.committer.throttle(throttle_delay(pressure, bytes))?;
                 }
                 return Ok(());
             }
             if self.run_job()? {
                 continue;
             }
-            match self.committer.stalled() {
+            match self.committer.background_error() {
                 Some(error) => return Err(error),
                 None if self.engine.lsm().waits_for_space() => {
                     let what = "the disk has no room for compactions that are due";
                     return Err(io::Error::new(io::ErrorKind::StorageFull, what).into());
                 }
-                None => self.committer.brake(BRAKE)?,
+                None => self.committer.throttle(THROTTLE_DELAY)?,
             }
         }
     }
@@ -128,26 +128,26 @@ impl Inner {
         plan: fn(&Engine) -> Option<Job>,
         pause: &mut dyn FnMut(Duration),
     ) -> Result<bool, EngineError> {
-        self.revisit_when_due();
+        self.maybe_schedule_filter_pass();
         let Some(job) = self.claim_job(plan)? else {
             return Ok(false);
         };
         let flushes = job.kind() == JobKind::Flush;
         let result = job.run_paced(pause).map(|_| ());
-        self.committer.job_ended(result.clone());
+        self.committer.on_job_finished(result.clone());
         result?;
         if flushes {
-            self.maintenance()?;
+            self.run_maintenance()?;
         }
         Ok(true)
     }
 
     /// Periodically schedules all tables for another pass through the compaction filter. The
     /// resulting compactions have the lowest priority.
-    fn revisit_when_due(&self) {
+    fn maybe_schedule_filter_pass(&self) {
         let every = self.options.revisit_every;
         let now = self.env.now();
-        let mut revisited = self.revisited.lock();
+        let mut revisited = self.last_filter_pass.lock();
         if !every.is_zero() && now.saturating_sub(*revisited) >= every {
             *revisited = now;
             self.engine.lsm().revisit();
@@ -158,7 +158,7 @@ impl Inner {
     /// log, because the log's holder may be waiting for that job.
     fn claim_job(&self, plan: fn(&Engine) -> Option<Job>) -> Result<Option<Job>, EngineError> {
         loop {
-            self.committer.open()?;
+            self.committer.check_open()?;
             match plan(&self.engine) {
                 Some(job) if job.needs_log_sync() => drop(job),
                 other => return Ok(other),
@@ -169,8 +169,8 @@ impl Inner {
 
     /// Truncates the log to the flushed index, recycles segments and reserves space. The slow step,
     /// filling a spare file, runs without blocking writers.
-    fn maintenance(&self) -> Result<(), EngineError> {
-        let spare = self.committer.lead(|log| {
+    fn run_maintenance(&self) -> Result<(), EngineError> {
+        let spare = self.committer.with_log(|log| {
             let spare = log.wal.begin_spare().unwrap_or_default();
             let maintained = self.maintain_log(log);
             match (maintained, spare) {
@@ -187,22 +187,24 @@ impl Inner {
         };
         // If filling fails, the next round of maintenance retries it.
         let _ = spare.fill();
-        self.committer.lead(|log| {
+        self.committer.with_log(|log| {
             log.wal.end_spare(spare);
             Ok(())
         })
     }
 
     fn maintain_log(&self, log: &mut Log) -> Result<(), EngineError> {
-        let flushed = self.engine.flushed(LOCAL);
-        let truncated = self.engine.log_reader().truncated(LOCAL);
+        let flushed = self.engine.flushed(LOCAL_GROUP);
+        let truncated = self.engine.log_reader().truncated(LOCAL_GROUP);
         if truncated.is_some_and(|truncated| truncated.index < flushed) {
             let upto = EntryId {
                 term: TERM,
                 index: flushed,
             };
-            log.wal
-                .append(&Batch::from(vec![Record::Truncated { group: LOCAL, upto }]))?;
+            log.wal.append(&Batch::from(vec![Record::Truncated {
+                group: LOCAL_GROUP,
+                upto,
+            }]))?;
         }
         self.engine.maintain(&mut log.wal)?;
         Ok(())
@@ -217,25 +219,25 @@ impl Inner {
     }
 
     pub(super) fn sync(&self) -> Result<(), EngineError> {
-        self.committer.lead(|log| {
+        self.committer.with_log(|log| {
             log.wal.sync()?;
             Ok(())
         })
     }
 
     pub(super) fn flush(&self) -> Result<(), EngineError> {
-        self.committer.lead(|log| self.make_room(log))
+        self.committer.with_log(|log| self.make_room(log))
     }
 
     /// Applies the log entries that the tree has not flushed.
     pub(super) fn replay(&self) -> Result<(), EngineError> {
         let reader = self.engine.log_reader();
-        let Some(extent) = reader.extent(LOCAL) else {
+        let Some(extent) = reader.extent(LOCAL_GROUP) else {
             return Ok(());
         };
-        let mut next = self.engine.flushed(LOCAL).next();
+        let mut next = self.engine.flushed(LOCAL_GROUP).next();
         while next <= extent.last.index {
-            for entry in reader.entries(LOCAL, next, extent.last.index, REPLAY_BYTES)? {
+            for entry in reader.entries(LOCAL_GROUP, next, extent.last.index, REPLAY_CHUNK_BYTES)? {
                 self.replay_entry(entry.id.index, &entry.payload)?;
                 next = entry.id.index.next();
             }
@@ -253,30 +255,35 @@ impl Inner {
             path: self.engine.dir().to_owned(),
             what: format!("log entry {index} holds no batch that this version can read"),
         })?;
-        batch.applied(tinykv_lsm::OriginId(LOCAL.0), index.0);
+        batch.applied(tinykv_lsm::OriginId(LOCAL_GROUP.0), index.0);
         self.engine.write(&batch)?;
         Ok(())
     }
 }
 
 /// Returns the delay for a write of `bytes` at a pressure below 1.
-fn brake_time(pressure: f64, bytes: u64) -> Duration {
-    let size = (bytes as f64 / BRAKE_BYTES as f64).max(1.0);
-    BRAKE.mul_f64(pressure * size).min(BRAKE_MAX)
+fn throttle_delay(pressure: f64, bytes: u64) -> Duration {
+    let size = (bytes as f64 / SMALL_WRITE_BYTES as f64).max(1.0);
+    THROTTLE_DELAY
+        .mul_f64(pressure * size)
+        .min(THROTTLE_DELAY_MAX)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BRAKE, BRAKE_BYTES, BRAKE_MAX, brake_time};
+    use super::{SMALL_WRITE_BYTES, THROTTLE_DELAY, THROTTLE_DELAY_MAX, throttle_delay};
 
     #[test]
     fn throttle_delay_grows_with_pressure_and_write_size() {
-        assert!(brake_time(0.001, 100) < BRAKE / 900);
-        assert_eq!(brake_time(0.5, 100), BRAKE / 2);
-        assert_eq!(brake_time(0.5, BRAKE_BYTES), BRAKE / 2);
-        assert_eq!(brake_time(0.5, 4 * BRAKE_BYTES), 2 * BRAKE);
-        assert_eq!(brake_time(0.9, u64::MAX), BRAKE_MAX);
-        let rises = |n: u32| brake_time(f64::from(n) / 100.0, 100);
+        assert!(throttle_delay(0.001, 100) < THROTTLE_DELAY / 900);
+        assert_eq!(throttle_delay(0.5, 100), THROTTLE_DELAY / 2);
+        assert_eq!(throttle_delay(0.5, SMALL_WRITE_BYTES), THROTTLE_DELAY / 2);
+        assert_eq!(
+            throttle_delay(0.5, 4 * SMALL_WRITE_BYTES),
+            2 * THROTTLE_DELAY
+        );
+        assert_eq!(throttle_delay(0.9, u64::MAX), THROTTLE_DELAY_MAX);
+        let rises = |n: u32| throttle_delay(f64::from(n) / 100.0, 100);
         assert!((1..100).all(|n| rises(n) > rises(n - 1)));
     }
 }

@@ -7,7 +7,7 @@ use tinykv_env::create_dir_durably;
 use tinykv_wal::{Batch, Wal};
 
 use super::commit::Log;
-use super::{Inner, LOCAL, born_at};
+use super::{Inner, LOCAL_GROUP, birth_record};
 use crate::EngineError;
 
 impl Inner {
@@ -28,7 +28,7 @@ impl Inner {
                 format!("{}: exists already", dir.display()),
             )));
         }
-        self.committer.lead(|log| self.copy_to(log, dir))
+        self.committer.with_log(|log| self.copy_to(log, dir))
     }
 
     /// Copies the store to `dir`. The caller holds the log, so there are no concurrent writes.
@@ -43,7 +43,9 @@ impl Inner {
         self.engine.lsm().checkpoint(&partial.join("lsm"))?;
         let options = self.options.engine.wal.clone();
         let (mut wal, _) = Wal::open(self.env.clone(), &partial.join("wal"), options)?;
-        wal.append(&Batch::from(vec![born_at(self.engine.applied(LOCAL))]))?;
+        wal.append(&Batch::from(vec![birth_record(
+            self.engine.applied(LOCAL_GROUP),
+        )]))?;
         wal.sync()?;
         drop(wal);
         self.env.sync_dir(partial)?;

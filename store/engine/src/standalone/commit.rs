@@ -21,7 +21,7 @@ use tinykv_raft::{Entry, EntryId, LogIndex, Payload};
 use tinykv_sync::{Condvar, Mutex, MutexGuard};
 use tinykv_wal::{Batch, Record, Wal, WalError};
 
-use super::{Durability, LOCAL, TERM, Write, command};
+use super::{Durability, LOCAL_GROUP, TERM, Write, command};
 use crate::{EngineError, ErrorKind, StandaloneOptions};
 
 /// Maximum overhead of an entry's log record beyond its payload, in bytes.
@@ -35,11 +35,11 @@ pub(super) struct Committer {
     changed: Condvar,
     /// Signalled when a background job ends or the store closes. Group commits do not signal it, so
     /// the delay of a throttled writer does not depend on the number of other writers.
-    relieved: Condvar,
+    job_finished: Condvar,
     /// Signalled when there may be work for the background threads.
     work: Condvar,
     /// Bytes written since the background threads were last woken.
-    unannounced: AtomicU64,
+    bytes_since_wake: AtomicU64,
     /// Locked only by the leader, so the lock is never contended.
     log: Mutex<Log>,
     group_bytes_max: u64,
@@ -55,21 +55,21 @@ pub(super) struct Log {
     pub(super) last: LogIndex,
     /// The batch in which writes are applied to the tree. It is empty between commits, and kept for
     /// its allocations.
-    pub(super) applying: WriteBatch,
+    pub(super) apply_batch: WriteBatch,
 }
 
 impl Log {
     /// Replaces the entries after `last` with an empty command. Those entries were rejected because
     /// there was no space to sync them. If the replacement also fails, the next group overwrites
     /// them.
-    fn void_entries(&mut self) {
+    fn replace_with_noop(&mut self) {
         let index = self.last.next();
         let entry = Entry {
             id: EntryId { term: TERM, index },
             payload: Payload::Command(command::encode(&[])),
         };
         let void = Batch::from(vec![Record::Entries {
-            group: LOCAL,
+            group: LOCAL_GROUP,
             entries: vec![entry],
         }]);
         if self.wal.append(&void).is_ok() {
@@ -80,22 +80,22 @@ impl Log {
 
 #[derive(Debug, Default)]
 struct Queue {
-    waiting: VecDeque<Arc<Ticket>>,
+    waiting: VecDeque<Arc<PendingWrite>>,
     leading: bool,
     /// The number of synced writers in earlier groups that have not woken up yet. The next group
     /// waits for them, because they are about to write again and would otherwise miss every second
     /// sync.
-    leaving: usize,
+    unwoken_writers: usize,
     /// The fatal error, if any. All later writes are rejected with it.
     failed: Option<EngineError>,
     /// The error of the last background job, cleared when a job succeeds.
-    stalled: Option<EngineError>,
+    background_error: Option<EngineError>,
     closed: bool,
 }
 
 /// One caller's write.
 #[derive(Debug)]
-struct Ticket {
+struct PendingWrite {
     command: Bytes,
     /// The operations, until the leader takes them.
     write: Mutex<Option<Write>>,
@@ -109,9 +109,9 @@ impl Committer {
         Committer {
             queue: Mutex::default(),
             changed: Condvar::new(),
-            relieved: Condvar::new(),
+            job_finished: Condvar::new(),
             work: Condvar::new(),
-            unannounced: AtomicU64::new(0),
+            bytes_since_wake: AtomicU64::new(0),
             group_bytes_max: options.group_bytes_max,
             command_bytes_max: log.wal.record_bytes_max() - RECORD_OVERHEAD,
             log: Mutex::new(log),
@@ -119,7 +119,7 @@ impl Committer {
     }
 
     /// Returns an error if the store is closed.
-    pub(super) fn open(&self) -> Result<(), EngineError> {
+    pub(super) fn check_open(&self) -> Result<(), EngineError> {
         if self.queue.lock().closed {
             return Err(EngineError::Closed);
         }
@@ -135,7 +135,7 @@ impl Committer {
         let mut queue = self.queue.lock();
         queue.closed = true;
         self.changed.notify_all();
-        self.relieved.notify_all();
+        self.job_finished.notify_all();
         self.work.notify_all();
         while queue.leading {
             self.changed.wait(&mut queue);
@@ -155,38 +155,38 @@ impl Committer {
 
     /// Wakes the background threads once every `step` bytes written.
     pub(super) fn wake_after(&self, bytes: u64, step: u64) {
-        if self.unannounced.fetch_add(bytes, Ordering::Relaxed) + bytes >= step {
-            self.unannounced.store(0, Ordering::Relaxed);
+        if self.bytes_since_wake.fetch_add(bytes, Ordering::Relaxed) + bytes >= step {
+            self.bytes_since_wake.store(0, Ordering::Relaxed);
             self.work.notify_all();
         }
     }
 
     /// Records the result of a background job and wakes throttled writers.
-    pub(super) fn job_ended(&self, result: Result<(), EngineError>) {
+    pub(super) fn on_job_finished(&self, result: Result<(), EngineError>) {
         let mut queue = self.queue.lock();
         match result {
-            Ok(()) => queue.stalled = None,
-            Err(error) if error.kind() == ErrorKind::Retry => queue.stalled = Some(error),
+            Ok(()) => queue.background_error = None,
+            Err(error) if error.kind() == ErrorKind::Retry => queue.background_error = Some(error),
             Err(error) => queue.failed = queue.failed.take().or(Some(error)),
         }
-        self.relieved.notify_all();
+        self.job_finished.notify_all();
     }
 
     /// Delays a writer until a background job ends or `at_most` elapses.
-    pub(super) fn brake(&self, at_most: Duration) -> Result<(), EngineError> {
+    pub(super) fn throttle(&self, at_most: Duration) -> Result<(), EngineError> {
         let mut queue = self.queue.lock();
-        queue.accepting()?;
-        self.relieved.wait_for(&mut queue, at_most);
-        queue.accepting()
+        queue.check_writable()?;
+        self.job_finished.wait_for(&mut queue, at_most);
+        queue.check_writable()
     }
 
     /// Returns the error that is blocking background work, if any.
-    pub(super) fn stalled(&self) -> Option<EngineError> {
-        self.queue.lock().stalled.clone()
+    pub(super) fn background_error(&self) -> Option<EngineError> {
+        self.queue.lock().background_error.clone()
     }
 
     /// Becomes the leader and runs `act` with exclusive access to the log.
-    pub(super) fn lead<R>(
+    pub(super) fn with_log<R>(
         &self,
         act: impl FnOnce(&mut Log) -> Result<R, EngineError>,
     ) -> Result<R, EngineError> {
@@ -194,11 +194,11 @@ impl Committer {
         while queue.leading {
             self.changed.wait(&mut queue);
         }
-        queue.accepting()?;
-        self.lead_now(queue, act)
+        queue.check_writable()?;
+        self.run_as_leader(queue, act)
     }
 
-    fn lead_now<R>(
+    fn run_as_leader<R>(
         &self,
         queue: MutexGuard<'_, Queue>,
         act: impl FnOnce(&mut Log) -> Result<R, EngineError>,
@@ -206,7 +206,7 @@ impl Committer {
         let leadership = Leadership::take(self, queue);
         let result = act(&mut self.log.lock());
         if let Err(error) = &result {
-            self.queue.lock().note(error);
+            self.queue.lock().record_if_fatal(error);
         }
         drop(leadership);
         result
@@ -233,7 +233,7 @@ impl Drop for Leadership<'_> {
         let mut queue = self.committer.queue.lock();
         if std::thread::panicking() {
             let error = io::Error::other("a thread panicked while it wrote the log");
-            queue.note(&EngineError::Wal(WalError::Failed(Arc::new(error))));
+            queue.record_if_fatal(&EngineError::Wal(WalError::Failed(Arc::new(error))));
         }
         queue.leading = false;
         self.committer.changed.notify_all();
@@ -242,10 +242,10 @@ impl Drop for Leadership<'_> {
 
 impl Queue {
     fn may_lead(&self) -> bool {
-        !self.leading && (self.leaving == 0 || self.failed.is_some())
+        !self.leading && (self.unwoken_writers == 0 || self.failed.is_some())
     }
 
-    fn accepting(&self) -> Result<(), EngineError> {
+    fn check_writable(&self) -> Result<(), EngineError> {
         if self.closed {
             return Err(EngineError::Closed);
         }
@@ -253,7 +253,7 @@ impl Queue {
     }
 
     /// Records the error if it is fatal, meaning that the log or the tree cannot safely continue.
-    fn note(&mut self, error: &EngineError) {
+    fn record_if_fatal(&mut self, error: &EngineError) {
         if error.kind() == ErrorKind::Failed && self.failed.is_none() {
             self.failed = Some(error.clone());
         }

@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 
 use tinykv_raft::{Entry, EntryId, GroupId, LogIndex};
 
-use crate::codec::spans_of;
+use crate::codec::split_by_term;
 use crate::index::{GroupLog, Index};
-use crate::stored::{Span, Stored};
+use crate::stored::{Span, StoredRecord};
 use crate::{Batch, Record};
 
 /// The state of one batch's check. It is kept between batches for its allocations.
 #[derive(Debug, Default)]
-pub(crate) struct Check {
+pub(crate) struct BatchCheck {
     /// The groups that the batch has changed. `None` marks a destroyed or unknown group.
-    changed: Vec<(GroupId, Option<Outline>)>,
+    changed: Vec<(GroupId, Option<GroupSummary>)>,
     /// The positions in `changed` of the groups that the index lacks. The others have theirs in
     /// [`GroupLog::checked_at`].
     unknown: BTreeMap<GroupId, usize>,
     /// The batch's entries, oldest first. Later entries override earlier ones.
     appended: Vec<(GroupId, Span)>,
     /// The stored form of each record.
-    stored: Vec<Option<Stored>>,
+    stored: Vec<Option<StoredRecord>>,
 }
 
-impl Check {
+impl BatchCheck {
     /// Checks a batch against the index and returns the stored form of each record. The result is
     /// `None` for entries, and for records that have no effect.
     ///
@@ -33,7 +33,7 @@ impl Check {
         &'a mut self,
         index: &mut Index,
         batch: &Batch,
-    ) -> impl Iterator<Item = Option<Stored>> + use<'a> {
+    ) -> impl Iterator<Item = Option<StoredRecord>> + use<'a> {
         self.changed.clear();
         self.unknown.clear();
         self.appended.clear();
@@ -55,18 +55,18 @@ pub(crate) fn check_entry(index: &Index, group: GroupId, id: EntryId) {
     let Some(log) = index.groups.get(&group) else {
         panic!("entries of group {group}, which is not in the log");
     };
-    Outline::of(log).check_start(group, id);
+    GroupSummary::from_log(log).check_start(group, id);
 }
 
 /// The index as it will be after applying the records checked so far.
 struct View<'a> {
     index: &'a mut Index,
-    batch: &'a mut Check,
+    batch: &'a mut BatchCheck,
 }
 
 /// The part of a group's state that later records in a batch can depend on.
 #[derive(Clone, Copy, Debug)]
-struct Outline {
+struct GroupSummary {
     truncated: EntryId,
     last: EntryId,
     /// The last index up to which the log is unchanged by the batch.
@@ -77,7 +77,7 @@ struct Outline {
 impl View<'_> {
     /// Asserts that the record is consistent with the preceding records, and returns its stored
     /// form.
-    fn check(&mut self, record: &Record) -> Option<Stored> {
+    fn check(&mut self, record: &Record) -> Option<StoredRecord> {
         let group = record.group();
         Some(match record {
             Record::Entries { entries, .. } => {
@@ -85,19 +85,19 @@ impl View<'_> {
                 return None;
             }
             Record::HardState { hard_state, .. } => {
-                self.outline(group, "a hard state");
-                Stored::HardState {
+                self.summary(group, "a hard state");
+                StoredRecord::HardState {
                     group,
                     hard_state: *hard_state,
                 }
             }
             Record::Truncated { upto, .. } => {
                 // Log maintenance may already have truncated further.
-                if upto.index < self.outline(group, "a truncation").truncated.index {
+                if upto.index < self.summary(group, "a truncation").truncated.index {
                     return None;
                 }
-                let reset = self.cut(group, *upto, "a truncation");
-                Stored::Truncated {
+                let reset = self.truncate(group, *upto, "a truncation");
+                StoredRecord::Truncated {
                     group,
                     upto: *upto,
                     reset,
@@ -109,8 +109,8 @@ impl View<'_> {
                 truncated,
                 ..
             } => {
-                *self.changed(group) = Some(Outline::new(*truncated));
-                Stored::Birth {
+                *self.group_mut(group) = Some(GroupSummary::new(*truncated));
+                StoredRecord::Birth {
                     group,
                     birth: birth.clone(),
                     hard_state: *hard_state,
@@ -120,9 +120,9 @@ impl View<'_> {
             Record::Installing {
                 snapshot, payload, ..
             } => {
-                let reset = self.cut(group, *snapshot, "an installation");
-                self.outline(group, "an installation").installing = true;
-                Stored::Installing {
+                let reset = self.truncate(group, *snapshot, "an installation");
+                self.summary(group, "an installation").installing = true;
+                StoredRecord::Installing {
                     group,
                     snapshot: *snapshot,
                     payload: payload.clone(),
@@ -132,27 +132,27 @@ impl View<'_> {
             Record::Installed {
                 snapshot, payload, ..
             } => {
-                let outline = self.outline(group, "the end of an installation");
+                let outline = self.summary(group, "the end of an installation");
                 assert!(
                     outline.installing,
                     "group {group}: an installation of {snapshot} ended that had not begun"
                 );
                 outline.installing = false;
-                Stored::Installed {
+                StoredRecord::Installed {
                     group,
                     snapshot: *snapshot,
                     payload: payload.clone(),
                 }
             }
             Record::Tombstone { payload, .. } => {
-                *self.changed(group) = None;
-                Stored::Tombstone {
+                *self.group_mut(group) = None;
+                StoredRecord::Tombstone {
                     group,
                     payload: payload.clone(),
                     carried: false,
                 }
             }
-            Record::ForgetTombstone { .. } => Stored::ForgetTombstone { group },
+            Record::ForgetTombstone { .. } => StoredRecord::ForgetTombstone { group },
         })
     }
 
@@ -168,18 +168,18 @@ impl View<'_> {
                 pair[0].id
             );
         }
-        let outline = self.outline(group, "entries");
+        let outline = self.summary(group, "entries");
         outline.check_start(group, first.id);
         outline.last = last.id;
         outline.original_upto = outline.original_upto.min(first.id.index.previous());
-        let spans = spans_of(entries);
+        let spans = split_by_term(entries);
         let spans = spans.iter().map(|span| (group, *span));
         self.batch.appended.extend(spans);
     }
 
     /// Truncates the group's outline up to `upto`. Returns whether this discards the whole log.
-    fn cut(&mut self, group: GroupId, upto: EntryId, what: &str) -> bool {
-        let outline = *self.outline(group, what);
+    fn truncate(&mut self, group: GroupId, upto: EntryId, what: &str) -> bool {
+        let outline = *self.summary(group, what);
         assert!(
             upto.index >= outline.truncated.index,
             "group {group}: {what} up to {upto} of a log cut up to {}",
@@ -200,27 +200,27 @@ impl View<'_> {
             newest.map(|(_, span)| span.term)
         };
         let reset = term != Some(upto.term);
-        let outline = self.outline(group, what);
+        let outline = self.summary(group, what);
         if reset {
-            *outline = Outline {
+            *outline = GroupSummary {
                 installing: outline.installing,
-                ..Outline::new(upto)
+                ..GroupSummary::new(upto)
             };
         }
         outline.truncated = upto;
         reset
     }
 
-    fn outline(&mut self, group: GroupId, what: &str) -> &mut Outline {
-        match self.changed(group) {
+    fn summary(&mut self, group: GroupId, what: &str) -> &mut GroupSummary {
+        match self.group_mut(group) {
             Some(outline) => outline,
             None => panic!("{what} of group {group}, which is not in the log"),
         }
     }
 
     /// Returns a group's state in the batch, which starts as its state in the index.
-    fn changed(&mut self, group: GroupId) -> &mut Option<Outline> {
-        let Check {
+    fn group_mut(&mut self, group: GroupId) -> &mut Option<GroupSummary> {
+        let BatchCheck {
             changed, unknown, ..
         } = &mut *self.batch;
         let is_at = |at: usize| changed.get(at).is_some_and(|(id, _)| *id == group);
@@ -231,7 +231,7 @@ impl View<'_> {
         } else if let Some(log) = self.index.groups.get_mut(&group) {
             if !is_at(log.checked_at) {
                 log.checked_at = end;
-                changed.push((group, Some(Outline::of(log))));
+                changed.push((group, Some(GroupSummary::from_log(log))));
             }
             log.checked_at
         } else {
@@ -244,11 +244,11 @@ impl View<'_> {
     }
 }
 
-impl Outline {
+impl GroupSummary {
     /// Returns the outline of a log that the batch has not changed yet.
-    fn of(log: &GroupLog) -> Outline {
+    fn from_log(log: &GroupLog) -> GroupSummary {
         let last = log.last();
-        Outline {
+        GroupSummary {
             truncated: log.state.truncated,
             last,
             original_upto: last.index,
@@ -267,8 +267,8 @@ impl Outline {
     }
 
     /// Creates the outline of an empty log that starts after `truncated`.
-    fn new(truncated: EntryId) -> Outline {
-        Outline {
+    fn new(truncated: EntryId) -> GroupSummary {
+        GroupSummary {
             truncated,
             last: truncated,
             original_upto: LogIndex(0),

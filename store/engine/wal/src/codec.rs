@@ -11,10 +11,10 @@ use tinykv_raft::{
 };
 
 use crate::frame::checksum;
-use crate::stored::{GroupState, Spans, Stored};
+use crate::stored::{GroupState, Spans, StoredRecord};
 
 /// Size of a record's header (kind, length and checksum), in bytes.
-pub(crate) const RECORD_HEADER: usize = 9;
+pub(crate) const RECORD_HEADER_BYTES: usize = 9;
 
 mod kind {
     pub(super) const ENTRIES: u8 = 1;
@@ -44,10 +44,10 @@ pub(crate) fn encode_entries(
         kind::ENTRIES
     };
     let first = entries.first().map_or(0, |entry| entry.id.index.0);
-    record(log_id, out, kind, |out| {
-        put(out, group.0);
-        put(out, first);
-        put(out, entries.len() as u64);
+    put_record(log_id, out, kind, |out| {
+        put_varint(out, group.0);
+        put_varint(out, first);
+        put_varint(out, entries.len() as u64);
         for entry in entries {
             put_entry(out, entry);
         }
@@ -63,13 +63,13 @@ pub(crate) fn encode_command(
     len: usize,
     command: &dyn Fn(&mut Vec<u8>),
 ) {
-    record(log_id, out, kind::ENTRIES, |out| {
-        put(out, group.0);
-        put(out, id.index.0);
-        put(out, 1);
-        put(out, id.term.0);
+    put_record(log_id, out, kind::ENTRIES, |out| {
+        put_varint(out, group.0);
+        put_varint(out, id.index.0);
+        put_varint(out, 1);
+        put_varint(out, id.term.0);
         out.push(1);
-        put(out, len as u64);
+        put_varint(out, len as u64);
         let end = out.len() + len;
         command(out);
         assert_eq!(out.len(), end, "the command of {id} is not {len} bytes");
@@ -77,50 +77,54 @@ pub(crate) fn encode_command(
 }
 
 /// Appends a record of any kind except entries to `out`.
-pub(crate) fn encode(log_id: u64, out: &mut Vec<u8>, stored: &Stored) {
+pub(crate) fn encode(log_id: u64, out: &mut Vec<u8>, stored: &StoredRecord) {
     match stored {
-        Stored::Entries { .. } => unreachable!("entries are encoded with their payloads"),
-        Stored::HardState { group, hard_state } => record(log_id, out, kind::HARD_STATE, |out| {
-            put(out, group.0);
-            put_hard_state(out, hard_state);
-        }),
-        Stored::Truncated { group, upto, reset } => record(log_id, out, kind::TRUNCATED, |out| {
-            put(out, group.0);
-            put_id(out, *upto);
-            out.push(u8::from(*reset));
-        }),
-        Stored::Birth {
+        StoredRecord::Entries { .. } => unreachable!("entries are encoded with their payloads"),
+        StoredRecord::HardState { group, hard_state } => {
+            put_record(log_id, out, kind::HARD_STATE, |out| {
+                put_varint(out, group.0);
+                put_hard_state(out, hard_state);
+            })
+        }
+        StoredRecord::Truncated { group, upto, reset } => {
+            put_record(log_id, out, kind::TRUNCATED, |out| {
+                put_varint(out, group.0);
+                put_id(out, *upto);
+                out.push(u8::from(*reset));
+            })
+        }
+        StoredRecord::Birth {
             group,
             birth,
             hard_state,
             truncated,
-        } => record(log_id, out, kind::BIRTH, |out| {
-            put(out, group.0);
+        } => put_record(log_id, out, kind::BIRTH, |out| {
+            put_varint(out, group.0);
             put_bytes(out, birth);
             put_hard_state(out, hard_state);
             put_id(out, *truncated);
         }),
-        Stored::Installing {
+        StoredRecord::Installing {
             group,
             snapshot,
             payload,
             reset,
-        } => record(log_id, out, kind::INSTALLING, |out| {
-            put(out, group.0);
+        } => put_record(log_id, out, kind::INSTALLING, |out| {
+            put_varint(out, group.0);
             put_id(out, *snapshot);
             put_bytes(out, payload);
             out.push(u8::from(*reset));
         }),
-        Stored::Installed {
+        StoredRecord::Installed {
             group,
             snapshot,
             payload,
-        } => record(log_id, out, kind::INSTALLED, |out| {
-            put(out, group.0);
+        } => put_record(log_id, out, kind::INSTALLED, |out| {
+            put_varint(out, group.0);
             put_id(out, *snapshot);
             put_bytes(out, payload);
         }),
-        Stored::Tombstone {
+        StoredRecord::Tombstone {
             group,
             payload,
             carried,
@@ -130,16 +134,18 @@ pub(crate) fn encode(log_id: u64, out: &mut Vec<u8>, stored: &Stored) {
             } else {
                 kind::TOMBSTONE
             };
-            record(log_id, out, kind, |out| {
-                put(out, group.0);
+            put_record(log_id, out, kind, |out| {
+                put_varint(out, group.0);
                 put_bytes(out, payload);
             });
         }
-        Stored::ForgetTombstone { group } => {
-            record(log_id, out, kind::FORGET_TOMBSTONE, |out| put(out, group.0));
+        StoredRecord::ForgetTombstone { group } => {
+            put_record(log_id, out, kind::FORGET_TOMBSTONE, |out| {
+                put_varint(out, group.0)
+            });
         }
-        Stored::Carried { group, state } => record(log_id, out, kind::CARRIED, |out| {
-            put(out, group.0);
+        StoredRecord::Carried { group, state } => put_record(log_id, out, kind::CARRIED, |out| {
+            put_varint(out, group.0);
             put_state(out, state);
         }),
     }
@@ -147,7 +153,7 @@ pub(crate) fn encode(log_id: u64, out: &mut Vec<u8>, stored: &Stored) {
 
 /// A record in a frame's payload, verified but not yet decoded.
 #[derive(Debug)]
-pub(crate) struct Found<'a> {
+pub(crate) struct RawRecord<'a> {
     /// Size of the header and body, in bytes.
     pub(crate) len: usize,
     kind: u8,
@@ -155,64 +161,64 @@ pub(crate) struct Found<'a> {
 }
 
 /// Returns the record at `start`, or `None` if the bytes are not a valid record of this log.
-pub(crate) fn next_record(log_id: u64, payload: &[u8], start: usize) -> Option<Found<'_>> {
+pub(crate) fn next_record(log_id: u64, payload: &[u8], start: usize) -> Option<RawRecord<'_>> {
     let bytes = payload.get(start..)?;
-    let header = bytes.get(..RECORD_HEADER)?;
+    let header = bytes.get(..RECORD_HEADER_BYTES)?;
     let len = u32::from_le_bytes(header[1..5].try_into().ok()?) as usize;
     let crc = u32::from_le_bytes(header[5..9].try_into().ok()?);
-    let body = bytes.get(RECORD_HEADER..RECORD_HEADER.checked_add(len)?)?;
-    (record_checksum(log_id, header[0], body) == crc).then_some(Found {
-        len: RECORD_HEADER + len,
+    let body = bytes.get(RECORD_HEADER_BYTES..RECORD_HEADER_BYTES.checked_add(len)?)?;
+    (record_checksum(log_id, header[0], body) == crc).then_some(RawRecord {
+        len: RECORD_HEADER_BYTES + len,
         kind: header[0],
         body,
     })
 }
 
-impl Found<'_> {
+impl RawRecord<'_> {
     /// Decodes the record, skipping entry payloads. Returns `None` if this version could not have
     /// written it.
-    pub(crate) fn decode(&self) -> Option<Stored> {
+    pub(crate) fn decode(&self) -> Option<StoredRecord> {
         let mut body = Decoder { rest: self.body };
-        let group = GroupId(body.number()?);
+        let group = GroupId(body.varint()?);
         let stored = match self.kind {
-            kind::ENTRIES | kind::CARRIED_ENTRIES => Stored::Entries {
+            kind::ENTRIES | kind::CARRIED_ENTRIES => StoredRecord::Entries {
                 group,
                 spans: body.spans()?,
                 carried: self.kind == kind::CARRIED_ENTRIES,
             },
-            kind::HARD_STATE => Stored::HardState {
+            kind::HARD_STATE => StoredRecord::HardState {
                 group,
                 hard_state: body.hard_state()?,
             },
-            kind::TRUNCATED => Stored::Truncated {
+            kind::TRUNCATED => StoredRecord::Truncated {
                 group,
                 upto: body.id()?,
                 reset: body.flag()?,
             },
-            kind::BIRTH => Stored::Birth {
+            kind::BIRTH => StoredRecord::Birth {
                 group,
                 birth: body.bytes()?,
                 hard_state: body.hard_state()?,
                 truncated: body.id()?,
             },
-            kind::INSTALLING => Stored::Installing {
+            kind::INSTALLING => StoredRecord::Installing {
                 group,
                 snapshot: body.id()?,
                 payload: body.bytes()?,
                 reset: body.flag()?,
             },
-            kind::INSTALLED => Stored::Installed {
+            kind::INSTALLED => StoredRecord::Installed {
                 group,
                 snapshot: body.id()?,
                 payload: body.bytes()?,
             },
-            kind::TOMBSTONE | kind::CARRIED_TOMBSTONE => Stored::Tombstone {
+            kind::TOMBSTONE | kind::CARRIED_TOMBSTONE => StoredRecord::Tombstone {
                 group,
                 payload: body.bytes()?,
                 carried: self.kind == kind::CARRIED_TOMBSTONE,
             },
-            kind::FORGET_TOMBSTONE => Stored::ForgetTombstone { group },
-            kind::CARRIED => Stored::Carried {
+            kind::FORGET_TOMBSTONE => StoredRecord::ForgetTombstone { group },
+            kind::CARRIED => StoredRecord::Carried {
                 group,
                 state: body.state()?,
             },
@@ -227,7 +233,7 @@ impl Found<'_> {
             return None;
         }
         let mut body = Decoder { rest: self.body };
-        let group = GroupId(body.number()?);
+        let group = GroupId(body.varint()?);
         let (first, count) = body.first_and_count()?;
         let mut entries = Vec::with_capacity(count);
         for i in 0..count as u64 {
@@ -238,7 +244,7 @@ impl Found<'_> {
 }
 
 /// Splits entries into spans of one term.
-pub(crate) fn spans_of(entries: &[Entry]) -> Spans {
+pub(crate) fn split_by_term(entries: &[Entry]) -> Spans {
     let mut spans = Spans::None;
     for entry in entries {
         spans.push(entry.id);
@@ -248,20 +254,21 @@ pub(crate) fn spans_of(entries: &[Entry]) -> Spans {
 
 /// Returns an upper bound on an entry's encoded size, in bytes.
 pub(crate) fn entry_bytes_max(entry: &Entry) -> usize {
-    const NUMBERS: usize = 32;
+    const OVERHEAD_BYTES: usize = 32;
     let steps = match &entry.payload {
         Payload::Membership(change) => 11 * change.steps.len(),
         Payload::Empty | Payload::Command(_) => 0,
     };
-    NUMBERS + steps + entry.size()
+    OVERHEAD_BYTES + steps + entry.size()
 }
 
-fn record(log_id: u64, out: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Vec<u8>)) {
+fn put_record(log_id: u64, out: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
-    out.extend_from_slice(&[0; RECORD_HEADER]);
+    out.extend_from_slice(&[0; RECORD_HEADER_BYTES]);
     body(out);
-    let len = u32::try_from(out.len() - start - RECORD_HEADER).expect("a record fits a segment");
-    let crc = record_checksum(log_id, kind, &out[start + RECORD_HEADER..]);
+    let len =
+        u32::try_from(out.len() - start - RECORD_HEADER_BYTES).expect("a record fits a segment");
+    let crc = record_checksum(log_id, kind, &out[start + RECORD_HEADER_BYTES..]);
     out[start] = kind;
     out[start + 1..start + 5].copy_from_slice(&len.to_le_bytes());
     out[start + 5..start + 9].copy_from_slice(&crc.to_le_bytes());
@@ -271,7 +278,7 @@ fn record_checksum(log_id: u64, kind: u8, body: &[u8]) -> u32 {
     checksum(log_id.rotate_left(8) ^ u64::from(kind), body)
 }
 
-fn put(out: &mut Vec<u8>, mut number: u64) {
+fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;
@@ -280,20 +287,20 @@ fn put(out: &mut Vec<u8>, mut number: u64) {
 }
 
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
-    put(out, bytes.len() as u64);
+    put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
 fn put_id(out: &mut Vec<u8>, id: EntryId) {
-    put(out, id.term.0);
-    put(out, id.index.0);
+    put_varint(out, id.term.0);
+    put_varint(out, id.index.0);
 }
 
 fn put_hard_state(out: &mut Vec<u8>, hard_state: &HardState) {
-    put(out, hard_state.term.0);
+    put_varint(out, hard_state.term.0);
     out.push(u8::from(hard_state.vote.is_some()));
-    put(out, hard_state.vote.map_or(0, |peer| peer.0));
-    put(out, hard_state.commit.0);
+    put_varint(out, hard_state.vote.map_or(0, |peer| peer.0));
+    put_varint(out, hard_state.commit.0);
 }
 
 fn put_installation(out: &mut Vec<u8>, installation: &Option<(EntryId, Bytes)>) {
@@ -314,7 +321,7 @@ fn put_state(out: &mut Vec<u8>, state: &GroupState) {
 }
 
 fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
-    put(out, entry.id.term.0);
+    put_varint(out, entry.id.term.0);
     match &entry.payload {
         Payload::Empty => out.push(0),
         Payload::Command(command) => {
@@ -323,7 +330,7 @@ fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
         }
         Payload::Membership(change) => {
             out.push(2);
-            put(out, change.steps.len() as u64);
+            put_varint(out, change.steps.len() as u64);
             for step in &change.steps {
                 let (kind, peer) = match step {
                     MembershipStep::AddVoter(peer) => (0, peer),
@@ -331,7 +338,7 @@ fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
                     MembershipStep::Remove(peer) => (2, peer),
                 };
                 out.push(kind);
-                put(out, peer.0);
+                put_varint(out, peer.0);
             }
             put_bytes(out, &change.context);
         }
@@ -358,7 +365,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn number(&mut self) -> Option<u64> {
+    fn varint(&mut self) -> Option<u64> {
         let mut number = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
@@ -375,7 +382,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn slice(&mut self) -> Option<&'a [u8]> {
-        let len = usize::try_from(self.number()?).ok()?;
+        let len = usize::try_from(self.varint()?).ok()?;
         let slice = self.rest.get(..len)?;
         self.rest = &self.rest[len..];
         Some(slice)
@@ -387,19 +394,19 @@ impl<'a> Decoder<'a> {
 
     fn id(&mut self) -> Option<EntryId> {
         Some(EntryId {
-            term: Term(self.number()?),
-            index: LogIndex(self.number()?),
+            term: Term(self.varint()?),
+            index: LogIndex(self.varint()?),
         })
     }
 
     fn hard_state(&mut self) -> Option<HardState> {
-        let term = Term(self.number()?);
+        let term = Term(self.varint()?);
         let voted = self.flag()?;
-        let peer = PeerId(self.number()?);
+        let peer = PeerId(self.varint()?);
         Some(HardState {
             term,
             vote: voted.then_some(peer),
-            commit: LogIndex(self.number()?),
+            commit: LogIndex(self.varint()?),
         })
     }
 
@@ -426,8 +433,8 @@ impl<'a> Decoder<'a> {
     /// many entries.
     fn first_and_count(&mut self) -> Option<(u64, usize)> {
         const ENTRY_BYTES_MIN: usize = 2;
-        let first = self.number()?;
-        let count = usize::try_from(self.number()?).ok()?;
+        let first = self.varint()?;
+        let count = usize::try_from(self.varint()?).ok()?;
         let possible = first > 0 && count > 0 && count <= self.rest.len() / ENTRY_BYTES_MIN;
         possible.then_some((first, count))
     }
@@ -437,7 +444,7 @@ impl<'a> Decoder<'a> {
         let mut spans = Spans::None;
         for i in 0..count as u64 {
             let index = LogIndex(first.checked_add(i)?);
-            let term = Term(self.number()?);
+            let term = Term(self.varint()?);
             self.skip_payload()?;
             spans.push(EntryId { term, index });
         }
@@ -459,7 +466,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn entry(&mut self, index: LogIndex) -> Option<Entry> {
-        let term = Term(self.number()?);
+        let term = Term(self.varint()?);
         let payload = match self.byte()? {
             0 => Payload::Empty,
             1 => Payload::Command(self.bytes()?),
@@ -474,9 +481,9 @@ impl<'a> Decoder<'a> {
 
     fn membership(&mut self) -> Option<MembershipChange> {
         let mut steps = Vec::new();
-        for _ in 0..self.number()? {
+        for _ in 0..self.varint()? {
             let kind = self.byte()?;
-            let peer = PeerId(self.number()?);
+            let peer = PeerId(self.varint()?);
             steps.push(match kind {
                 0 => MembershipStep::AddVoter(peer),
                 1 => MembershipStep::AddLearner(peer),

@@ -24,7 +24,7 @@ use crate::Position;
 /// Alignment of frames, in bytes.
 pub(crate) const FRAME_ALIGN: u32 = 64;
 /// Size of a frame's header, in bytes.
-pub(crate) const FRAME_HEADER: u32 = 64;
+pub(crate) const FRAME_HEADER_BYTES: u32 = 64;
 /// Alignment of the first frame after a sync, in bytes. Disks write units of this size as a whole.
 pub(crate) const SYNC_ALIGN: u32 = 4096;
 /// The newest format this version reads, and the one it writes.
@@ -41,7 +41,7 @@ pub(crate) struct FrameHeader {
     pub(crate) number: u64,
     /// The end of the previous frame. Any data between there and this frame is a torn tail that a
     /// recovery discarded, and is not part of the log.
-    pub(crate) continues: Position,
+    pub(crate) previous_end: Position,
     /// The end of the last frame known to be fsynced when this one was written (D5).
     pub(crate) durable_upto: Position,
     /// The oldest segment in use. Lower segments are dead.
@@ -50,14 +50,14 @@ pub(crate) struct FrameHeader {
     pub(crate) files: u32,
     /// Damage before this position was found by an earlier recovery, which marked the affected
     /// groups.
-    pub(crate) damage_known: Position,
+    pub(crate) damage_known_upto: Position,
     /// Size of the payload, in bytes.
     pub(crate) payload_len: u32,
 }
 
 /// The reason that bytes could not be read as a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoFrame {
+pub(crate) enum FrameError {
     /// There is no valid frame of this log at this offset.
     Absent,
     /// A frame with a format that this version does not know.
@@ -67,7 +67,7 @@ pub(crate) enum NoFrame {
 impl FrameHeader {
     /// Returns the aligned position at which the frame ends.
     pub(crate) fn end(&self) -> Position {
-        let bytes = align(FRAME_HEADER + self.payload_len, FRAME_ALIGN);
+        let bytes = align(FRAME_HEADER_BYTES + self.payload_len, FRAME_ALIGN);
         Position(self.position.0 + u64::from(bytes))
     }
 
@@ -75,12 +75,12 @@ impl FrameHeader {
     pub(crate) fn seal(&self, log_id: u64, frame: &mut [u8]) {
         assert_eq!(
             frame.len(),
-            (FRAME_HEADER + self.payload_len) as usize,
+            (FRAME_HEADER_BYTES + self.payload_len) as usize,
             "the frame at {} has another payload than its header says",
             self.position
         );
         assert!(
-            self.continues <= self.position && self.durable_upto <= self.position,
+            self.previous_end <= self.position && self.durable_upto <= self.position,
             "the frame at {} speaks of the future",
             self.position
         );
@@ -90,53 +90,57 @@ impl FrameHeader {
         frame[12..16].copy_from_slice(&self.payload_len.to_le_bytes());
         frame[16..24].copy_from_slice(&self.position.0.to_le_bytes());
         frame[24..32].copy_from_slice(&self.number.to_le_bytes());
-        frame[32..40].copy_from_slice(&self.continues.0.to_le_bytes());
+        frame[32..40].copy_from_slice(&self.previous_end.0.to_le_bytes());
         frame[40..48].copy_from_slice(&self.durable_upto.0.to_le_bytes());
         frame[48..52].copy_from_slice(&self.oldest.to_le_bytes());
         frame[52..56].copy_from_slice(&self.files.to_le_bytes());
-        frame[56..64].copy_from_slice(&self.damage_known.0.to_le_bytes());
+        frame[56..64].copy_from_slice(&self.damage_known_upto.0.to_le_bytes());
         let crc = checksum(log_id, &frame[4..]);
         frame[..4].copy_from_slice(&crc.to_le_bytes());
     }
 
     /// Reads and verifies the frame that begins at `offset` of a segment file's contents.
-    pub(crate) fn open(log_id: u64, contents: &[u8], offset: u32) -> Result<FrameHeader, NoFrame> {
-        let bytes = contents.get(offset as usize..).ok_or(NoFrame::Absent)?;
+    pub(crate) fn open(
+        log_id: u64,
+        contents: &[u8],
+        offset: u32,
+    ) -> Result<FrameHeader, FrameError> {
+        let bytes = contents.get(offset as usize..).ok_or(FrameError::Absent)?;
         if !looks_like_frame(bytes) {
-            return Err(NoFrame::Absent);
+            return Err(FrameError::Absent);
         }
         let header = FrameHeader {
             position: Position(u64_at(bytes, 16)?),
             number: u64_at(bytes, 24)?,
-            continues: Position(u64_at(bytes, 32)?),
+            previous_end: Position(u64_at(bytes, 32)?),
             durable_upto: Position(u64_at(bytes, 40)?),
             oldest: u32_at(bytes, 48)?,
             files: u32_at(bytes, 52)?,
-            damage_known: Position(u64_at(bytes, 56)?),
+            damage_known_upto: Position(u64_at(bytes, 56)?),
             payload_len: u32_at(bytes, 12)?,
         };
         if header.position.offset() != offset {
-            return Err(NoFrame::Absent);
+            return Err(FrameError::Absent);
         }
-        let len = (FRAME_HEADER as usize).checked_add(header.payload_len as usize);
+        let len = (FRAME_HEADER_BYTES as usize).checked_add(header.payload_len as usize);
         let frame = len
             .and_then(|len| bytes.get(4..len))
-            .ok_or(NoFrame::Absent)?;
+            .ok_or(FrameError::Absent)?;
         if checksum(log_id, frame) != u32_at(bytes, 0)? {
-            return Err(NoFrame::Absent);
+            return Err(FrameError::Absent);
         }
         let version = u16::from_le_bytes([bytes[8], bytes[9]]);
         if version > FORMAT_VERSION {
-            return Err(NoFrame::Newer(version));
+            return Err(FrameError::Newer(version));
         }
         let truthful = header.number > 0
             && header.position.segment() >= header.oldest.max(1)
-            && header.continues <= header.position
+            && header.previous_end <= header.position
             && header.durable_upto <= header.position;
         if truthful {
             Ok(header)
         } else {
-            Err(NoFrame::Absent)
+            Err(FrameError::Absent)
         }
     }
 }
@@ -157,18 +161,18 @@ pub(crate) fn align(offset: u32, to: u32) -> u32 {
     (offset + to - 1) & !(to - 1)
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> Result<u64, NoFrame> {
+fn u64_at(bytes: &[u8], at: usize) -> Result<u64, FrameError> {
     bytes
         .get(at..at + 8)
         .and_then(|b| b.try_into().ok())
         .map(u64::from_le_bytes)
-        .ok_or(NoFrame::Absent)
+        .ok_or(FrameError::Absent)
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> Result<u32, NoFrame> {
+fn u32_at(bytes: &[u8], at: usize) -> Result<u32, FrameError> {
     bytes
         .get(at..at + 4)
         .and_then(|b| b.try_into().ok())
         .map(u32::from_le_bytes)
-        .ok_or(NoFrame::Absent)
+        .ok_or(FrameError::Absent)
 }

@@ -3,7 +3,7 @@
 //! The writer calls `apply` after each batch, and recovery calls it while replaying the log from
 //! its oldest segment. That segment is rarely the first one ever written, so a replay may encounter
 //! a group's records before the carried record that holds its birth. The replay applies records in
-//! log order, and [`Index::check`] reports inconsistencies at the end.
+//! log order, and [`Index::truncate_at_gaps`] reports inconsistencies at the end.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tinykv_raft::{EntryId, GroupId, LogIndex, Term, TermStart};
 use crate::recovered::RecoveredGroup;
 use crate::runs::{Run, Runs};
 use crate::segment::Segment;
-use crate::stored::{GroupState, Stored};
+use crate::stored::{GroupState, StoredRecord};
 use crate::{Extent, Position};
 
 /// The state of all groups, and the positions of their entries.
@@ -74,10 +74,10 @@ pub(crate) struct GroupLog {
 
 impl Index {
     /// Applies a record of `len` bytes at position `at` to the index.
-    pub(crate) fn apply(&mut self, stored: &Stored, at: Position, len: u32) {
+    pub(crate) fn apply(&mut self, stored: &StoredRecord, at: Position, len: u32) {
         let id = stored.group();
         match stored {
-            Stored::Tombstone {
+            StoredRecord::Tombstone {
                 payload, carried, ..
             } => {
                 if !carried {
@@ -89,10 +89,10 @@ impl Index {
                 };
                 self.tombstones.insert(id, tombstone);
             }
-            Stored::ForgetTombstone { .. } => {
+            StoredRecord::ForgetTombstone { .. } => {
                 self.tombstones.remove(&id);
             }
-            Stored::Birth {
+            StoredRecord::Birth {
                 birth,
                 hard_state,
                 truncated,
@@ -114,7 +114,7 @@ impl Index {
         }
         if let Some(segment) = self.segments.get_mut(&at.segment()) {
             let range = segment.groups.entry(id).or_default();
-            if let Stored::Entries { spans, .. } = stored
+            if let StoredRecord::Entries { spans, .. } = stored
                 && let (Some(first), Some(last)) = (spans.first(), spans.last())
             {
                 *range = Some(IndexRange {
@@ -132,10 +132,10 @@ impl Index {
 
     /// Truncates every group's log at its first gap, after a replay. Returns the groups that had a
     /// gap or no record of their birth.
-    pub(crate) fn check(&mut self) -> Vec<GroupId> {
+    pub(crate) fn truncate_at_gaps(&mut self) -> Vec<GroupId> {
         let mut inconsistent = Vec::new();
         for (id, group) in &mut self.groups {
-            let whole = group.cut_at_gap();
+            let whole = group.truncate_at_gap();
             if !whole || group.state_at == 0 {
                 inconsistent.push(*id);
             }
@@ -163,9 +163,9 @@ impl Index {
 }
 
 impl GroupLog {
-    fn apply(&mut self, stored: &Stored, at: Position, len: u32) {
+    fn apply(&mut self, stored: &StoredRecord, at: Position, len: u32) {
         match stored {
-            Stored::Entries { spans, carried, .. } => {
+            StoredRecord::Entries { spans, carried, .. } => {
                 if let (Some(first), Some(last)) = (spans.first(), spans.last()) {
                     let end = if *carried {
                         last.last
@@ -184,29 +184,31 @@ impl GroupLog {
                     self.runs.insert(run);
                 }
             }
-            Stored::HardState { hard_state, .. } => self.state.hard_state = *hard_state,
-            Stored::Truncated { upto, reset, .. } => self.cut(*upto, *reset),
-            Stored::Installing {
+            StoredRecord::HardState { hard_state, .. } => self.state.hard_state = *hard_state,
+            StoredRecord::Truncated { upto, reset, .. } => self.truncate(*upto, *reset),
+            StoredRecord::Installing {
                 snapshot,
                 payload,
                 reset,
                 ..
             } => {
-                self.cut(*snapshot, *reset);
+                self.truncate(*snapshot, *reset);
                 self.state.installing = Some((*snapshot, payload.clone()));
             }
-            Stored::Installed {
+            StoredRecord::Installed {
                 snapshot, payload, ..
             } => {
                 self.state.installing = None;
                 self.state.installed = Some((*snapshot, payload.clone()));
             }
-            Stored::Carried { state, .. } => {
+            StoredRecord::Carried { state, .. } => {
                 self.state = state.clone();
                 self.state_at = at.segment();
                 self.runs.clear(LogIndex(0), state.truncated.index);
             }
-            Stored::Birth { .. } | Stored::Tombstone { .. } | Stored::ForgetTombstone { .. } => {
+            StoredRecord::Birth { .. }
+            | StoredRecord::Tombstone { .. }
+            | StoredRecord::ForgetTombstone { .. } => {
                 unreachable!("births and deaths are entered by the index")
             }
         }
@@ -288,7 +290,7 @@ impl GroupLog {
         terms
     }
 
-    fn cut(&mut self, upto: EntryId, reset: bool) {
+    fn truncate(&mut self, upto: EntryId, reset: bool) {
         let last = if reset {
             LogIndex(u64::MAX)
         } else {
@@ -300,7 +302,7 @@ impl GroupLog {
 
     /// Truncates the log at the first missing index or decreasing term. Returns `true` if there was
     /// none.
-    fn cut_at_gap(&mut self) -> bool {
+    fn truncate_at_gap(&mut self) -> bool {
         let mut expected = self.state.truncated.index.next();
         let mut term = self.state.truncated.term;
         for run in self.runs.iter() {

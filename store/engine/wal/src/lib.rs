@@ -47,7 +47,7 @@
 //! 3. **The log is truncated only up to the flushed applied index; a slow or idle group forces a
 //!    flush instead of growing the log without bound.** `Engine::maintain` enforces this. Tested by
 //!    *groups*, whose replay would otherwise miss entries, and by
-//!    `limits::an_idle_group_does_not_hold_the_log`.
+//!    `limits::an_idle_group_does_not_pin_old_segments`.
 //! 4. **The creation and destruction of groups are records in this log, synced before any message
 //!    or response that reveals them.** `crash` tests that the records survive. The simulator checks
 //!    that a replica releases its effects only after the sync.

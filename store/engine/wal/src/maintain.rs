@@ -10,59 +10,59 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{GroupId, LogIndex};
 
 use crate::index::{GroupLog, Index};
-use crate::parts::Parts;
+use crate::parts::EncodedRecords;
 use crate::reader::read_record;
 use crate::runs::Run;
-use crate::stored::Stored;
-use crate::writer::Purpose;
+use crate::stored::StoredRecord;
+use crate::writer::WritePurpose;
 use crate::{Maintenance, ReadError, SpareFile, Wal, WalError};
 
 /// Maximum number of segments copied forward per call, which keeps each call short.
 const COPIED_PER_CALL: u32 = 2;
 
-/// A segment is copied forward if live entries take at most `1 / COPY_PART` of it. Above that, it
-/// is cheaper for the groups to truncate them.
-const COPY_PART: u64 = 4;
+/// A segment is copied forward if live entries take at most `1 / COPY_DIVISOR` of it. Above that,
+/// it is cheaper for the groups to truncate them.
+const COPY_DIVISOR: u64 = 4;
 
 /// Minimum file limit for filling spare files outside the writer. A smaller log needs every file,
 /// and could become full while one is being filled.
-const FILES_MANY: u32 = 16;
+const BACKGROUND_FILL_FILES_MIN: u32 = 16;
 
 impl Wal {
     /// Recycles segments, copies live records out of old ones, and reserves space. If nothing was
     /// appended since the last call, also syncs and writes a watermark. Call this after truncations
     /// and about every 100 ms.
     pub fn maintain(&mut self) -> Result<Maintenance, WalError> {
-        self.usable()?;
+        self.check_not_failed()?;
         let mut maintenance = Maintenance::default();
         if !self.busy {
-            let left = self.leave_watermark();
-            tolerate(left, &mut maintenance)?;
+            let left = self.write_watermark();
+            record_if_transient(left, &mut maintenance)?;
         }
         self.busy = false;
         self.free_retired();
-        let retired = self.retire(&mut maintenance);
-        tolerate(retired, &mut maintenance)?;
+        let retired = self.retire_segments(&mut maintenance);
+        record_if_transient(retired, &mut maintenance)?;
         if self.wants_spare() {
             let prepared = self.prepare_spare();
-            tolerate(prepared, &mut maintenance)?;
+            record_if_transient(prepared, &mut maintenance)?;
         }
         Ok(maintenance)
     }
 
     fn wants_spare(&self) -> bool {
         let wanted = self.options.segments_spare as usize;
-        let may_create = self.pool.files() < self.options.segments_max;
-        let ready = self.pool.ready();
-        !self.is_filling && ready < wanted && (may_create || self.pool.spare() > ready)
+        let may_create = self.pool.file_count() < self.options.segments_max;
+        let ready = self.pool.ready_count();
+        !self.is_filling && ready < wanted && (may_create || self.pool.spare_count() > ready)
     }
 
     /// Returns the next spare file to fill, if one is needed. Filling takes too long to block
     /// writes, so the caller does it and passes the file to [`Wal::end_spare`]. Until then,
     /// [`Wal::maintain`] fills no files.
     pub fn begin_spare(&mut self) -> Result<Option<SpareFile>, WalError> {
-        self.usable()?;
-        if !self.wants_spare() || self.options.segments_max < FILES_MANY {
+        self.check_not_failed()?;
+        if !self.wants_spare() || self.options.segments_max < BACKGROUND_FILL_FILES_MIN {
             return Ok(None);
         }
         let spare = self.pool.take_unready()?;
@@ -76,33 +76,33 @@ impl Wal {
     /// Takes back a spare file, whether or not it was completely filled.
     pub fn end_spare(&mut self, file: SpareFile) {
         self.is_filling = false;
-        self.pool.give(file.spare.file, file.spare.filled);
+        self.pool.add(file.spare.file, file.spare.filled);
     }
 
     /// Syncs, and writes a frame whose watermark covers all records (D5).
-    fn leave_watermark(&mut self) -> Result<(), WalError> {
+    fn write_watermark(&mut self) -> Result<(), WalError> {
         self.sync()?;
-        if self.covered < self.last_record {
-            self.write_own([])?;
+        if self.durable_watermark < self.last_record {
+            self.write_internal([])?;
             self.sync()?;
         }
         Ok(())
     }
 
-    fn retire(&mut self, maintenance: &mut Maintenance) -> Result<(), WalError> {
+    fn retire_segments(&mut self, maintenance: &mut Maintenance) -> Result<(), WalError> {
         let numbers: Vec<u32> = self.index.lock().segments.keys().copied().collect();
         let mut oldest = self.oldest;
         let mut copied = 0;
         for (i, pair) in numbers.windows(2).enumerate() {
             let [number, next] = [pair[0], pair[1]];
             let crowded = numbers.len() - i > self.options.segments_target as usize;
-            let mut alive = Alive::of(&self.index.lock(), number, crowded);
-            alive.anything &= !planted(Mutant::RecycledBeforeCopied) || !alive.pins.is_empty();
-            if alive.anything {
+            let mut alive = LiveRecords::from_segment(&self.index.lock(), number, crowded);
+            alive.has_any &= !planted(Mutant::RecycledBeforeCopied) || !alive.pins.is_empty();
+            if alive.has_any {
                 if !crowded {
                     break;
                 }
-                if alive.entry_bytes > self.segment_len(number) / COPY_PART {
+                if alive.entry_bytes > self.segment_len(number) / COPY_DIVISOR {
                     // Report the pins even if the entries are copied, because the copies may fill
                     // just as many segments.
                     maintenance.pinned.clone_from(&alive.pins);
@@ -118,7 +118,7 @@ impl Wal {
                 let copy = synced.and_then(|_| self.copy_forward(number, &alive, maintenance));
                 if copy.is_err() || !maintenance.unreadable.is_empty() {
                     // Segments that are already dead are still released.
-                    tolerate(copy, maintenance)?;
+                    record_if_transient(copy, maintenance)?;
                     break;
                 }
                 copied += 1;
@@ -128,7 +128,7 @@ impl Wal {
         if oldest > self.oldest {
             self.sync()?;
             let before = std::mem::replace(&mut self.oldest, oldest);
-            if let Err(error) = self.declare_dead(maintenance) {
+            if let Err(error) = self.release_dead_segments(maintenance) {
                 self.oldest = before;
                 return Err(error);
             }
@@ -153,8 +153,8 @@ impl Wal {
 
     /// Records that the segments below `self.oldest` are dead, and releases them. Their live
     /// records must already be durably copied.
-    fn declare_dead(&mut self, maintenance: &mut Maintenance) -> Result<(), WalError> {
-        self.write_own([])?;
+    fn release_dead_segments(&mut self, maintenance: &mut Maintenance) -> Result<(), WalError> {
+        self.write_internal([])?;
         self.sync()?;
         let mut index = self.index.lock();
         let alive = index.segments.split_off(&self.oldest);
@@ -171,10 +171,10 @@ impl Wal {
     fn copy_forward(
         &mut self,
         number: u32,
-        alive: &Alive,
+        alive: &LiveRecords,
         maintenance: &mut Maintenance,
     ) -> Result<(), WalError> {
-        let mut parts = Parts::of(self.log_id, alive.states.iter().cloned());
+        let mut parts = EncodedRecords::from_records(self.log_id, alive.states.iter().cloned());
         for (group, _) in &alive.pins {
             match self.add_copies(*group, number, &mut parts) {
                 Ok(()) => {}
@@ -184,13 +184,18 @@ impl Wal {
             }
         }
         if maintenance.unreadable.is_empty() {
-            self.write_parts(&mut parts, Purpose::Maintenance)?;
+            self.write_parts(&mut parts, WritePurpose::Maintenance)?;
         }
         Ok(())
     }
 
     /// Reads a group's live entries in a segment, and adds them to `parts`.
-    fn add_copies(&self, group: GroupId, number: u32, parts: &mut Parts) -> Result<(), ReadError> {
+    fn add_copies(
+        &self,
+        group: GroupId,
+        number: u32,
+        parts: &mut EncodedRecords,
+    ) -> Result<(), ReadError> {
         let (segment, runs) = {
             let index = self.index.lock();
             let used = index.segments.get(&number);
@@ -214,21 +219,21 @@ impl Wal {
 
 /// The live records that keep a segment in use.
 #[derive(Debug, Default)]
-struct Alive {
-    anything: bool,
+struct LiveRecords {
+    has_any: bool,
     /// Group states and tombstones, ready to be copied forward.
-    states: Vec<Stored>,
+    states: Vec<StoredRecord>,
     /// The groups with live entries in the segment, each with the last index of those entries.
     pins: Vec<(GroupId, LogIndex)>,
     /// Total size of the records that hold these entries, in bytes.
     entry_bytes: u64,
 }
 
-impl Alive {
+impl LiveRecords {
     /// Collects a segment's live records. Stops at the first group that has any, unless `all` is
     /// set.
-    fn of(index: &Index, number: u32, all: bool) -> Alive {
-        let mut alive = Alive::default();
+    fn from_segment(index: &Index, number: u32, all: bool) -> LiveRecords {
+        let mut alive = LiveRecords::default();
         let Some(segment) = index.segments.get(&number) else {
             return alive;
         };
@@ -236,8 +241,8 @@ impl Alive {
             if let Some(tombstone) = index.tombstones.get(id)
                 && tombstone.at == number
             {
-                alive.anything = true;
-                alive.states.push(Stored::Tombstone {
+                alive.has_any = true;
+                alive.states.push(StoredRecord::Tombstone {
                     group: *id,
                     payload: tombstone.payload.clone(),
                     carried: true,
@@ -246,7 +251,7 @@ impl Alive {
             if let Some(log) = index.groups.get(id) {
                 alive.add(*id, log, log.runs_in(number, *range), number);
             }
-            if alive.anything && !all {
+            if alive.has_any && !all {
                 break;
             }
         }
@@ -261,8 +266,8 @@ impl Alive {
         number: u32,
     ) {
         if log.state_at == number {
-            self.anything = true;
-            self.states.push(Stored::Carried {
+            self.has_any = true;
+            self.states.push(StoredRecord::Carried {
                 group,
                 state: log.state.clone(),
             });
@@ -273,7 +278,7 @@ impl Alive {
             self.entry_bytes += u64::from(run.len);
         }
         if let Some(last) = last {
-            self.anything = true;
+            self.has_any = true;
             self.pins.push((group, last));
         }
     }
@@ -281,7 +286,10 @@ impl Alive {
 
 /// Records a transient error in `maintenance` instead of returning it. The next call finishes the
 /// work.
-fn tolerate(result: Result<(), WalError>, maintenance: &mut Maintenance) -> Result<(), WalError> {
+fn record_if_transient(
+    result: Result<(), WalError>,
+    maintenance: &mut Maintenance,
+) -> Result<(), WalError> {
     match result {
         Err(WalError::DiskFull(_)) => maintenance.low_on_space = true,
         Err(error) if error.is_passing() => maintenance.postponed = Some(error.to_string()),

@@ -1,7 +1,7 @@
 //! Size limits of the log.
 
 use crate::WalError;
-use crate::frame::{FRAME_HEADER, SYNC_ALIGN};
+use crate::frame::{FRAME_HEADER_BYTES, SYNC_ALIGN};
 
 /// Sizes and limits of the log. Disk space is always reserved before it is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +63,6 @@ impl WalOptions {
 
     /// Returns the maximum payload of a frame in a segment of this size, in bytes.
     pub(crate) fn payload_max(segment_bytes: u32) -> usize {
-        (segment_bytes - FRAME_HEADER) as usize
+        (segment_bytes - FRAME_HEADER_BYTES) as usize
     }
 }

@@ -2,25 +2,25 @@
 
 use tinykv_raft::{Entry, EntryId, GroupId};
 
-use crate::codec::{self, RECORD_HEADER, entry_bytes_max, spans_of};
-use crate::frame::FRAME_HEADER;
-use crate::stored::{Spans, Stored};
+use crate::codec::{self, RECORD_HEADER_BYTES, entry_bytes_max, split_by_term};
+use crate::frame::FRAME_HEADER_BYTES;
+use crate::stored::{Spans, StoredRecord};
 use crate::{Batch, Record, WalError};
 
 /// Encoded records, laid out as one frame.
 #[derive(Debug, Default)]
-pub(crate) struct Parts {
+pub(crate) struct EncodedRecords {
     /// Room for a frame's header, followed by the records.
     pub(crate) frame: Vec<u8>,
     /// The records, in order.
-    pub(crate) list: Vec<Part>,
+    pub(crate) list: Vec<EncodedRecord>,
 }
 
 /// An encoded record's size, and its decoded form for the index.
 #[derive(Clone, Debug)]
-pub(crate) struct Part {
+pub(crate) struct EncodedRecord {
     pub(crate) len: usize,
-    pub(crate) stored: Stored,
+    pub(crate) stored: StoredRecord,
 }
 
 /// Target size of a record of entries, in bytes. Splitting at this size keeps reading one entry
@@ -28,12 +28,15 @@ pub(crate) struct Part {
 const RECORD_BYTES_TARGET: usize = 256 << 10;
 
 /// Maximum size of a record beyond what [`Batch::size`] counts, in bytes.
-const RECORD_BYTES_UNCOUNTED: usize = 64;
+const RECORD_OVERHEAD_MAX: usize = 64;
 
-impl Parts {
+impl EncodedRecords {
     /// Returns the encoding of records that the log generates internally.
-    pub(crate) fn of(log_id: u64, records: impl IntoIterator<Item = Stored>) -> Parts {
-        let mut parts = Parts::default();
+    pub(crate) fn from_records(
+        log_id: u64,
+        records: impl IntoIterator<Item = StoredRecord>,
+    ) -> EncodedRecords {
+        let mut parts = EncodedRecords::default();
         parts.reset(0);
         for stored in records {
             parts.push(log_id, stored);
@@ -47,13 +50,15 @@ impl Parts {
         self.frame.clear();
         // Reserve the exact size: a frame can be megabytes long, and growth by doubling would use
         // three times that.
-        self.frame.reserve_exact(FRAME_HEADER as usize + bytes);
-        self.frame.extend_from_slice(&[0; FRAME_HEADER as usize]);
+        self.frame
+            .reserve_exact(FRAME_HEADER_BYTES as usize + bytes);
+        self.frame
+            .extend_from_slice(&[0; FRAME_HEADER_BYTES as usize]);
     }
 
     /// Returns the encoded records.
     pub(crate) fn payload(&self) -> &[u8] {
-        &self.frame[FRAME_HEADER as usize..]
+        &self.frame[FRAME_HEADER_BYTES as usize..]
     }
 
     /// Replaces the records with those of a batch, given the results of its check.
@@ -61,10 +66,10 @@ impl Parts {
         &mut self,
         log_id: u64,
         batch: &Batch,
-        checked: impl Iterator<Item = Option<Stored>>,
+        checked: impl Iterator<Item = Option<StoredRecord>>,
         payload_max: usize,
     ) -> Result<(), WalError> {
-        self.reset(batch.size() + RECORD_BYTES_UNCOUNTED * batch.records.len());
+        self.reset(batch.size() + RECORD_OVERHEAD_MAX * batch.records.len());
         for (record, stored) in batch.records.iter().zip(checked) {
             if let Record::Entries { group, entries } = record {
                 self.push_entries(log_id, *group, entries, false, payload_max);
@@ -84,13 +89,13 @@ impl Parts {
         len: usize,
         command: &dyn Fn(&mut Vec<u8>),
     ) {
-        self.reset(len + RECORD_BYTES_UNCOUNTED);
+        self.reset(len + RECORD_OVERHEAD_MAX);
         codec::encode_command(log_id, &mut self.frame, group, id, len, command);
         let mut spans = Spans::None;
         spans.push(id);
-        self.list.push(Part {
+        self.list.push(EncodedRecord {
             len: self.payload().len(),
-            stored: Stored::Entries {
+            stored: StoredRecord::Entries {
                 group,
                 spans,
                 carried: false,
@@ -110,11 +115,11 @@ impl Parts {
     }
 
     /// Adds a record of any kind except entries.
-    fn push(&mut self, log_id: u64, stored: Stored) {
+    fn push(&mut self, log_id: u64, stored: StoredRecord) {
         let start = self.frame.len();
         codec::encode(log_id, &mut self.frame, &stored);
         let len = self.frame.len() - start;
-        self.list.push(Part { len, stored });
+        self.list.push(EncodedRecord { len, stored });
     }
 
     /// Adds entries in records of about the target size. A record exceeds `payload_max` only if a
@@ -130,7 +135,7 @@ impl Parts {
         let target = RECORD_BYTES_TARGET.min(payload_max);
         let mut rest = entries;
         while !rest.is_empty() {
-            let mut bytes = RECORD_HEADER;
+            let mut bytes = RECORD_HEADER_BYTES;
             let fits = |entry: &&Entry| {
                 bytes += entry_bytes_max(entry);
                 bytes <= target
@@ -139,11 +144,11 @@ impl Parts {
             let (now, later) = rest.split_at(count);
             let start = self.frame.len();
             codec::encode_entries(log_id, &mut self.frame, group, now, carried);
-            self.list.push(Part {
+            self.list.push(EncodedRecord {
                 len: self.frame.len() - start,
-                stored: Stored::Entries {
+                stored: StoredRecord::Entries {
                     group,
-                    spans: spans_of(now),
+                    spans: split_by_term(now),
                     carried,
                 },
             });

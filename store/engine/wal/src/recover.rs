@@ -14,12 +14,12 @@ use tinykv_env::{Env, create_dir_durably};
 use tinykv_raft::GroupId;
 
 use crate::codec::next_record;
-use crate::frame::{FRAME_HEADER, FrameHeader};
+use crate::frame::{FRAME_HEADER_BYTES, FrameHeader};
 use crate::index::{GroupLog, Index, SegmentUse, Tombstone};
-use crate::scan::{Chain, Scan, contents};
+use crate::scan::{Chain, Scan, read_segment_file};
 use crate::segment::{self, Listing, Pool, Segment};
-use crate::stored::Stored;
-use crate::writer::{End, Wal};
+use crate::stored::StoredRecord;
+use crate::writer::{LogEnd, Wal};
 use crate::{Damage, Position, Recovered, WalError, WalOptions};
 
 /// See [`Wal::open`].
@@ -34,7 +34,7 @@ pub(crate) fn open(
     if listing.has_identity {
         return open_existing(env, dir, options, &listing);
     }
-    segment::remove_debris(&*env, dir, &listing)?;
+    segment::remove_leftover_files(&*env, dir, &listing)?;
     create(env, dir, options)
 }
 
@@ -49,10 +49,11 @@ fn create(
     let pool = Pool::new(env.clone(), dir, options.segment_bytes, &[]);
     let mut wal = Wal::new(env.clone(), dir, options, log_id, pool);
     // No error is fatal here, because the log does not exist yet and has acknowledged nothing.
-    wal.begin(1, Vec::new()).map_err(|error| match error {
-        WalError::Failed(error) => WalError::Io(error),
-        other => other,
-    })?;
+    wal.begin_segment(1, Vec::new())
+        .map_err(|error| match error {
+            WalError::Failed(error) => WalError::Io(error),
+            other => other,
+        })?;
     segment::write_identity(&*env, dir, log_id)?;
     let recovered = Recovered {
         durable: wal.durable(),
@@ -88,7 +89,7 @@ fn open_existing(
     // Each frame records the number of files, so a file created by a killed process must be durable
     // before the next frame is written (D2).
     env.sync_dir(dir).map_err(|e| wal.sync_error(e))?;
-    let damaged = newly_recorded(&index, &chain);
+    let damaged = damage_records(&index, &chain);
     let recovered_groups = index.recovered_groups();
     let tombstones = index.tombstones.iter();
     let tombstones = tombstones.map(|(id, t)| (*id, t.payload.clone())).collect();
@@ -96,23 +97,23 @@ fn open_existing(
     for file in scan.files {
         if !index.segments.contains_key(&file.segment) {
             let whole = file.segment > 0 && file.len == wal.options.segment_bytes;
-            wal.pool.give(file.file, if whole { file.len } else { 0 });
+            wal.pool.add(file.file, if whole { file.len } else { 0 });
         }
     }
     wal.index = Arc::new(Mutex::new(index));
-    wal.end = End {
+    wal.end = LogEnd {
         offset: 0,
-        continues: chain.end,
+        previous_end: chain.end,
         number: chain.frames.last().map_or(0, |frame| frame.number),
     };
     wal.durable = chain.end;
     wal.oldest = chain.oldest;
-    wal.damage_known = if chain.damage.is_empty() {
-        chain.damage_known
+    wal.damage_known_upto = if chain.damage.is_empty() {
+        chain.damage_known_upto
     } else {
         chain.end
     };
-    wal.begin(chain.segment_max + 1, damaged)?;
+    wal.begin_segment(chain.segment_max + 1, damaged)?;
     if listing.has_marker {
         segment::remove_marker(&*env, dir)?;
     }
@@ -149,7 +150,7 @@ fn replay(log_id: u64, scan: &Scan, chain: &Chain) -> Result<Index, WalError> {
     }
     for (number, frames) in by_segment {
         let segment = index.segments[&number].segment.clone();
-        let contents = contents(&segment.file)?;
+        let contents = read_segment_file(&segment.file)?;
         for frame in frames {
             replay_frame(log_id, &mut index, &contents, frame).ok_or_else(|| {
                 WalError::Unusable {
@@ -172,13 +173,13 @@ fn replay_frame(
 ) -> Option<()> {
     // Verify the frame again, because the file may have changed since the scan.
     FrameHeader::open(log_id, contents, frame.position.offset()).ok()?;
-    let start = (frame.position.offset() + FRAME_HEADER) as usize;
+    let start = (frame.position.offset() + FRAME_HEADER_BYTES) as usize;
     let payload = contents.get(start..start + frame.payload_len as usize)?;
     let mut at = 0;
     while at < payload.len() {
         let found = next_record(log_id, payload, at)?;
         let stored = found.decode()?;
-        let position = frame.position.0 + u64::from(FRAME_HEADER) + at as u64;
+        let position = frame.position.0 + u64::from(FRAME_HEADER_BYTES) + at as u64;
         index.apply(&stored, Position(position), found.len as u32);
         at += found.len;
     }
@@ -188,7 +189,7 @@ fn replay_frame(
 /// Marks all groups as damaged if any damage was found, because an unreadable frame may have held
 /// records of any group.
 fn mark_damaged(index: &mut Index, chain: &mut Chain, dir: &Path) {
-    for group in index.check() {
+    for group in index.truncate_at_gaps() {
         let known = index
             .groups
             .get(&group)
@@ -236,17 +237,17 @@ fn sync_tail(wal: &mut Wal, index: &Index, chain: &Chain) -> Result<(), WalError
 /// Tombstones are rewritten because, after a failed sync, they may exist only in the page cache,
 /// marked clean. Losing one in a power failure would let its destroyed peer serve again. If the
 /// group has been created again, the tombstone is written as a copy, which does not destroy it.
-fn newly_recorded(index: &Index, chain: &Chain) -> Vec<Stored> {
+fn damage_records(index: &Index, chain: &Chain) -> Vec<StoredRecord> {
     if chain.damage.is_empty() {
         return Vec::new();
     }
-    let tombstone = |(id, tombstone): (&GroupId, &Tombstone)| Stored::Tombstone {
+    let tombstone = |(id, tombstone): (&GroupId, &Tombstone)| StoredRecord::Tombstone {
         group: *id,
         payload: tombstone.payload.clone(),
         carried: index.groups.contains_key(id),
     };
     let carried = |(id, log): (&GroupId, &GroupLog)| {
-        log.state.damaged.then(|| Stored::Carried {
+        log.state.damaged.then(|| StoredRecord::Carried {
             group: *id,
             state: log.state.clone(),
         })

@@ -5,7 +5,7 @@
 //! frame was durable is stored after that frame. Then these rules apply:
 //!
 //! 1. Segments below the highest `oldest` of any frame are dead.
-//! 2. A frame that is located between another frame and that frame's `continues` was discarded by a
+//! 2. A frame that is located between another frame and that frame's `previous_end` was discarded by a
 //!    recovery.
 //! 3. The remaining frames must be numbered without gaps from the start of the oldest segment. The
 //!    first gap is compared with the watermark, the highest `durable_upto` of all frames. A gap at
@@ -18,12 +18,12 @@ use std::path::{Path, PathBuf};
 use tinykv_env::{Env, FileHandle};
 use tinykv_mutants::{Mutant, planted};
 
-use crate::frame::{FORMAT_VERSION, FRAME_ALIGN, FrameHeader, NoFrame};
+use crate::frame::{FORMAT_VERSION, FRAME_ALIGN, FrameError, FrameHeader};
 use crate::{Damage, Position, WalError};
 
 /// A segment file and the segment that it currently holds.
 #[derive(Debug)]
-pub(crate) struct Scanned {
+pub(crate) struct ScannedFile {
     pub(crate) path: PathBuf,
     pub(crate) file: FileHandle,
     /// Size of the file, in bytes.
@@ -36,7 +36,7 @@ pub(crate) struct Scanned {
 #[derive(Debug, Default)]
 pub(crate) struct Scan {
     /// All segment files.
-    pub(crate) files: Vec<Scanned>,
+    pub(crate) files: Vec<ScannedFile>,
     /// All valid frames in log order, including dead and discarded ones.
     frames: BTreeMap<Position, FrameHeader>,
 }
@@ -57,7 +57,7 @@ pub(crate) struct Chain {
     /// Everything before this position is known to have been fsynced by an earlier process.
     pub(crate) watermark: Position,
     /// Damage before this position has already been recorded.
-    pub(crate) damage_known: Position,
+    pub(crate) damage_known_upto: Position,
     /// The highest segment number ever seen.
     pub(crate) segment_max: u32,
 }
@@ -72,10 +72,10 @@ impl Scan {
         let mut scan = Scan::default();
         for (_, path) in files {
             let file = env.open(path)?;
-            let contents = contents(&file)?;
-            let frames = frames_of(log_id, &contents, path)?;
+            let contents = read_segment_file(&file)?;
+            let frames = find_valid_frames(log_id, &contents, path)?;
             let segment = frames.iter().map(|frame| frame.position.segment()).max();
-            scan.files.push(Scanned {
+            scan.files.push(ScannedFile {
                 path: path.clone(),
                 file,
                 len: contents.len() as u32,
@@ -96,16 +96,16 @@ impl Scan {
         let mut chain = Chain {
             oldest: all().map(|frame| frame.oldest).max()?,
             watermark: all().map(|frame| frame.durable_upto).max()?,
-            damage_known: all().map(|frame| frame.damage_known).max()?,
+            damage_known_upto: all().map(|frame| frame.damage_known_upto).max()?,
             segment_max: all().map(|frame| frame.position.segment()).max()?,
             ..Chain::default()
         };
         chain.end = Position::new(chain.oldest, 0);
-        let candidates = self.without_cut_off(chain.oldest);
+        let candidates = self.retained_frames(chain.oldest);
         let mut number = None;
         for frame in &candidates {
             let follows = match number {
-                Some(number) => frame.number == number && frame.continues == chain.end,
+                Some(number) => frame.number == number && frame.previous_end == chain.end,
                 None => frame.position == chain.end,
             };
             if planted(Mutant::LogEndsAtWatermark) && frame.position >= chain.watermark {
@@ -115,7 +115,7 @@ impl Scan {
                 if chain.watermark <= chain.end {
                     break;
                 }
-                if chain.damage_known <= chain.end {
+                if chain.damage_known_upto <= chain.end {
                     chain.damage.push(self.damage_at(dir, chain.end));
                 }
             }
@@ -125,7 +125,7 @@ impl Scan {
         }
         chain.torn = (candidates.len() - chain.frames.len()) as u64;
         let files = chain.frames.last().map_or(0, |frame| frame.files) as usize;
-        if files > self.files.len() && chain.damage_known < chain.end {
+        if files > self.files.len() && chain.damage_known_upto < chain.end {
             chain.damage.push(Damage {
                 path: dir.to_owned(),
                 offset: 0,
@@ -136,14 +136,14 @@ impl Scan {
     }
 
     /// Returns the frames in segment `oldest` and later that no recovery has discarded, in order.
-    fn without_cut_off(&self, oldest: u32) -> Vec<FrameHeader> {
+    fn retained_frames(&self, oldest: u32) -> Vec<FrameHeader> {
         let mut frames = Vec::new();
         let mut limit = Position(u64::MAX);
         let first = Position::new(oldest, 0);
         for (position, frame) in self.frames.range(first..).rev() {
             if *position < limit || planted(Mutant::CutOffComesBack) {
                 frames.push(*frame);
-                limit = frame.continues;
+                limit = frame.previous_end;
             }
         }
         frames.reverse();
@@ -165,7 +165,7 @@ impl Scan {
 }
 
 /// Reads a whole segment file into memory.
-pub(crate) fn contents(file: &FileHandle) -> Result<Vec<u8>, WalError> {
+pub(crate) fn read_segment_file(file: &FileHandle) -> Result<Vec<u8>, WalError> {
     const LEN_MAX: u64 = 1 << 30;
     let len = file.len()?;
     if len > LEN_MAX {
@@ -180,7 +180,7 @@ pub(crate) fn contents(file: &FileHandle) -> Result<Vec<u8>, WalError> {
 }
 
 /// Returns all valid frames in a file, including those from its earlier uses.
-pub(crate) fn frames_of(
+pub(crate) fn find_valid_frames(
     log_id: u64,
     contents: &[u8],
     path: &Path,
@@ -193,8 +193,8 @@ pub(crate) fn frames_of(
                 offset = frame.end().offset();
                 frames.push(frame);
             }
-            Err(NoFrame::Absent) => offset += FRAME_ALIGN,
-            Err(NoFrame::Newer(found)) => {
+            Err(FrameError::Absent) => offset += FRAME_ALIGN,
+            Err(FrameError::Newer(found)) => {
                 return Err(WalError::NewerFormat {
                     path: path.to_owned(),
                     found,
@@ -208,5 +208,5 @@ pub(crate) fn frames_of(
 
 #[cfg(test)]
 pub(crate) fn frames_in(log_id: u64, contents: &[u8]) -> Vec<FrameHeader> {
-    frames_of(log_id, contents, Path::new("test")).expect("no newer format")
+    find_valid_frames(log_id, contents, Path::new("test")).expect("no newer format")
 }

@@ -100,9 +100,9 @@ pub(crate) struct Pool {
 const FILL_BYTES: u32 = 4 << 20;
 /// Bytes filled and synced in one step of [`SpareFile::fill_gently`].
 const GENTLE_FILL_BYTES: u32 = 1 << 20;
-const IDENTITY: &str = "FORMAT";
-const IDENTITY_NEW: &str = "FORMAT.new";
-const MARKER: &str = "FSYNC_FAILED";
+const IDENTITY_FILE: &str = "FORMAT";
+const IDENTITY_TEMP_FILE: &str = "FORMAT.new";
+const FSYNC_FAILED_FILE: &str = "FSYNC_FAILED";
 const SUFFIX: &str = ".wal";
 
 impl Pool {
@@ -126,23 +126,23 @@ impl Pool {
     }
 
     /// Returns the number of segment files in the directory, in use or spare.
-    pub(crate) fn files(&self) -> u32 {
+    pub(crate) fn file_count(&self) -> u32 {
         self.files
     }
 
     /// Returns the number of spare files that are ready for use.
-    pub(crate) fn ready(&self) -> usize {
+    pub(crate) fn ready_count(&self) -> usize {
         let ready = |spare: &&Spare| spare.filled == self.segment_bytes;
         self.spare.iter().filter(ready).count()
     }
 
     /// Returns the number of spare files, ready or not.
-    pub(crate) fn spare(&self) -> usize {
+    pub(crate) fn spare_count(&self) -> usize {
         self.spare.len()
     }
 
     /// Adds an unused file to the pool.
-    pub(crate) fn give(&mut self, file: FileHandle, filled: u32) {
+    pub(crate) fn add(&mut self, file: FileHandle, filled: u32) {
         self.spare.push(Spare { file, filled });
         self.spare.sort_by_key(|spare| spare.filled);
     }
@@ -164,7 +164,7 @@ impl Pool {
     /// Fills one step of an unready file, creating a file if all are ready. After any error the
     /// step can be repeated from its start, because it writes only zeros.
     pub(crate) fn prepare(&mut self) -> io::Result<()> {
-        let at = self.unready()?;
+        let at = self.find_or_create_unready()?;
         let filled = self.spare[at].fill(FILL_BYTES, self.segment_bytes);
         self.spare.sort_by_key(|spare| spare.filled);
         filled
@@ -173,11 +173,11 @@ impl Pool {
     /// Removes an unready file from the pool, for the caller to fill and return. Creates a file if
     /// all are ready.
     pub(crate) fn take_unready(&mut self) -> io::Result<Spare> {
-        let at = self.unready()?;
+        let at = self.find_or_create_unready()?;
         Ok(self.spare.remove(at))
     }
 
-    fn unready(&mut self) -> io::Result<usize> {
+    fn find_or_create_unready(&mut self) -> io::Result<usize> {
         let unready = |spare: &Spare| spare.filled < self.segment_bytes;
         match self.spare.iter().position(unready) {
             Some(at) => Ok(at),
@@ -223,8 +223,8 @@ pub(crate) fn list(env: &dyn Env, dir: &Path) -> io::Result<Listing> {
     let mut listing = Listing::default();
     for entry in env.list_dir(dir)? {
         match entry.name.as_str() {
-            IDENTITY => listing.has_identity = true,
-            MARKER => listing.has_marker = true,
+            IDENTITY_FILE => listing.has_identity = true,
+            FSYNC_FAILED_FILE => listing.has_marker = true,
             name => {
                 let number = name.strip_suffix(SUFFIX).and_then(|n| n.parse().ok());
                 if let Some(number) = number {
@@ -239,7 +239,7 @@ pub(crate) fn list(env: &dyn Env, dir: &Path) -> io::Result<Listing> {
 
 /// Writes the identity file, which makes the directory a log.
 pub(crate) fn write_identity(env: &dyn Env, dir: &Path, log_id: u64) -> io::Result<()> {
-    let new = dir.join(IDENTITY_NEW);
+    let new = dir.join(IDENTITY_TEMP_FILE);
     if env.exists(&new)? {
         env.remove_file(&new)?;
     }
@@ -251,14 +251,14 @@ pub(crate) fn write_identity(env: &dyn Env, dir: &Path, log_id: u64) -> io::Resu
     let file = env.create(&new)?;
     file.write_at(&bytes, 0)?;
     file.sync_data()?;
-    env.rename(&new, &dir.join(IDENTITY))?;
+    env.rename(&new, &dir.join(IDENTITY_FILE))?;
     env.sync_dir(dir)
 }
 
 /// Reads the log's id.
 pub(crate) fn read_identity(env: &dyn Env, dir: &Path) -> Result<u64, WalError> {
     const LEN: usize = 24;
-    let path = dir.join(IDENTITY);
+    let path = dir.join(IDENTITY_FILE);
     let unusable = |what| WalError::Unusable {
         path: path.clone(),
         what,
@@ -289,14 +289,18 @@ pub(crate) fn read_identity(env: &dyn Env, dir: &Path) -> Result<u64, WalError> 
 
 /// Removes the files left by a crash while the log was being created. Fails if the directory looks
 /// like a log that has lost its identity file.
-pub(crate) fn remove_debris(env: &dyn Env, dir: &Path, listing: &Listing) -> Result<(), WalError> {
-    const PROBE: u32 = 4096;
+pub(crate) fn remove_leftover_files(
+    env: &dyn Env,
+    dir: &Path,
+    listing: &Listing,
+) -> Result<(), WalError> {
+    const PROBE_STRIDE_BYTES: u32 = 4096;
     for (_, path) in &listing.files {
         let file = env.open(path)?;
         let len = file.len()?;
         let mut bytes = [0; 8];
         // Creating a log writes only one frame, at the start of a file.
-        for offset in (u64::from(PROBE)..len).step_by(PROBE as usize) {
+        for offset in (u64::from(PROBE_STRIDE_BYTES)..len).step_by(PROBE_STRIDE_BYTES as usize) {
             if file.read_at(&mut bytes, offset)? == bytes.len() && looks_like_frame(&bytes) {
                 return Err(WalError::Unusable {
                     path: dir.to_owned(),
@@ -309,14 +313,14 @@ pub(crate) fn remove_debris(env: &dyn Env, dir: &Path, listing: &Listing) -> Res
         env.remove_file(path)?;
     }
     if listing.has_marker {
-        env.remove_file(&dir.join(MARKER))?;
+        env.remove_file(&dir.join(FSYNC_FAILED_FILE))?;
     }
     Ok(())
 }
 
 /// Makes a best-effort attempt to create the marker of a failed fsync (D4).
-pub(crate) fn leave_marker(env: &dyn Env, dir: &Path) -> io::Result<()> {
-    let path = dir.join(MARKER);
+pub(crate) fn write_marker(env: &dyn Env, dir: &Path) -> io::Result<()> {
+    let path = dir.join(FSYNC_FAILED_FILE);
     if !env.exists(&path)? {
         // Only the name matters, so fall back to a hard link, which needs neither a descriptor nor
         // space.
@@ -324,7 +328,7 @@ pub(crate) fn leave_marker(env: &dyn Env, dir: &Path) -> io::Result<()> {
             .and_then(|file| file.sync_data())
             .or_else(|_| match env.exists(&path)? {
                 true => Ok(()),
-                false => env.hard_link(&dir.join(IDENTITY), &path),
+                false => env.hard_link(&dir.join(IDENTITY_FILE), &path),
             })?;
     }
     env.sync_dir(dir)
@@ -332,13 +336,13 @@ pub(crate) fn leave_marker(env: &dyn Env, dir: &Path) -> io::Result<()> {
 
 /// Removes the marker, once all affected groups are recorded as damaged.
 pub(crate) fn remove_marker(env: &dyn Env, dir: &Path) -> io::Result<()> {
-    env.remove_file(&dir.join(MARKER))?;
+    env.remove_file(&dir.join(FSYNC_FAILED_FILE))?;
     env.sync_dir(dir)
 }
 
 /// Returns the path of the marker, for error messages.
 pub(crate) fn marker_path(dir: &Path) -> PathBuf {
-    dir.join(MARKER)
+    dir.join(FSYNC_FAILED_FILE)
 }
 
 fn file_name(number: u32) -> String {

@@ -72,7 +72,7 @@ pub(crate) struct GroupState {
 /// A record without entry payloads. Variants have the same meaning as those of the same name in
 /// [`crate::Record`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Stored {
+pub(crate) enum StoredRecord {
     Entries {
         group: GroupId,
         spans: Spans,
@@ -126,18 +126,18 @@ pub(crate) enum Stored {
     },
 }
 
-impl Stored {
+impl StoredRecord {
     pub(crate) fn group(&self) -> GroupId {
         match self {
-            Stored::Entries { group, .. }
-            | Stored::HardState { group, .. }
-            | Stored::Truncated { group, .. }
-            | Stored::Birth { group, .. }
-            | Stored::Installing { group, .. }
-            | Stored::Installed { group, .. }
-            | Stored::Tombstone { group, .. }
-            | Stored::ForgetTombstone { group }
-            | Stored::Carried { group, .. } => *group,
+            StoredRecord::Entries { group, .. }
+            | StoredRecord::HardState { group, .. }
+            | StoredRecord::Truncated { group, .. }
+            | StoredRecord::Birth { group, .. }
+            | StoredRecord::Installing { group, .. }
+            | StoredRecord::Installed { group, .. }
+            | StoredRecord::Tombstone { group, .. }
+            | StoredRecord::ForgetTombstone { group }
+            | StoredRecord::Carried { group, .. } => *group,
         }
     }
 }

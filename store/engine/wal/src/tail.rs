@@ -26,7 +26,7 @@ pub(crate) const KEPT_BYTES_MAX: usize = 1 << 20;
 /// of two segments.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
-    frames: Vec<Unsynced>,
+    frames: Vec<UnsyncedFrame>,
     /// The buffers that hold the frames.
     buffers: Vec<Vec<u8>>,
     /// Buffers of frames that are durable, for reuse.
@@ -38,7 +38,7 @@ pub(crate) struct Tail {
 }
 
 #[derive(Debug)]
-struct Unsynced {
+struct UnsyncedFrame {
     segment: Arc<Segment>,
     offset: u32,
     /// The frame's buffer, as a position in [`Tail::buffers`].
@@ -74,7 +74,7 @@ impl Tail {
             }
         };
         self.bytes += len as u64;
-        self.frames.push(Unsynced {
+        self.frames.push(UnsyncedFrame {
             segment,
             offset,
             buffer: self.buffers.len() - 1,
@@ -84,7 +84,7 @@ impl Tail {
 
     /// Removes the newest frame after its write failed, and zeroes its start on disk. A partly
     /// written frame could otherwise be valid, if the unwritten rest is all zeros like the file.
-    pub(crate) fn take_back(&mut self) {
+    pub(crate) fn roll_back_last(&mut self) {
         let Some(frame) = self.frames.pop() else {
             return;
         };

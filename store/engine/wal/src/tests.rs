@@ -9,11 +9,11 @@ use tinykv_raft::{
 };
 
 use crate::Position;
-use crate::codec::{encode, encode_entries, next_record, spans_of};
-use crate::frame::{FRAME_ALIGN, FRAME_HEADER, FrameHeader, NoFrame, checksum};
+use crate::codec::{encode, encode_entries, next_record, split_by_term};
+use crate::frame::{FRAME_ALIGN, FRAME_HEADER_BYTES, FrameError, FrameHeader, checksum};
 use crate::index::Index;
 use crate::scan::frames_in;
-use crate::stored::{GroupState, Span, Spans, Stored};
+use crate::stored::{GroupState, Span, Spans, StoredRecord};
 
 const LOG: u64 = 0x1234_5678_9abc_def0;
 
@@ -21,23 +21,23 @@ fn header(position: Position, payload_len: u32) -> FrameHeader {
     FrameHeader {
         position,
         number: 7,
-        continues: Position::new(1, 64),
+        previous_end: Position::new(1, 64),
         durable_upto: Position::new(1, 64),
         oldest: 1,
         files: 3,
-        damage_known: Position::default(),
+        damage_known_upto: Position::default(),
         payload_len,
     }
 }
 
 fn frame(position: Position, payload: &[u8]) -> Vec<u8> {
-    let mut bytes = vec![0; FRAME_HEADER as usize];
+    let mut bytes = vec![0; FRAME_HEADER_BYTES as usize];
     bytes.extend_from_slice(payload);
     header(position, payload.len() as u32).seal(LOG, &mut bytes);
     bytes
 }
 
-fn every_record() -> Vec<Stored> {
+fn every_record() -> Vec<StoredRecord> {
     let group = GroupId(300);
     let id = EntryId {
         term: Term(4),
@@ -50,41 +50,41 @@ fn every_record() -> Vec<Stored> {
         commit: LogIndex(17),
     };
     vec![
-        Stored::HardState { group, hard_state },
-        Stored::Truncated {
+        StoredRecord::HardState { group, hard_state },
+        StoredRecord::Truncated {
             group,
             upto: id,
             reset: true,
         },
-        Stored::Birth {
+        StoredRecord::Birth {
             group,
             birth: payload.clone(),
             hard_state,
             truncated: id,
         },
-        Stored::Installing {
+        StoredRecord::Installing {
             group,
             snapshot: id,
             payload: payload.clone(),
             reset: false,
         },
-        Stored::Installed {
+        StoredRecord::Installed {
             group,
             snapshot: id,
             payload: Bytes::new(),
         },
-        Stored::Tombstone {
+        StoredRecord::Tombstone {
             group,
             payload: payload.clone(),
             carried: false,
         },
-        Stored::Tombstone {
+        StoredRecord::Tombstone {
             group,
             payload: payload.clone(),
             carried: true,
         },
-        Stored::ForgetTombstone { group },
-        Stored::Carried {
+        StoredRecord::ForgetTombstone { group },
+        StoredRecord::Carried {
             group,
             state: GroupState {
                 birth: payload.clone(),
@@ -149,9 +149,9 @@ fn records_read_back_as_written() {
     assert_eq!(found.entries(), Some((GroupId(300), some_entries())));
     assert_eq!(
         found.decode(),
-        Some(Stored::Entries {
+        Some(StoredRecord::Entries {
             group: GroupId(300),
-            spans: spans_of(&some_entries()),
+            spans: split_by_term(&some_entries()),
             carried: true,
         })
     );
@@ -166,17 +166,17 @@ fn a_frame_is_valid_only_in_its_own_log_and_position() {
     assert_eq!(opened, Ok(header(position, 7)));
     assert_eq!(
         FrameHeader::open(LOG + 1, &contents, 128),
-        Err(NoFrame::Absent),
+        Err(FrameError::Absent),
         "another log's"
     );
     let mut moved = vec![0; 192];
     moved.extend_from_slice(&contents[128..]);
-    assert_eq!(FrameHeader::open(LOG, &moved, 192), Err(NoFrame::Absent));
+    assert_eq!(FrameHeader::open(LOG, &moved, 192), Err(FrameError::Absent));
     for byte in 128..contents.len() {
         let mut flipped = contents.clone();
         flipped[byte] ^= 0x20;
         let opened = FrameHeader::open(LOG, &flipped, 128);
-        assert_eq!(opened, Err(NoFrame::Absent), "byte {byte}");
+        assert_eq!(opened, Err(FrameError::Absent), "byte {byte}");
     }
 }
 
@@ -186,7 +186,7 @@ fn a_frame_of_a_newer_format_is_reported_as_newer() {
     bytes[8..10].copy_from_slice(&9u16.to_le_bytes());
     let crc = checksum(LOG, &bytes[4..]);
     bytes[..4].copy_from_slice(&crc.to_le_bytes());
-    assert_eq!(FrameHeader::open(LOG, &bytes, 0), Err(NoFrame::Newer(9)));
+    assert_eq!(FrameHeader::open(LOG, &bytes, 0), Err(FrameError::Newer(9)));
 }
 
 #[test]
@@ -231,16 +231,17 @@ fn span(first: u64, last: u64, term: u64) -> Span {
 fn copies_take_the_place_of_the_originals_in_a_replay() {
     // The replay begins where the originals and the birth are gone already.
     let group = GroupId(1);
-    let entries = |spans: Vec<Span>, carried| Stored::Entries {
+    let entries = |spans: Vec<Span>, carried| StoredRecord::Entries {
         group,
         spans: Spans::Many(spans),
         carried,
     };
     let mut index = Index::default();
-    let mut apply = |stored: &Stored, segment| index.apply(stored, Position::new(segment, 64), 10);
+    let mut apply =
+        |stored: &StoredRecord, segment| index.apply(stored, Position::new(segment, 64), 10);
     apply(&entries(vec![span(50, 60, 3)], false), 5);
     apply(
-        &Stored::Carried {
+        &StoredRecord::Carried {
             group,
             state: GroupState {
                 truncated: EntryId {
@@ -254,7 +255,7 @@ fn copies_take_the_place_of_the_originals_in_a_replay() {
     );
     apply(&entries(vec![span(11, 20, 1), span(21, 49, 2)], true), 6);
     apply(&entries(vec![span(58, 70, 4)], false), 7);
-    assert_eq!(index.check(), vec![]);
+    assert_eq!(index.truncate_at_gaps(), vec![]);
     let log = &index.groups[&group];
     assert_eq!(log.term(LogIndex(10)), Some(Term(1)));
     assert_eq!(log.term(LogIndex(35)), Some(Term(2)));
@@ -269,7 +270,7 @@ fn copies_take_the_place_of_the_originals_in_a_replay() {
 fn a_gap_in_a_replayed_log_is_reported_and_cut() {
     let group = GroupId(1);
     let mut index = Index::default();
-    let birth = Stored::Birth {
+    let birth = StoredRecord::Birth {
         group,
         birth: Bytes::new(),
         hard_state: HardState::default(),
@@ -277,14 +278,14 @@ fn a_gap_in_a_replayed_log_is_reported_and_cut() {
     };
     index.apply(&birth, Position::new(1, 64), 10);
     for spans in [vec![span(1, 5, 1)], vec![span(8, 9, 1)]] {
-        let entries = Stored::Entries {
+        let entries = StoredRecord::Entries {
             group,
             spans: Spans::Many(spans),
             carried: false,
         };
         index.apply(&entries, Position::new(1, 128), 10);
     }
-    assert_eq!(index.check(), vec![group]);
+    assert_eq!(index.truncate_at_gaps(), vec![group]);
     assert_eq!(index.groups[&group].last().index, LogIndex(5));
 }
 
@@ -320,7 +321,7 @@ fn decode_everything(bytes: &[u8]) {
     let mut at = 0;
     while let Some(found) = next_record(LOG, bytes, at) {
         // Spans are as many as the body has bytes at most, so nothing grows beyond the input.
-        if let Some(Stored::Entries { spans, .. }) = found.decode() {
+        if let Some(StoredRecord::Entries { spans, .. }) = found.decode() {
             assert!(spans.len() <= bytes.len());
         }
         if let Some((_, entries)) = found.entries() {
@@ -329,7 +330,10 @@ fn decode_everything(bytes: &[u8]) {
         at += found.len;
     }
     for offset in (0..bytes.len() as u32).step_by(FRAME_ALIGN as usize) {
-        assert_eq!(FrameHeader::open(LOG, bytes, offset), Err(NoFrame::Absent));
+        assert_eq!(
+            FrameHeader::open(LOG, bytes, offset),
+            Err(FrameError::Absent)
+        );
     }
 }
 

@@ -14,12 +14,12 @@ use tinykv_env::{Env, ErrorClass, classify};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{EntryId, GroupId, LogIndex};
 
-use crate::check::{Check, check_entry};
+use crate::check::{BatchCheck, check_entry};
 use crate::frame::{SYNC_ALIGN, align};
 use crate::index::{Index, SegmentUse};
-use crate::parts::Parts;
+use crate::parts::EncodedRecords;
 use crate::segment::{self, Pool, Segment};
-use crate::stored::{GroupState, Stored};
+use crate::stored::{GroupState, StoredRecord};
 use crate::tail::{KEPT_BYTES_MAX, Tail};
 use crate::{Batch, Position, Record, Recovered, WalError, WalOptions, WalReader, recover};
 
@@ -36,7 +36,7 @@ pub struct Wal {
     pub(crate) pool: Pool,
     /// The segment being written. It is `None` only while the log is being opened.
     pub(crate) current: Option<Arc<Segment>>,
-    pub(crate) end: End,
+    pub(crate) end: LogEnd,
     /// Everything before this position is durable.
     pub(crate) durable: Position,
     /// The frames written since the last sync.
@@ -44,11 +44,11 @@ pub struct Wal {
     /// The oldest segment in use, as recorded in new frames.
     pub(crate) oldest: u32,
     /// Damage before this position has already been recorded.
-    pub(crate) damage_known: Position,
+    pub(crate) damage_known_upto: Position,
     /// The end of the last frame that contains records.
     pub(crate) last_record: Position,
     /// The highest watermark stored in a durable frame.
-    pub(crate) covered: Position,
+    pub(crate) durable_watermark: Position,
     /// Whether anything was appended since the last maintenance.
     pub(crate) busy: bool,
     /// Whether the last batch that needed a new segment was rejected for lack of one.
@@ -60,18 +60,18 @@ pub struct Wal {
     /// The fatal error, if any. All later writes and syncs fail with it.
     failed: Option<Arc<io::Error>>,
     /// The state of the check of a batch, kept for its allocations.
-    check: Check,
+    check: BatchCheck,
     /// The buffers into which a batch is encoded, kept for their allocations.
-    parts: Parts,
+    parts: EncodedRecords,
 }
 
 /// The end of the log, where the next frame is written.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct End {
+pub(crate) struct LogEnd {
     /// The next frame's offset in the current segment.
     pub(crate) offset: u32,
     /// The end of the last frame.
-    pub(crate) continues: Position,
+    pub(crate) previous_end: Position,
     /// The number of the last frame.
     pub(crate) number: u64,
 }
@@ -110,11 +110,11 @@ pub struct WalStatus {
 }
 
 /// The number of segments that ordinary batches leave free for the records that reclaim space.
-const RESERVED: u32 = 2;
+const RESERVED_SEGMENTS: u32 = 2;
 
 /// The purpose of a write, which determines whether the segment limit applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum WritePurpose {
     /// A batch with new data, which is subject to the limit.
     Ordinary,
     /// A write that reclaims space, or that starts a segment when the log is opened. Rejecting
@@ -154,7 +154,7 @@ impl Wal {
     /// Panics if a record is inconsistent with the preceding records, such as entries that leave a
     /// gap or a record for an unknown group. This is a bug in the caller.
     pub fn append(&mut self, batch: &Batch) -> Result<Position, WalError> {
-        self.usable()?;
+        self.check_not_failed()?;
         let makes_room = |record: &Record| {
             matches!(
                 record,
@@ -165,9 +165,9 @@ impl Wal {
             )
         };
         let purpose = if batch.records.iter().all(makes_room) {
-            Purpose::Maintenance
+            WritePurpose::Maintenance
         } else {
-            Purpose::Ordinary
+            WritePurpose::Ordinary
         };
         let payload_max = WalOptions::payload_max(self.options.segment_bytes);
         let checked = self.check.run(&mut self.index.lock(), batch);
@@ -193,23 +193,23 @@ impl Wal {
         len: usize,
         command: &dyn Fn(&mut Vec<u8>),
     ) -> Result<Position, WalError> {
-        self.usable()?;
+        self.check_not_failed()?;
         check_entry(&self.index.lock(), group, id);
         self.parts.set_command(self.log_id, group, id, len, command);
         let encoded = self.parts.check_sizes(self.record_bytes_max());
-        self.write_encoded(encoded, Purpose::Ordinary)
+        self.write_encoded(encoded, WritePurpose::Ordinary)
     }
 
     /// Writes the caller's records in `self.parts`, unless their encoding has failed.
     fn write_encoded(
         &mut self,
         encoded: Result<(), WalError>,
-        purpose: Purpose,
+        purpose: WritePurpose,
     ) -> Result<Position, WalError> {
         let mut parts = std::mem::take(&mut self.parts);
         let written = encoded.and_then(|()| {
             if parts.list.is_empty() {
-                return Ok(self.end.continues);
+                return Ok(self.end.previous_end);
             }
             self.busy = true;
             self.write_parts(&mut parts, purpose)
@@ -227,7 +227,7 @@ impl Wal {
     /// After `DiskFull` or `Io`, no more data is durable than before, but none is lost, and the
     /// next call retries all of it. `Failed` is fatal: every later call returns it again (D4).
     pub fn sync(&mut self) -> Result<Position, WalError> {
-        self.usable()?;
+        self.check_not_failed()?;
         if self.tail.is_empty() {
             return Ok(self.durable);
         }
@@ -238,8 +238,8 @@ impl Wal {
         self.tail.clear();
         // This sync's last frame holds the previous sync's position as its watermark, and that
         // frame has just become durable.
-        self.covered = self.durable;
-        self.durable = self.end.continues;
+        self.durable_watermark = self.durable;
+        self.durable = self.end.previous_end;
         let mut index = self.index.lock();
         index.durable = self.durable;
         index.written = self.durable;
@@ -278,8 +278,8 @@ impl Wal {
     }
 
     fn record_damage(&mut self, groups: &[GroupId], damaged: bool) -> Result<(), WalError> {
-        self.usable()?;
-        let records: Vec<Stored> = {
+        self.check_not_failed()?;
+        let records: Vec<StoredRecord> = {
             let index = self.index.lock();
             let carried = |id: &GroupId| {
                 let known = index.groups.get(id).map(|log| log.state.clone());
@@ -287,11 +287,11 @@ impl Wal {
                     damaged,
                     ..known.unwrap_or_default()
                 };
-                Stored::Carried { group: *id, state }
+                StoredRecord::Carried { group: *id, state }
             };
             groups.iter().map(carried).collect()
         };
-        self.write_own(records)?;
+        self.write_internal(records)?;
         self.sync()?;
         Ok(())
     }
@@ -309,7 +309,7 @@ impl Wal {
     /// Returns whether this or any earlier recovery found damage below a watermark. The damage may
     /// have destroyed a group's only record, leaving no trace that the group existed (D6).
     pub fn was_damaged(&self) -> bool {
-        self.damage_known > Position::default()
+        self.damage_known_upto > Position::default()
     }
 
     /// Returns the maximum size of an encoded record, in bytes. An entry's record is at most 96
@@ -322,9 +322,9 @@ impl Wal {
     pub fn status(&self) -> WalStatus {
         WalStatus {
             segments_used: self.index.lock().segments.len() as u32,
-            files: self.pool.files(),
+            files: self.pool.file_count(),
             segment_bytes: self.options.segment_bytes,
-            end: self.end.continues,
+            end: self.end.previous_end,
             durable: self.durable,
         }
     }
@@ -355,28 +355,32 @@ impl Wal {
             index: Arc::default(),
             pool,
             current: None,
-            end: End::default(),
+            end: LogEnd::default(),
             durable: Position::default(),
             tail: Tail::default(),
             oldest: 1,
-            damage_known: Position::default(),
+            damage_known_upto: Position::default(),
             last_record: Position::default(),
-            covered: Position::default(),
+            durable_watermark: Position::default(),
             busy: false,
             was_full: false,
             is_filling: false,
             retired: Vec::new(),
             failed: None,
-            check: Check::default(),
-            parts: Parts::default(),
+            check: BatchCheck::default(),
+            parts: EncodedRecords::default(),
         }
     }
 
     /// Starts segment `number`, writes the given internal records to it, and syncs them.
-    pub(crate) fn begin(&mut self, number: u32, records: Vec<Stored>) -> Result<(), WalError> {
-        self.make_ready(1, Purpose::Maintenance)?;
+    pub(crate) fn begin_segment(
+        &mut self,
+        number: u32,
+        records: Vec<StoredRecord>,
+    ) -> Result<(), WalError> {
+        self.ensure_spares(1, WritePurpose::Maintenance)?;
         self.enter_segment(number);
-        self.write_own(records)?;
+        self.write_internal(records)?;
         self.sync()?;
         Ok(())
     }
@@ -395,19 +399,26 @@ impl Wal {
     }
 
     /// Ensures that `segments` spare files are ready, applying the limit for `purpose`.
-    pub(crate) fn make_ready(&mut self, segments: u32, purpose: Purpose) -> Result<(), WalError> {
+    pub(crate) fn ensure_spares(
+        &mut self,
+        segments: u32,
+        purpose: WritePurpose,
+    ) -> Result<(), WalError> {
         if segments == 0 {
             return Ok(());
         }
         self.free_retired();
-        let creatable = self.options.segments_max.saturating_sub(self.pool.files());
-        let possible = self.pool.spare() as u32 + creatable;
+        let creatable = self
+            .options
+            .segments_max
+            .saturating_sub(self.pool.file_count());
+        let possible = self.pool.spare_count() as u32 + creatable;
         // Maintenance frees nothing while the log is within its target, so a batch rejected then
         // would wait forever.
         let used = self.index.lock().segments.len() + self.retired.len();
         let can_shrink = used > self.options.segments_target as usize;
-        let is_ordinary = purpose == Purpose::Ordinary;
-        let is_full = possible < segments + RESERVED && can_shrink && is_ordinary;
+        let is_ordinary = purpose == WritePurpose::Ordinary;
+        let is_full = possible < segments + RESERVED_SEGMENTS && can_shrink && is_ordinary;
         if is_ordinary {
             self.was_full = is_full;
         }
@@ -416,7 +427,7 @@ impl Wal {
                 segments_max: self.options.segments_max,
             });
         }
-        while (self.pool.ready() as u32) < segments {
+        while (self.pool.ready_count() as u32) < segments {
             self.prepare_spare()?;
         }
         Ok(())
@@ -439,14 +450,14 @@ impl Wal {
                 Ok(segment) => {
                     let whole = segment.len == self.options.segment_bytes;
                     let filled = if whole { segment.len } else { 0 };
-                    self.pool.give(segment.file, filled);
+                    self.pool.add(segment.file, filled);
                 }
                 Err(read) => self.retired.push(read),
             }
         }
     }
 
-    pub(crate) fn usable(&self) -> Result<(), WalError> {
+    pub(crate) fn check_not_failed(&self) -> Result<(), WalError> {
         match &self.failed {
             None => Ok(()),
             Some(error) => Err(WalError::Failed(error.clone())),
@@ -465,7 +476,7 @@ impl Wal {
     /// Fails the writer permanently after a failed sync, and leaves a marker for the next recovery.
     fn fail(&mut self, error: io::Error) -> WalError {
         // Best effort: if an fsync has failed, this is likely to fail too.
-        let _ = segment::leave_marker(&*self.env, &self.dir);
+        let _ = segment::write_marker(&*self.env, &self.dir);
         let error = Arc::new(error);
         self.failed = Some(error.clone());
         WalError::Failed(error)

@@ -294,7 +294,7 @@ impl Command {
             INGEST => Operation::Ingest(input.list(Input::bytes)?),
             INGEST_NEW => Operation::IngestNew(input.list(Input::bytes)?),
             EFFECTS => Operation::Effects(Box::new(effects::get(&mut input)?)),
-            DROP_PAGES => Operation::DropPages(input.list(effects::garbage)?),
+            DROP_PAGES => Operation::DropPages(input.list(effects::get_garbage)?),
             JOURNAL => Operation::Journal(Box::new(journal::get(&mut input)?)),
             DESTROY => Operation::Destroy {
                 start: input.bytes()?,

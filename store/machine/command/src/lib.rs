@@ -23,6 +23,9 @@ pub mod locking;
 mod shorthand;
 
 use bytes::{Bytes, BytesMut};
+use tinykv_keys::cluster_version::{
+    FEEDS_FROM, INGEST_FROM, INGEST_NEW_FROM, PERCOLATOR_FROM, STEPS_FROM, UNITS_FROM,
+};
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::answer::{Answer, Refusal};
 
@@ -122,16 +125,6 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// The first cluster version in which all stores support [`Operation::Steps`].
-    pub const STEPS_FROM: u32 = 3;
-    /// The first cluster version in which all stores support [`Operation::Percolator`].
-    pub const PERCOLATOR_FROM: u32 = 4;
-    /// The first cluster version in which all stores support [`Operation::Effects`] and collections.
-    pub const EFFECTS_FROM: u32 = 6;
-
-    /// The first cluster version in which all stores support [`Operation::Journal`].
-    pub const JOURNAL_FROM: u32 = 6;
-
     /// Returns the lowest cluster version at which the operation may be proposed. A store that cannot
     /// decode a committed entry has to stop.
     pub fn version_min(&self) -> u32 {
@@ -146,7 +139,7 @@ impl Operation {
             | Operation::Shorthand(_) => 1,
             Operation::Steps(list) => {
                 let versions = list.steps.iter().map(|step| step.change.version_min());
-                versions.fold(Operation::STEPS_FROM, u32::max)
+                versions.fold(STEPS_FROM, u32::max)
             }
             Operation::Percolator(command) => match command {
                 Percolator::Prewrite(..)
@@ -157,7 +150,7 @@ impl Operation {
                 | Percolator::Heartbeat { .. }
                 | Percolator::CheckStatus(..)
                 | Percolator::CheckSecondaries { .. }
-                | Percolator::Resolve { .. } => Operation::PERCOLATOR_FROM,
+                | Percolator::Resolve { .. } => PERCOLATOR_FROM,
             },
             Operation::Locking(
                 Locking::Begin { .. }
@@ -169,10 +162,10 @@ impl Operation {
             )
             | Operation::RaiseSafePoint(_)
             | Operation::Destroy { .. }
-            | Operation::DropBodies(_) => Operation::PERCOLATOR_FROM,
-            Operation::Ingest(_) => 5,
-            Operation::IngestNew(_) => 6,
-            Operation::Journal(_) => Operation::JOURNAL_FROM,
+            | Operation::DropBodies(_) => PERCOLATOR_FROM,
+            Operation::Ingest(_) => INGEST_FROM,
+            Operation::IngestNew(_) => INGEST_NEW_FROM,
+            Operation::Journal(_) => FEEDS_FROM,
             Operation::Locking(
                 Locking::Open { .. }
                 | Locking::TryLock { .. }
@@ -181,7 +174,7 @@ impl Operation {
                 | Locking::Commit { .. },
             )
             | Operation::Effects(_)
-            | Operation::DropPages(_) => Operation::EFFECTS_FROM,
+            | Operation::DropPages(_) => UNITS_FROM,
         }
     }
 

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use tinykv_keys::cluster_version::STEPS_FROM;
 
 use crate::Operation;
 use crate::locking::Claim;
@@ -254,7 +255,7 @@ impl Change {
             | Change::AddDecimal { .. }
             | Change::Append { .. }
             | Change::Overwrite { .. }
-            | Change::Copy { .. } => Operation::STEPS_FROM,
+            | Change::Copy { .. } => STEPS_FROM,
         }
     }
 

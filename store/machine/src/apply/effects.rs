@@ -9,7 +9,7 @@ use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, KeyRange, NeedsKeys, Refusal, Region};
 
-use super::{advance, reached};
+use super::{advance_time, region_time};
 use crate::space::Space;
 
 /// Checks that the region contains all these user keys.
@@ -27,7 +27,7 @@ pub(super) fn check<'a>(
 }
 
 /// Returns the engine keys that applying the effects reads.
-pub(super) fn wanted(effects: &Effects) -> Vec<Bytes> {
+pub(super) fn keys_to_read(effects: &Effects) -> Vec<Bytes> {
     checked_keys(effects)
         .chain(effects.receipts.iter().map(receipt_key))
         .collect()
@@ -38,11 +38,11 @@ pub(super) fn apply(
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
-    let time = reached(context).max(now);
+    let time = region_time(context).max(now);
     let found = context.multi_get(&checked_keys(&effects).collect::<Vec<_>>())?;
     let is_late = effects.valid_until.is_some_and(|until| until <= time)
         && !planted(Mutant::FieldExpiryIgnored);
-    if is_late || !are_new(&effects.receipts, time, context)? {
+    if is_late || !are_calls_new(&effects.receipts, time, context)? {
         return Ok(Reply::Effects(Verdict::Outdated));
     }
     for (check, stored) in effects.checks.into_iter().zip(found) {
@@ -56,7 +56,7 @@ pub(super) fn apply(
             return Ok(Reply::Effects(Verdict::Changed(check.key)));
         }
     }
-    advance(now, context);
+    advance_time(now, context);
     for (key, change) in effects.changes {
         write(&key, change, context);
     }
@@ -65,7 +65,7 @@ pub(super) fn apply(
 }
 
 /// Returns whether none of the calls has expired at `time` or has a receipt.
-pub(super) fn are_new(
+pub(super) fn are_calls_new(
     receipts: &[Receipt],
     time: PlacementTime,
     context: &ApplyContext<'_>,

@@ -11,7 +11,7 @@ use tinykv_lsm::TableImage;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, NeedsKeys, Refusal, Region};
 
-use super::{advance, is_garbage, state};
+use super::{advance_time, is_garbage, load_state};
 use crate::space;
 
 /// Checks that each table is contained in one of the region's engine ranges.
@@ -27,7 +27,7 @@ pub(super) fn check(region: &Arc<Region>, tables: &[Bytes]) -> Result<(), Refusa
             .any(|range| range.contains(first) && range.contains(last))
         {
             return Err(Refusal::KeyNotInRegion {
-                key: space::shown(last),
+                key: space::display_key(last),
                 region: Arc::clone(region),
             });
         }
@@ -40,7 +40,7 @@ pub(super) fn execute(
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
-    if state(context).has_journal() && !planted(Mutant::WatchedIngestAccepted) {
+    if load_state(context).has_journal() && !planted(Mutant::WatchedIngestAccepted) {
         return Ok(Reply::Stored(false));
     }
     let tables: Vec<_> = tables
@@ -49,16 +49,16 @@ pub(super) fn execute(
         .collect();
     for table in &tables {
         let is_free = match Kind::of(table.bounds()[0]) {
-            Some(Kind::Raw) => !state(context).may_have_locks(),
+            Some(Kind::Raw) => !load_state(context).may_have_locks(),
             Some(Kind::KeyspaceRaw | Kind::Body) => true,
-            Some(Kind::Newest) => are_new(table, context)?,
+            Some(Kind::Newest) => are_keys_new(table, context)?,
             _ => false,
         };
         if !is_free {
             return Ok(Reply::Stored(false));
         }
     }
-    advance(now, context);
+    advance_time(now, context);
     tables.into_iter().for_each(|table| context.ingest(table));
     Ok(Reply::Stored(true))
 }
@@ -83,7 +83,7 @@ pub(super) fn execute_if_new(
     }
     // An expired value counts as absent, because a compaction may have dropped it on another
     // replica.
-    let time = state(context).time;
+    let time = load_state(context).time;
     let is_gone = |stored: &Bytes| StoredValue::expiry_of(stored).is_some_and(|at| at <= time);
     match context.multi_get(&keys)?.iter().flatten().all(is_gone) {
         true => execute(tables, now, context),
@@ -93,7 +93,7 @@ pub(super) fn execute_if_new(
 
 /// Returns whether all keys in a table of versions are free of locks and of versions that a reader
 /// may need.
-fn are_new(table: &TableImage, context: &ApplyContext<'_>) -> Result<bool, NeedsKeys> {
+fn are_keys_new(table: &TableImage, context: &ApplyContext<'_>) -> Result<bool, NeedsKeys> {
     let Ok(pairs) = table.pairs() else {
         return Ok(false);
     };
@@ -101,7 +101,7 @@ fn are_new(table: &TableImage, context: &ApplyContext<'_>) -> Result<bool, Needs
         .into_iter()
         .flat_map(|(key, _)| [engine::lock(&key[1..]).into(), key])
         .collect();
-    let safe_point = state(context).safe_point;
+    let safe_point = load_state(context).safe_point;
     let mut records = keys.iter().zip(context.multi_get(&keys)?);
     Ok(records
         .all(|(key, record)| record.is_none_or(|it| is_garbage(key, &it, || Some(safe_point)))))

@@ -2,7 +2,7 @@
 
 /// Parses an integer in canonical form: no plus sign, no leading zeros, no spaces and no negative
 /// zero.
-pub(super) fn integer(text: &[u8]) -> Option<i64> {
+pub(super) fn parse_integer(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     let canonical = match digits {
         [b'0'] => digits.len() == text.len(),
@@ -22,7 +22,7 @@ mod tests {
     #[test]
     fn only_canonical_integers_are_parsed() {
         for number in [0, 1, -1, 10, 907, i64::MAX, i64::MIN] {
-            assert_eq!(integer(number.to_string().as_bytes()), Some(number));
+            assert_eq!(parse_integer(number.to_string().as_bytes()), Some(number));
         }
         for text in [
             "",
@@ -43,8 +43,8 @@ mod tests {
             "-9223372036854775809",
             "١",
         ] {
-            assert_eq!(integer(text.as_bytes()), None, "{text:?}");
+            assert_eq!(parse_integer(text.as_bytes()), None, "{text:?}");
         }
-        assert_eq!(integer(b"\xFF"), None);
+        assert_eq!(parse_integer(b"\xFF"), None);
     }
 }

@@ -17,12 +17,13 @@ use tinykv_keys::engine::Kind;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::EntryId;
 use tinykv_replica::{
-    ApplyContext, KeyRange, ObservationKind, Refusal, Region, RegionState, Reshape, Write,
+    ApplyContext, KeyRange, Observation, Refusal, Region, RegionState, Reshape, Write,
 };
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::Newest;
 
-use super::{MachineState, state};
+use super::{MachineState, load_state};
+use crate::journal::signal::JournalSignal;
 use crate::journal::{self, record_key, span};
 
 pub(super) use events::Events;
@@ -52,11 +53,17 @@ pub(super) fn execute(
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
 ) {
-    let mut state = state(context);
+    let mut state = load_state(context);
     match *command {
         JournalCommand::Renew(family) if state.renewed[family as usize] < now => {
             if !state.is_watched(family) {
-                append(region, family, mark(region, entry), Vec::new(), context);
+                append(
+                    region,
+                    family,
+                    entry_mark(region, entry),
+                    Vec::new(),
+                    context,
+                );
             }
             state.renewed[family as usize] = now;
             context.set_machine(state.encode());
@@ -67,7 +74,7 @@ pub(super) fn execute(
             }
             state.renewed[family as usize] = PlacementTime(0);
             context.set_machine(state.encode());
-            context.observe(Bytes::new(), ObservationKind::Delete);
+            signal(context, JournalSignal::Ended);
         }
         JournalCommand::Trim(ref journal, mark) => context.delete_range(KeyRange {
             start: journal::range(journal).start,
@@ -85,14 +92,14 @@ pub(super) fn record(
     events: &Events,
     context: &mut ApplyContext<'_>,
 ) {
-    let state = state(context);
+    let state = load_state(context);
     for family in Family::ALL.into_iter().filter(|it| state.is_watched(*it)) {
-        let (mut mark, mut changes, mut bytes) = (mark(region, entry), Vec::new(), 0);
+        let (mut mark, mut changes, mut bytes) = (entry_mark(region, entry), Vec::new(), 0);
         for at in 0..context.writes().len() {
-            let Some(mut change) = change(family, &context.writes()[at]) else {
+            let Some(mut change) = write_to_change(family, &context.writes()[at]) else {
                 continue;
             };
-            (change.time, change.events) = (time, events.of_key(&change.key));
+            (change.time, change.events) = (time, events.for_key(&change.key));
             if bytes > 0 && bytes + change.size() > RECORD_BYTES_MAX {
                 append(region, family, mark, std::mem::take(&mut changes), context);
                 (mark.part, bytes) = (mark.part + 1, 0);
@@ -110,7 +117,7 @@ pub(super) fn record(
 pub(super) fn hand_over(reshape: &Reshape<'_>, part: &Region) -> Vec<(Bytes, Bytes)> {
     let mark = Mark {
         index: 0,
-        ..mark(part, reshape.entry)
+        ..entry_mark(part, reshape.entry)
     };
     let mut records = Vec::new();
     for family in Family::ALL {
@@ -155,11 +162,16 @@ fn append(
             record_key(&JournalId { family, anchor }, mark),
             Record::Changes(changes).encode(),
         );
-        context.observe(Bytes::new(), ObservationKind::Put);
+        signal(context, JournalSignal::Appended);
     }
 }
 
-fn mark(region: &Region, entry: EntryId) -> Mark {
+fn signal(context: &mut ApplyContext<'_>, signal: JournalSignal) {
+    let Observation { key, kind } = signal.into();
+    context.observe(key, kind);
+}
+
+fn entry_mark(region: &Region, entry: EntryId) -> Mark {
     Mark {
         version: region.epoch.version,
         index: entry.index.0,
@@ -170,7 +182,7 @@ fn mark(region: &Region, entry: EntryId) -> Mark {
 
 /// Returns the change that a write makes to the family's keys, if any. A value that cannot be decoded is
 /// no change, because no read returns it either.
-fn change(family: Family, write: &Write) -> Option<Change> {
+fn write_to_change(family: Family, write: &Write) -> Option<Change> {
     let user_key =
         |key: &Bytes| (Kind::of(key) == Some(journal::value_kind(family))).then(|| key.slice(1..));
     match (write, family) {
@@ -179,7 +191,7 @@ fn change(family: Family, write: &Write) -> Option<Change> {
             let (key, newest) = (user_key(key)?, Newest::decode(stored).ok()?);
             let is_change =
                 newest.touched == Timestamp::ZERO || planted(Mutant::LockOnlyCommitReported);
-            Some(journal::committed(
+            Some(journal::committed_change(
                 key,
                 newest.version.filter(|_| is_change)?,
             ))

@@ -14,7 +14,7 @@ use tinykv_keys::engine::{self, Kind};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, NeedsKeys, Refusal, Region};
 
-use super::{MachineState, advance, effects, state};
+use super::{MachineState, advance_time, effects, load_state};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::space::Space;
 
@@ -22,24 +22,24 @@ use crate::space::Space;
 const FINISH_BYTES_MAX: usize = 4 << 20;
 
 /// The reason a command cannot be applied at present.
-pub(super) enum Obstacle {
+pub(super) enum LockingError {
     Blocked(Blocker),
     Unreadable(ValueError),
     OnDisk(NeedsKeys),
 }
 
-impl Obstacle {
+impl LockingError {
     pub(super) fn reply(self, operation: Operation) -> Result<Reply, NeedsKeys> {
         match self {
-            Obstacle::Blocked(blocker) => Ok(Reply::Blocked(Box::new((blocker, operation)))),
-            Obstacle::Unreadable(error) => Ok(Reply::Unreadable(error)),
-            Obstacle::OnDisk(keys) => Err(keys),
+            LockingError::Blocked(blocker) => Ok(Reply::Blocked(Box::new((blocker, operation)))),
+            LockingError::Unreadable(error) => Ok(Reply::Unreadable(error)),
+            LockingError::OnDisk(keys) => Err(keys),
         }
     }
 
-    fn at(engine_key: Vec<u8>, serial: Serial) -> Obstacle {
+    fn at(engine_key: Vec<u8>, serial: Serial) -> LockingError {
         let engine_key = engine_key.into();
-        Obstacle::Blocked(Blocker { engine_key, serial })
+        LockingError::Blocked(Blocker { engine_key, serial })
     }
 }
 
@@ -63,7 +63,7 @@ pub(super) fn check(region: &Arc<Region>, command: &Locking) -> Result<(), Refus
 pub(super) fn check_unlocked(
     operation: &Operation,
     context: &ApplyContext<'_>,
-) -> Result<(), Obstacle> {
+) -> Result<(), LockingError> {
     let keys = operation.raw_keys().into_iter();
     let plain = keys.filter(|key| Kind::of(key) == Some(Kind::Raw));
     let mut keys: Vec<&[u8]> = plain.map(|key| &key[1..]).collect();
@@ -78,7 +78,7 @@ pub(super) fn check_unlocked(
     let mut locks = keys.iter().zip(locks);
     let first = locks.find_map(|(key, lock)| Some((key, lock?.serial)));
     first.map_or(Ok(()), |(key, serial)| {
-        Err(Obstacle::at(engine::raw_lock(key), serial))
+        Err(LockingError::at(engine::raw_lock(key), serial))
     })
 }
 
@@ -87,7 +87,7 @@ pub(super) fn execute(
     command: &Locking,
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
-) -> Result<Answer, Obstacle> {
+) -> Result<Answer, LockingError> {
     let keys = command.keys().into_iter();
     let here = keys
         .take_while(|key| Space::Plain.contains(region, key))
@@ -100,7 +100,7 @@ pub(super) fn execute(
         Locking::Lock { owner, claims } => lock(owner.clone(), &claims[..here], now, context),
         Locking::TryLock { owner, claims } => {
             match lock(owner.clone(), &claims[..here], now, context) {
-                Err(Obstacle::Blocked(_)) => Ok(Answer::LockLost),
+                Err(LockingError::Blocked(_)) => Ok(Answer::LockLost),
                 answer => answer,
             }
         }
@@ -121,7 +121,7 @@ pub(super) fn execute(
         Locking::Prepare(locks) => prepare(&locks[..here], context),
         Locking::PrepareAt(time, locks) => {
             let answer = prepare(&locks[..here], context)?;
-            advance(*time, context);
+            advance_time(*time, context);
             Ok(answer)
         }
         Locking::Decide(owner, decision) => decide(owner, *decision, context).map(Answer::Status),
@@ -143,7 +143,7 @@ pub(super) fn execute(
             finish(owner, status, &keys[..here], context).map(Answer::Served)
         }
         Locking::Clear(upto) => {
-            let state = state(context);
+            let state = load_state(context);
             let cleared = state.cleared.max(state.locked.min(*upto));
             context.set_machine(MachineState { cleared, ..state }.encode());
             Ok(Answer::Served(0))
@@ -158,12 +158,12 @@ fn begin(
     claims: &[Claim],
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
-) -> Result<Answer, Obstacle> {
+) -> Result<Answer, LockingError> {
     let primary = keys[0].clone();
     let at = engine::raw_record(&primary);
     let record = match load_record(&primary, context)? {
         Some(record) if record.nonce == nonce => record,
-        Some(other) => return Err(Obstacle::at(at, other.serial)),
+        Some(other) => return Err(LockingError::at(at, other.serial)),
         None => Record {
             serial: next_serial(context),
             nonce,
@@ -185,18 +185,18 @@ fn lock(
     claims: &[Claim],
     now: PlacementTime,
     context: &mut ApplyContext<'_>,
-) -> Result<Answer, Obstacle> {
+) -> Result<Answer, LockingError> {
     let keys: Vec<&Bytes> = claims.iter().map(|claim| &claim.key).collect();
     let locks = load(&keys, engine::raw_lock, Lock::decode, context)?;
     let values = load(&keys, engine::raw, StoredValue::decode, context)?;
-    let (state, locked) = (state(context), next_serial(context));
+    let (state, locked) = (load_state(context), next_serial(context));
     let time = state.time.max(now);
     let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
     for ((claim, lock), value) in claims.iter().zip(locks).zip(values) {
         let serial = match lock {
             None => locked,
             Some(lock) if lock.owner == owner => lock.serial,
-            Some(lock) => return Err(Obstacle::at(engine::raw_lock(&claim.key), lock.serial)),
+            Some(lock) => return Err(LockingError::at(engine::raw_lock(&claim.key), lock.serial)),
         };
         let mut value = value.filter(|value| !value.expired_at(time));
         match &mut value {
@@ -231,7 +231,7 @@ fn lock(
     Ok(Answer::Locked { owner, time, found })
 }
 
-fn prepare(wanted: &[Preparation], context: &mut ApplyContext<'_>) -> Result<Answer, Obstacle> {
+fn prepare(wanted: &[Preparation], context: &mut ApplyContext<'_>) -> Result<Answer, LockingError> {
     let keys: Vec<&Bytes> = wanted.iter().map(|it| &it.key).collect();
     let locks = load(&keys, engine::raw_lock, Lock::decode, context)?;
     for (wanted, lock) in wanted.iter().zip(locks) {
@@ -254,7 +254,7 @@ fn decide(
     owner: &Owner,
     decision: Decision,
     context: &mut ApplyContext<'_>,
-) -> Result<Status, Obstacle> {
+) -> Result<Status, LockingError> {
     let record = load_record(&owner.primary, context)?;
     let Some(mut record) = record.filter(|record| record.serial == owner.serial) else {
         return Ok(Status::Over);
@@ -281,7 +281,7 @@ fn commit(
     keys: &[Bytes],
     receipts: &[Receipt],
     context: &mut ApplyContext<'_>,
-) -> Result<Status, Obstacle> {
+) -> Result<Status, LockingError> {
     let record = load_record(&owner.primary, context)?;
     let Some(mut record) = record.filter(|record| record.serial == owner.serial) else {
         return Ok(Status::Over);
@@ -291,7 +291,8 @@ fn commit(
     }
     let is_here = |receipt: &Receipt| Space::Plain.contains(region, &receipt.home);
     if !receipts.iter().all(is_here)
-        || !effects::are_new(receipts, state(context).time, context).map_err(Obstacle::OnDisk)?
+        || !effects::are_calls_new(receipts, load_state(context).time, context)
+            .map_err(LockingError::OnDisk)?
     {
         return Ok(Status::Open);
     }
@@ -307,7 +308,7 @@ fn finish(
     status: Status,
     keys: &[Bytes],
     context: &mut ApplyContext<'_>,
-) -> Result<usize, Obstacle> {
+) -> Result<usize, LockingError> {
     let locks = load(keys, engine::raw_lock, Lock::decode, context)?;
     let mut bytes = 0;
     for (finished, (key, lock)) in keys.iter().zip(locks).enumerate() {
@@ -332,9 +333,9 @@ fn finish(
             Intent::Change { ref mut staged, .. } => {
                 *staged -= 1;
                 let part = lock.serial.staged_page(*staged).engine_key(key);
-                let encoded = context.get(&part).map_err(Obstacle::OnDisk)?;
+                let encoded = context.get(&part).map_err(LockingError::OnDisk)?;
                 let pages = PageChange::decode_all(&encoded.unwrap_or_default())
-                    .map_err(|error| Obstacle::Unreadable(error.into()))?;
+                    .map_err(|error| LockingError::Unreadable(error.into()))?;
                 effects::write_pages(key, pages, context);
                 context.delete(part);
                 context.put(at, lock.encode());
@@ -347,10 +348,13 @@ fn finish(
 }
 
 fn next_serial(context: &ApplyContext<'_>) -> Serial {
-    Serial(state(context).locked.0 + 1)
+    Serial(load_state(context).locked.0 + 1)
 }
 
-fn load_record(primary: &Bytes, context: &ApplyContext<'_>) -> Result<Option<Record>, Obstacle> {
+fn load_record(
+    primary: &Bytes,
+    context: &ApplyContext<'_>,
+) -> Result<Option<Record>, LockingError> {
     let mut records = load(&[primary], engine::raw_record, Record::decode, context)?;
     Ok(records.pop().flatten())
 }
@@ -361,11 +365,11 @@ fn load<T>(
     place: fn(&[u8]) -> Vec<u8>,
     decode: fn(&Bytes) -> Result<T, ValueError>,
     context: &ApplyContext<'_>,
-) -> Result<Vec<Option<T>>, Obstacle> {
+) -> Result<Vec<Option<T>>, LockingError> {
     let keys: Vec<Bytes> = keys.iter().map(|key| place(key.as_ref()).into()).collect();
-    let stored = context.multi_get(&keys).map_err(Obstacle::OnDisk)?;
+    let stored = context.multi_get(&keys).map_err(LockingError::OnDisk)?;
     let decoded = stored.iter().map(|it| it.as_ref().map(decode).transpose());
     decoded
         .collect::<Result<_, _>>()
-        .map_err(Obstacle::Unreadable)
+        .map_err(LockingError::Unreadable)
 }

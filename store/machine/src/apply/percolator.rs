@@ -10,7 +10,7 @@ use tinykv_replica::{ApplyContext, NeedsKeys, Refusal, Region};
 use tinykv_transaction::record::{Gone, Newest, Past};
 use tinykv_transaction::{Command, Slot, Timestamp, Write, decide};
 
-use super::state;
+use super::load_state;
 use crate::space;
 
 /// Checks that the region contains all keys of a command.
@@ -26,7 +26,7 @@ pub(super) fn check(region: &Arc<Region>, command: &Command) -> Result<(), Refus
 }
 
 /// Checks that the record of an obsolete long value belongs to a key in the region.
-pub(super) fn inside(region: &Arc<Region>, gone: &Bytes) -> Result<(), Refusal> {
+pub(super) fn check_in_region(region: &Arc<Region>, gone: &Bytes) -> Result<(), Refusal> {
     let key = engine::user_key_and_start(gone).map(|(key, _)| key);
     match key.filter(|_| Kind::of(gone) == Some(Kind::Gone)) {
         Some(key) if space::bounds(region).contains_encoded(&key) => Ok(()),
@@ -46,7 +46,7 @@ pub(super) fn drop_bodies(
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
     let records = context.multi_get(keys)?;
-    let safe_point = state(context).safe_point;
+    let safe_point = load_state(context).safe_point;
     for (key, record) in keys.iter().zip(records) {
         let gone = record.as_ref().and_then(|record| Gone::decode(record).ok());
         if let Some((user_key, start)) = engine::user_key_and_start(key)
@@ -65,7 +65,7 @@ pub(super) fn execute(
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
     let mut on_disk = Vec::new();
-    let slots = Slot::load(command, state(context).safe_point, |keys| {
+    let slots = Slot::load(command, load_state(context).safe_point, |keys| {
         context.get_each(keys).map(|record| {
             record.unwrap_or_else(|NeedsKeys(keys)| {
                 on_disk.extend(keys);

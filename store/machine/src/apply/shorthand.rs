@@ -16,7 +16,7 @@ use tinykv_command::{Conflict, Expiry, Reply, Shorthand};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, NeedsKeys};
 
-use super::{advance, live, reached, state, take_steps, wrong_type};
+use super::{advance_time, decode_live, execute_steps, find_wrong_type, load_state, region_time};
 
 pub(super) fn apply(
     update: &Shorthand,
@@ -28,7 +28,7 @@ pub(super) fn apply(
     let mut before = context.multi_get(&keys)?;
     let mut values = BTreeMap::new();
     for (key, stored) in keys.iter().zip(&before) {
-        let value = match (live(stored.clone(), now, context), update) {
+        let value = match (decode_live(stored.clone(), now, context), update) {
             (Ok(value), _) => value,
             (Err(_), Shorthand::Remove { .. }) => Some(StoredValue {
                 collection: None,
@@ -39,23 +39,23 @@ pub(super) fn apply(
         };
         values.extend(value.map(|value| (key.clone(), value)));
     }
-    if let Some(kind) = wrong_type(&list, &values) {
+    if let Some(kind) = find_wrong_type(&list, &values) {
         return Ok(Reply::WrongType(kind));
     }
     // A journal must not record the removal of an expired value, which other replicas may lack.
-    if state(context).has_journal() && !planted(Mutant::ExpiredDeleteRecorded) {
+    if load_state(context).has_journal() && !planted(Mutant::ExpiredDeleteRecorded) {
         for (key, stored) in keys.iter().zip(&mut before) {
             stored.take_if(|_| !values.contains_key(key));
         }
     }
     let old_len = values.values().next().map_or(0, |it| it.payload.len());
     let (StepsOutcome::Done(outcomes), mut writes) =
-        take_steps(list, values, reached(context).max(now))
+        execute_steps(list, values, region_time(context).max(now))
     else {
         unreachable!("the steps expect nothing, and write at most one value");
     };
     if update.sets_expiry() && !writes.is_empty() {
-        advance(now, context);
+        advance_time(now, context);
     }
     for (key, before) in keys.into_iter().zip(before) {
         match writes.remove(&key) {

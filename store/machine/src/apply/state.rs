@@ -36,7 +36,7 @@ pub struct MachineState {
 
 impl MachineState {
     /// Each format byte, with the number of fields in that format.
-    const FORMS: [(u8, usize); 4] = [(1, 1), (2, 2), (3, 4), (4, 6)];
+    const FORMATS: [(u8, usize); 4] = [(1, 1), (2, 2), (3, 4), (4, 6)];
 
     /// Decodes the state machine's part of a region's state.
     ///
@@ -47,7 +47,7 @@ impl MachineState {
             return Ok(MachineState::default());
         };
         let (numbers, rest) = numbers.as_chunks::<8>();
-        if !rest.is_empty() || !MachineState::FORMS.contains(&(*format, numbers.len())) {
+        if !rest.is_empty() || !MachineState::FORMATS.contains(&(*format, numbers.len())) {
             let problem = "the state of the region's machine is malformed";
             return Err(ReadError(problem.to_owned()));
         }
@@ -72,7 +72,7 @@ impl MachineState {
             self.renewed[1].0,
         ];
         let says_all = |(_, count): &(u8, usize)| numbers[*count..].iter().all(|it| *it == 0);
-        let form = MachineState::FORMS.into_iter().find(says_all);
+        let form = MachineState::FORMATS.into_iter().find(says_all);
         let (format, count) = form.expect("the last form has all numbers");
         let mut out = BytesMut::with_capacity(1 + 8 * count);
         out.put_u8(format);

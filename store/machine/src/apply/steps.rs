@@ -13,8 +13,8 @@ use tinykv_command::value::{CollectionKind, PlacementTime, StoredValue};
 use tinykv_keys::VALUE_BYTES_MAX;
 use tinykv_replica::{ApplyContext, NeedsKeys};
 
-use super::integer::integer;
-use super::{advance, reached};
+use super::integer::parse_integer;
+use super::{advance_time, region_time};
 use crate::limits::ANSWER_BYTES_MAX;
 
 pub(super) fn apply(
@@ -25,7 +25,7 @@ pub(super) fn apply(
     let keys: BTreeSet<Bytes> = list.keys().cloned().collect();
     let keys: Vec<Bytes> = keys.into_iter().collect();
     let stored = context.multi_get(&keys)?;
-    let reached = reached(context);
+    let reached = region_time(context);
     let mut values = BTreeMap::new();
     for (key, stored) in keys.into_iter().zip(stored) {
         match stored.as_ref().map(StoredValue::decode).transpose() {
@@ -41,14 +41,14 @@ pub(super) fn apply(
     }
     let any_expires = values.values().any(|value| value.ends_at().is_some());
     let time = match any_expires || list.steps.iter().any(needs_time) {
-        true => advance(now, context),
+        true => advance_time(now, context),
         false => reached,
     };
     values.retain(|_, value| !value.expired_at(time));
-    if let Some(kind) = wrong_type(&list, &values) {
+    if let Some(kind) = find_wrong_type(&list, &values) {
         return Ok(Reply::WrongType(kind));
     }
-    let (outcome, writes) = take_steps(list, values, time);
+    let (outcome, writes) = execute_steps(list, values, time);
     for (key, stored) in writes {
         match stored {
             Some(stored) => context.put(key, stored),
@@ -60,7 +60,7 @@ pub(super) fn apply(
 
 /// Returns the kind of a collection among `values` that a step would treat as a string. Steps may only
 /// replace, remove or expire a collection, or test that it exists.
-pub fn wrong_type(
+pub fn find_wrong_type(
     list: &StepList,
     values: &BTreeMap<Bytes, StoredValue>,
 ) -> Option<CollectionKind> {
@@ -75,10 +75,10 @@ pub fn wrong_type(
     steps.find_map(|step| Some(values.get(&step.key)?.collection?.kind))
 }
 
-/// Executes a step list on values that are not of the [`wrong_type`].
+/// Executes a step list on values that are not of the [`find_wrong_type`].
 /// Returns its outcome and the new stored form of each
 /// changed key.
-pub fn take_steps(
+pub fn execute_steps(
     list: StepList,
     values: BTreeMap<Bytes, StoredValue>,
     time: PlacementTime,
@@ -95,7 +95,7 @@ pub fn take_steps(
     };
     let mut outcomes = Vec::with_capacity(list.steps.len());
     for step in list.steps {
-        outcomes.push(picture.take(step));
+        outcomes.push(picture.execute(step));
         // This limit is part of the format, like the maximum value size: all replicas must enforce
         // the same one.
         if picture.bytes > ANSWER_BYTES_MAX {
@@ -126,7 +126,7 @@ struct WorkingSet {
 }
 
 impl WorkingSet {
-    fn take(&mut self, step: Step) -> Result<StepOutcome, StepError> {
+    fn execute(&mut self, step: Step) -> Result<StepOutcome, StepError> {
         let previous = self.values.get(&step.key).cloned();
         let done = match &step.when {
             When::Always => true,
@@ -183,7 +183,7 @@ impl WorkingSet {
                 }
             }
             Change::Add { delta } => {
-                let number = payload.map_or(Some(0), |payload| integer(&payload));
+                let number = payload.map_or(Some(0), |payload| parse_integer(&payload));
                 let number = number.ok_or(StepError::NotAnInteger)?;
                 outcome.number = number.checked_add(delta).ok_or(StepError::Overflow)?;
                 self.put(key, Bytes::from(outcome.number.to_string()), expires_at);
@@ -199,7 +199,7 @@ impl WorkingSet {
             }
             Change::Append { suffix } => {
                 let payload = payload.unwrap_or_default();
-                let payload = overwritten(&payload, payload.len() as u64, &suffix)?;
+                let payload = overwrite_at(&payload, payload.len() as u64, &suffix)?;
                 outcome.number = payload.len() as i64;
                 self.put(key, payload, expires_at);
             }
@@ -207,7 +207,7 @@ impl WorkingSet {
                 let payload = payload.unwrap_or_default();
                 outcome.number = payload.len() as i64;
                 if !bytes.is_empty() {
-                    let payload = overwritten(&payload, offset, &bytes)?;
+                    let payload = overwrite_at(&payload, offset, &bytes)?;
                     outcome.number = payload.len() as i64;
                     self.put(key, payload, expires_at);
                 }
@@ -270,7 +270,7 @@ impl WorkingSet {
 }
 
 /// Returns `payload` with `bytes` written at `offset`. A gap is filled with zeros.
-fn overwritten(payload: &Bytes, offset: u64, bytes: &Bytes) -> Result<Bytes, StepError> {
+fn overwrite_at(payload: &Bytes, offset: u64, bytes: &Bytes) -> Result<Bytes, StepError> {
     let offset = usize::try_from(offset).map_err(|_| StepError::TooLong)?;
     let end = offset.checked_add(bytes.len());
     let end = end.filter(|end| *end <= VALUE_BYTES_MAX);

@@ -20,8 +20,9 @@ use tinykv_command::{Condition, NewExpiry};
 use tinykv_lsm::Operation as EngineOperation;
 use tinykv_raft::PeerId;
 use tinykv_replica::{
-    AdminAction, AdminCommand, AdminRequest, Answer, Birth, Command as Envelope, Effects, Event,
-    KeyRange, Lookup, Outcome, Peer, Proposal, RegionEpoch, Shard, ShardConfig, StoreId, WaiterId,
+    AdminAction, AdminCommand, AdminRequest, Answer, BirthParams, Command as Envelope, Effects,
+    Event, KeyRange, Lookup, Outcome, Peer, Proposal, RegionEpoch, Shard, ShardConfig, StoreId,
+    WaiterId,
 };
 
 use super::*;
@@ -122,7 +123,7 @@ impl Single {
             machine: Bytes::new(),
             ..RegionState::default()
         };
-        single.run(Event::Create(Birth { peer, state }));
+        single.run(Event::Create(BirthParams { peer, state }));
         single.run_until(|single| single.shard.led_groups().next().is_some());
         let waiter = single.waiter();
         single.run(Event::Admin(AdminRequest {
@@ -253,7 +254,7 @@ impl Single {
         raw.filter_map(|(key, stored)| {
             let value = StoredValue::decode(stored).expect("written by the machine");
             let live = !value.expired_at(time);
-            live.then(|| (space::shown(key), value.payload))
+            live.then(|| (space::display_key(key), value.payload))
         })
         .collect()
     }
@@ -350,7 +351,7 @@ proptest! {
             }
             single.engine.cold.clear();
             if is_cold {
-                single.engine.cold.extend(StoreMachine::wanted(&command));
+                single.engine.cold.extend(StoreMachine::keys_to_read(&command));
             }
             prop_assert_eq!(single.reply(&command), model.apply(&command), "{:?}", command);
             prop_assert_eq!(single.time().0, model.time);

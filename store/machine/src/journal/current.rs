@@ -14,7 +14,7 @@ use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::{Lock, Newest};
 
 use super::page::{Page, SCANNED_BYTES_MAX};
-use crate::raw::read::{Unanswered, View};
+use crate::raw::read::{View, ViewError};
 
 /// The current values of consecutive keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Listing {
 
 impl Page {
     /// Returns the cursor's keys that are next to be listed, if any.
-    pub fn unlisted(&self) -> Option<Span> {
+    pub fn unlisted_span(&self) -> Option<Span> {
         let span = &self.cursor.span;
         let start = self
             .selection
@@ -45,8 +45,8 @@ impl Page {
 
 impl View<'_> {
     /// Lists as many unlisted values as fit into the rest of a page.
-    pub fn list(&self, page: &Page) -> Result<Option<Listing>, Unanswered> {
-        let Some(span) = page.unlisted() else {
+    pub fn list(&self, page: &Page) -> Result<Option<Listing>, ViewError> {
+        let Some(span) = page.unlisted_span() else {
             return Ok(None);
         };
         let (family, state) = (page.cursor.journal.family, self.machine_state()?);
@@ -74,7 +74,7 @@ impl View<'_> {
                 Family::Raw => super::raw_put(key, &stored)?,
                 Family::Transactional => {
                     match Newest::decode(&stored).map_err(ValueError::from)?.version {
-                        Some(version) => super::committed(key, version),
+                        Some(version) => super::committed_change(key, version),
                         None => continue,
                     }
                 }
@@ -97,18 +97,18 @@ impl View<'_> {
     }
 
     /// Returns the serial of the region's latest raw lock.
-    pub fn latest_lock(&self) -> Result<Serial, Unanswered> {
+    pub fn latest_lock(&self) -> Result<Serial, ViewError> {
         Ok(self.machine_state()?.locked)
     }
 
     /// Fails if a raw key of the range has a lock up to `latest`, which may hold an acknowledged write.
-    pub fn check_released(&self, span: &Span, latest: Serial) -> Result<(), Unanswered> {
+    pub fn check_released(&self, span: &Span, latest: Serial) -> Result<(), ViewError> {
         if self.may_have_locks {
             let mut locks = iter(self.snapshot, Kind::RawLock, span)?;
             while locks.next()? {
                 let blocker = Blocker::decode(locks.key(), &locks.value())?;
                 if blocker.serial <= latest {
-                    return Err(Unanswered::Blocked(blocker));
+                    return Err(ViewError::Blocked(blocker));
                 }
             }
         }
@@ -117,7 +117,11 @@ impl View<'_> {
 
     /// Returns a timestamp above which all further changes of the range commit. The snapshot must be
     /// one that a reader at `version` may use, so only locked keys can still commit at or below that.
-    pub fn resolved(&self, span: &Span, version: Timestamp) -> Result<Timestamp, Unanswered> {
+    pub fn resolved_timestamp(
+        &self,
+        span: &Span,
+        version: Timestamp,
+    ) -> Result<Timestamp, ViewError> {
         let mut resolved = version;
         for_each_write_lock(self.snapshot, span, |_, lock| {
             resolved = resolved.min(lock.start.max(lock.min_commit.previous()));
@@ -136,7 +140,7 @@ pub fn for_each_write_lock(
     snapshot: &Snapshot,
     span: &Span,
     mut visit: impl FnMut(&[u8], Lock) -> bool,
-) -> Result<(), Unanswered> {
+) -> Result<(), ViewError> {
     let mut locks = iter(snapshot, Kind::Lock, span)?;
     while locks.next()? {
         let lock = Lock::decode(&locks.value()).map_err(ValueError::from)?;

@@ -8,7 +8,7 @@ use tinykv_replica::Region;
 
 use super::Records;
 use crate::probe;
-use crate::raw::read::Unanswered;
+use crate::raw::read::ViewError;
 
 /// Size of the changes at which a page ends, unless the watcher asks for less.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;
@@ -127,10 +127,10 @@ impl Page {
     }
 
     /// Adds the records that follow the cursor in a snapshot. Any replica's snapshot gives a correct page.
-    pub fn read(&mut self, snapshot: &Snapshot) -> Result<ReadEnd, Unanswered> {
+    pub fn read(&mut self, snapshot: &Snapshot) -> Result<ReadEnd, ViewError> {
         let Cursor { journal, mark, .. } = &mut self.cursor;
         if mark.index == 0 && planted(Mutant::ChildStartsAtNewest) {
-            *mark = super::newest(snapshot, journal)?.unwrap_or(*mark);
+            *mark = super::newest_mark(snapshot, journal)?.unwrap_or(*mark);
         }
         let Some(mut records) = Records::after(snapshot, journal, *mark)? else {
             return Ok(ReadEnd::CursorMissing);

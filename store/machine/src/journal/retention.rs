@@ -12,7 +12,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::Region;
 
 use super::{anchor_of, mark_of, record_key};
-use crate::raw::read::Unanswered;
+use crate::raw::read::ViewError;
 
 /// The number of segments into which the time limit and the size limit are each divided.
 const SEGMENTS: u32 = 256;
@@ -47,7 +47,7 @@ impl Limits {
     }
 
     /// Returns the time for which a journal outlives its last renewal, and a record its successor's arrival.
-    pub fn life(self) -> Duration {
+    pub fn lifetime(self) -> Duration {
         self.keep + self.renewal_interval()
     }
 }
@@ -61,7 +61,7 @@ impl Retention {
         region: &Region,
         limits: Limits,
         now: Duration,
-    ) -> Result<(), Unanswered> {
+    ) -> Result<(), ViewError> {
         let mut before = std::mem::take(&mut self.0);
         for family in Family::ALL {
             let Some(range) = super::region_range(family, region) else {
@@ -83,7 +83,7 @@ impl Retention {
     }
 
     /// Returns the trims that are due. Each limit is enforced in steps of an eighth, to save log entries.
-    pub fn trims(&self, region: &Region, limits: Limits, now: Duration) -> Vec<JournalCommand> {
+    pub fn due_trims(&self, region: &Region, limits: Limits, now: Duration) -> Vec<JournalCommand> {
         let trim = |(journal, segments): (&JournalId, &VecDeque<Segment>)| {
             let is_older = |it: &Segment, age| it.last_seen + age <= now;
             let newest = segments.back()?;
@@ -91,7 +91,7 @@ impl Retention {
                 .is_some_and(|own| own.start == journal.anchor)
                 && !planted(Mutant::TrimTakesNewest)
                 && !(newest.last.index == 0 && planted(Mutant::OwnJournalRemoved));
-            if !is_own && is_older(newest, limits.life()) {
+            if !is_own && is_older(newest, limits.lifetime()) {
                 let beyond = Mark {
                     part: u32::MAX,
                     ..newest.last
@@ -99,10 +99,10 @@ impl Retention {
                 return Some(JournalCommand::Trim(journal.clone(), beyond));
             }
             let mut kept = None;
-            if is_older(segments.get(1)?, limits.life() + limits.keep / 8) {
+            if is_older(segments.get(1)?, limits.lifetime() + limits.keep / 8) {
                 kept = segments
                     .iter()
-                    .rfind(|it| is_older(it, limits.life()))
+                    .rfind(|it| is_older(it, limits.lifetime()))
                     .map(|it| it.last);
             }
             // The oldest record does not count: it only serves as a cursor.
@@ -125,7 +125,7 @@ impl Retention {
     }
 
     /// Returns the time at which the oldest record was first seen.
-    pub fn oldest(&self) -> Option<Duration> {
+    pub fn oldest_seen_at(&self) -> Option<Duration> {
         self.0
             .values()
             .filter_map(|it| Some(it.front()?.first_seen))
@@ -147,7 +147,7 @@ fn scan(
     segments: &mut VecDeque<Segment>,
     limits: Limits,
     now: Duration,
-) -> Result<(), Unanswered> {
+) -> Result<(), ViewError> {
     let segment_at = |iter: &Iter, seen| {
         mark_of(iter.key()).map(|last| Segment {
             last,

@@ -7,7 +7,7 @@ use tinykv_command::steps::{Change, ExpiryCondition, NextExpiry, StepList, When}
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Command, Condition, NewExpiry, Operation, Swap, Write};
 
-use crate::limits::{self, Refused};
+use crate::limits::{self, RequestError};
 use crate::space::Space;
 
 /// A value to store, as sent by the client.
@@ -22,12 +22,12 @@ pub struct Pair<'a> {
 }
 
 /// Builds an operation that stores one value.
-pub fn put(space: Space, pair: Pair<'_>) -> Result<Operation, Refused> {
-    write(space, pair).map(Operation::Put)
+pub fn put(space: Space, pair: Pair<'_>) -> Result<Operation, RequestError> {
+    plan_write(space, pair).map(Operation::Put)
 }
 
 /// Builds an operation that removes one key.
-pub fn delete(space: Space, key: &[u8]) -> Result<Operation, Refused> {
+pub fn delete(space: Space, key: &[u8]) -> Result<Operation, RequestError> {
     space.check_key(key)?;
     Ok(Operation::Delete {
         key: space.engine_key(key),
@@ -38,41 +38,41 @@ pub fn delete(space: Space, key: &[u8]) -> Result<Operation, Refused> {
 pub fn batch_put<'a>(
     space: Space,
     pairs: impl Iterator<Item = Pair<'a>>,
-) -> Result<Operation, Refused> {
+) -> Result<Operation, RequestError> {
     let mut writes = Vec::new();
     let mut bytes = 0;
     for pair in pairs {
         bytes += pair.key.len() + pair.value.len();
         if bytes > limits::COMMAND_BYTES_MAX {
-            return Err(Refused::BatchTooLong(bytes));
+            return Err(RequestError::BatchTooLong(bytes));
         }
-        writes.push(write(space, pair)?);
+        writes.push(plan_write(space, pair)?);
     }
-    within_limit(Operation::BatchPut(writes))
+    check_size(Operation::BatchPut(writes))
 }
 
 /// Builds an operation that removes several keys.
 pub fn batch_delete<'a>(
     space: Space,
     keys: impl Iterator<Item = &'a [u8]>,
-) -> Result<Operation, Refused> {
+) -> Result<Operation, RequestError> {
     let mut engine_keys = Vec::new();
     for key in keys {
         space.check_key(key)?;
         engine_keys.push(space.engine_key(key));
     }
-    within_limit(Operation::BatchDelete { keys: engine_keys })
+    check_size(Operation::BatchDelete { keys: engine_keys })
 }
 
 /// Builds an operation that removes the keys from `start` (inclusive) to `end` (exclusive). Equal
 /// bounds yield a no-op.
-pub fn delete_range(space: Space, start: &[u8], end: &[u8]) -> Result<Operation, Refused> {
+pub fn delete_range(space: Space, start: &[u8], end: &[u8]) -> Result<Operation, RequestError> {
     space.check_bound(start)?;
     space.check_bound(end)?;
     let (start, end) = (space.lower_bound(start), space.upper_bound(end));
     match start <= end {
         true => Ok(Operation::DeleteRange { start, end }),
-        false => Err(Refused::RangeEmpty),
+        false => Err(RequestError::RangeEmpty),
     }
 }
 
@@ -83,7 +83,7 @@ pub fn compare_and_swap(
     key: &[u8],
     expected: Option<&[u8]>,
     new: Option<(&[u8], u64)>,
-) -> Result<Operation, Refused> {
+) -> Result<Operation, RequestError> {
     space.check_key(key)?;
     expected.map_or(Ok(()), limits::check_value)?;
     let swap = match new {
@@ -97,7 +97,7 @@ pub fn compare_and_swap(
         }
     };
     // Check the size, because two values of maximum size would be nearly twice the command limit.
-    within_limit(Operation::CompareAndSwap {
+    check_size(Operation::CompareAndSwap {
         key: space.engine_key(key),
         expected: expected.map(Bytes::copy_from_slice),
         swap,
@@ -105,7 +105,7 @@ pub fn compare_and_swap(
 }
 
 /// Builds an operation that adds `delta` to a stored integer.
-pub fn increment(space: Space, key: &[u8], delta: i64) -> Result<Operation, Refused> {
+pub fn increment(space: Space, key: &[u8], delta: i64) -> Result<Operation, RequestError> {
     space.check_key(key)?;
     Ok(Operation::Shorthand(Shorthand::Increment {
         key: space.engine_key(key),
@@ -114,7 +114,7 @@ pub fn increment(space: Space, key: &[u8], delta: i64) -> Result<Operation, Refu
 }
 
 /// Builds an operation that appends bytes to a value.
-pub fn append(space: Space, key: &[u8], suffix: &[u8]) -> Result<Operation, Refused> {
+pub fn append(space: Space, key: &[u8], suffix: &[u8]) -> Result<Operation, RequestError> {
     space.check_key(key)?;
     limits::check_value(suffix)?;
     Ok(Operation::Shorthand(Shorthand::Append {
@@ -130,7 +130,7 @@ pub fn put_if(
     value: &[u8],
     condition: Condition,
     expiry: NewExpiry,
-) -> Result<Operation, Refused> {
+) -> Result<Operation, RequestError> {
     space.check_key(key)?;
     limits::check_value(value)?;
     if let NewExpiry::After { ttl_ms } = expiry {
@@ -148,22 +148,22 @@ pub fn put_if(
 pub fn remove<'a>(
     space: Space,
     keys: impl ExactSizeIterator<Item = &'a [u8]>,
-) -> Result<Operation, Refused> {
+) -> Result<Operation, RequestError> {
     if keys.len() > limits::REMOVE_KEYS_MAX {
-        return Err(Refused::TooManyKeys(keys.len()));
+        return Err(RequestError::TooManyKeys(keys.len()));
     }
     let mut engine_keys = Vec::with_capacity(keys.len());
     for key in keys {
         space.check_key(key)?;
         engine_keys.push(space.engine_key(key));
     }
-    within_limit(Operation::Shorthand(Shorthand::Remove {
+    check_size(Operation::Shorthand(Shorthand::Remove {
         keys: engine_keys,
     }))
 }
 
 /// Builds an operation that sets or removes a key's expiry.
-pub fn expire(space: Space, key: &[u8], ttl_ms: u64) -> Result<Operation, Refused> {
+pub fn expire(space: Space, key: &[u8], ttl_ms: u64) -> Result<Operation, RequestError> {
     space.check_key(key)?;
     Ok(Operation::Shorthand(Shorthand::Expire {
         key: space.engine_key(key),
@@ -172,9 +172,9 @@ pub fn expire(space: Space, key: &[u8], ttl_ms: u64) -> Result<Operation, Refuse
 }
 
 /// Builds an operation from a step list on user keys.
-pub fn steps(space: Space, list: StepList) -> Result<Operation, Refused> {
+pub fn steps(space: Space, list: StepList) -> Result<Operation, RequestError> {
     if list.steps.len() + list.expected.len() > limits::STEPS_MAX {
-        return Err(Refused::TooManySteps(list.steps.len()));
+        return Err(RequestError::TooManySteps(list.steps.len()));
     }
     list.keys().try_for_each(|key| space.check_key(key))?;
     for step in &list.steps {
@@ -191,13 +191,13 @@ pub fn steps(space: Space, list: StepList) -> Result<Operation, Refused> {
         }
     }
     let list = list.map_keys(|key| space.engine_key(key));
-    within_limit(Operation::Steps(list))
+    check_size(Operation::Steps(list))
 }
 
 /// Converts a step list into an equivalent compare-and-swap, for stores that do not support
 /// steps. This works only for a single step that removes a value, or changes its expiry, if
 /// it has the expected payload.
-pub fn swap_of(operation: &Operation) -> Option<Operation> {
+pub fn to_compare_and_swap(operation: &Operation) -> Option<Operation> {
     let Operation::Steps(StepList { expected, steps }) = operation else {
         return None;
     };
@@ -225,7 +225,7 @@ pub fn swap_of(operation: &Operation) -> Option<Operation> {
     })
 }
 
-fn write(space: Space, pair: Pair<'_>) -> Result<Write, Refused> {
+fn plan_write(space: Space, pair: Pair<'_>) -> Result<Write, RequestError> {
     space.check_key(pair.key)?;
     limits::check_value(pair.value)?;
     Ok(Write {
@@ -236,12 +236,12 @@ fn write(space: Space, pair: Pair<'_>) -> Result<Write, Refused> {
 }
 
 /// Refuses commands that are too long for the log.
-pub fn within_limit(operation: Operation) -> Result<Operation, Refused> {
+pub fn check_size(operation: Operation) -> Result<Operation, RequestError> {
     let now = PlacementTime(0);
     let command = Command { now, operation };
     match command.encoded_len() {
         0..=limits::COMMAND_BYTES_MAX => Ok(command.operation),
-        len => Err(Refused::BatchTooLong(len)),
+        len => Err(RequestError::BatchTooLong(len)),
     }
 }
 
@@ -295,7 +295,7 @@ mod tests {
         };
         let swap = |step| {
             let operation = steps(PLAIN, StepList::one(step)).expect("fine");
-            swap_of(&operation)
+            to_compare_and_swap(&operation)
         };
         let removed = compare_and_swap(PLAIN, b"k", Some(b"me"), None).expect("fine");
         assert_eq!(swap(step(Change::Remove)), Some(removed));
@@ -317,7 +317,7 @@ mod tests {
         let range = |start: &[u8], end: &[u8]| delete_range(PLAIN, start, end);
         assert!(range(b"a", b"b").is_ok());
         assert!(range(b"b", b"b").is_ok_and(|nothing| nothing.is_nothing()));
-        assert_eq!(range(b"c", b"b"), Err(Refused::RangeEmpty));
+        assert_eq!(range(b"c", b"b"), Err(RequestError::RangeEmpty));
         // An empty bound is the end of the key space. Whether the region extends that far is
         // checked later.
         let all = Operation::DeleteRange {
@@ -333,9 +333,15 @@ mod tests {
         assert!(put(PLAIN, pair(b"k", &value)).is_ok());
         let two = [pair(b"k", &value), pair(b"l", &value)];
         let refused = batch_put(PLAIN, two.into_iter());
-        assert_eq!(refused, Err(Refused::BatchTooLong(2 * value.len() + 2)));
+        assert_eq!(
+            refused,
+            Err(RequestError::BatchTooLong(2 * value.len() + 2))
+        );
         let swap = compare_and_swap(PLAIN, b"k", Some(&value), Some((&value, 0)));
-        assert!(matches!(swap, Err(Refused::BatchTooLong(_))), "{swap:?}");
+        assert!(
+            matches!(swap, Err(RequestError::BatchTooLong(_))),
+            "{swap:?}"
+        );
         let swap = compare_and_swap(PLAIN, b"k", Some(&value), Some((b"v", 0)));
         assert!(swap.is_ok());
     }
@@ -345,12 +351,12 @@ mod tests {
         let pairs = [pair(b"k", b"v"), pair(b"", b"v")];
         assert!(matches!(
             batch_put(PLAIN, pairs.into_iter()),
-            Err(Refused::Limit(_))
+            Err(RequestError::Limit(_))
         ));
         let keys = [&b"k"[..], b""];
         assert!(matches!(
             batch_delete(PLAIN, keys.into_iter()),
-            Err(Refused::Limit(_))
+            Err(RequestError::Limit(_))
         ));
     }
 }

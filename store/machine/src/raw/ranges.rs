@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::crc64::crc64;
-use super::read::{Order, Scan, Scanned, Step, Unanswered, Values, View};
+use super::read::{Order, Scan, ScanControl, ScanResult, Values, View, ViewError};
 use crate::space::Space;
 
 /// A range of user keys. An empty upper bound means unbounded.
@@ -17,7 +17,7 @@ pub struct Range {
 
 /// The options that a batch scan applies to each range.
 #[derive(Clone, Copy, Debug)]
-pub struct Each {
+pub struct BatchScanOptions {
     /// The direction of the scan.
     pub order: Order,
     /// Maximum number of pairs per range.
@@ -44,9 +44,9 @@ impl View<'_> {
         &self,
         space: Space,
         ranges: &[Range],
-        each: Each,
-    ) -> Result<Vec<(Bytes, Bytes)>, Unanswered> {
-        let mut scanned = Scanned::default();
+        each: BatchScanOptions,
+    ) -> Result<Vec<(Bytes, Bytes)>, ViewError> {
+        let mut scanned = ScanResult::default();
         let mut bytes = 0;
         for range in ranges {
             let scan = Scan {
@@ -63,7 +63,7 @@ impl View<'_> {
     }
 
     /// Returns the checksum of the live strings in several ranges, each clamped to the region.
-    pub fn checksum(&self, space: Space, ranges: &[Range]) -> Result<Checksum, Unanswered> {
+    pub fn checksum(&self, space: Space, ranges: &[Range]) -> Result<Checksum, ViewError> {
         let mut sum = Checksum::default();
         for range in ranges {
             self.visit(
@@ -73,12 +73,12 @@ impl View<'_> {
                 Order::Forward,
                 |key, value| {
                     if value.collection.is_some() {
-                        return Step::Continue;
+                        return ScanControl::Continue;
                     }
                     sum.checksum ^= crc64([key, &value.payload]);
                     sum.pairs += 1;
                     sum.bytes += (key.len() + value.payload.len()) as u64;
-                    Step::Continue
+                    ScanControl::Continue
                 },
             )?;
         }

@@ -6,7 +6,7 @@
 //!
 //! A value has expired once the *region's* time, read from the same snapshot, has reached its
 //! expiry. A value that has expired by the store's estimate of placement time, but not yet by the
-//! region's time, yields [`Unanswered::TimeBehind`]. A command must then advance the region's time
+//! region's time, yields [`ViewError::TimeBehind`]. A command must then advance the region's time
 //! first, so that no later reader on a store with a slower clock sees the value again.
 
 use bytes::Bytes;
@@ -29,7 +29,7 @@ const COUNT_KEYS_MAX: u64 = 1_000_000;
 
 /// The reason a read cannot be served from a snapshot.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum Unanswered {
+pub enum ViewError {
     /// A value has expired by this store's time, but not yet by the region's time.
     #[error("the region's time is behind {0}")]
     TimeBehind(PlacementTime),
@@ -44,7 +44,7 @@ pub enum Unanswered {
     NotCached,
     /// The process is shutting down.
     #[error("the store is being shut down")]
-    GoingDown,
+    ShuttingDown,
     /// The response would exceed [`ANSWER_BYTES_MAX`].
     #[error("the answer would take more than {ANSWER_BYTES_MAX} bytes; ask for fewer keys")]
     TooLong,
@@ -64,9 +64,9 @@ pub enum Unanswered {
 
 /// Whether a read may access the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Depth {
+pub enum ReadTier {
     /// Read only from memory, which includes the operating system's cache, and fail with
-    /// [`Unanswered::NotCached`] if the data is not there.
+    /// [`ViewError::NotCached`] if the data is not there.
     Memory,
     /// Read from disk if necessary.
     Disk,
@@ -82,7 +82,7 @@ pub struct View<'a> {
     /// This store's estimate of the placement time.
     pub now: PlacementTime,
     /// Whether the read may access the disk.
-    pub depth: Depth,
+    pub depth: ReadTier,
     /// Whether raw keys of the region may be locked in the snapshot.
     pub may_have_locks: bool,
 }
@@ -120,12 +120,12 @@ pub enum Values {
     /// Keys and values. Collections are left out.
     Included,
     /// Keys only; the values are empty.
-    LeftOut,
+    Omitted,
 }
 
 /// The result of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Scanned {
+pub struct ScanResult {
     /// The user keys and their values, in scan order.
     pub pairs: Vec<(Bytes, Bytes)>,
     /// The key to resume from, if the response was truncated by size: the next key of a forward
@@ -137,7 +137,7 @@ pub struct Scanned {
 
 /// The result of a count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Counted {
+pub struct CountResult {
     /// Number of live keys counted.
     pub count: u64,
     /// The first key not counted, if there were too many for one response.
@@ -146,10 +146,10 @@ pub struct Counted {
 
 impl View<'_> {
     /// Returns a key's value, which may be the head of a collection, and its expiry.
-    pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<StoredValue>, Unanswered> {
-        match self.stored(space, key)? {
+    pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<StoredValue>, ViewError> {
+        match self.get_stored(space, key)? {
             None => Ok(None),
-            Some(stored) => self.live(&stored, &mut None),
+            Some(stored) => self.decode_live(&stored, &mut None),
         }
     }
 
@@ -158,7 +158,7 @@ impl View<'_> {
         &self,
         space: Space,
         keys: &[Bytes],
-    ) -> Result<Vec<(Bytes, Bytes)>, Unanswered> {
+    ) -> Result<Vec<(Bytes, Bytes)>, ViewError> {
         self.resume_batch_get(space, keys, &Progress::default())
     }
 
@@ -168,10 +168,13 @@ impl View<'_> {
         space: Space,
         keys: &[Bytes],
         progress: &Progress<Option<Bytes>>,
-    ) -> Result<Vec<(Bytes, Bytes)>, Unanswered> {
+    ) -> Result<Vec<(Bytes, Bytes)>, ViewError> {
         let mut time = None;
-        let read = |key: &[u8]| match self.stored(space, key)? {
-            Some(stored) => self.live(&stored, &mut time)?.map(string).transpose(),
+        let read = |key: &[u8]| match self.get_stored(space, key)? {
+            Some(stored) => self
+                .decode_live(&stored, &mut time)?
+                .map(require_string)
+                .transpose(),
             None => Ok(None),
         };
         let size = |key: &[u8], value: &Option<Bytes>| {
@@ -184,8 +187,8 @@ impl View<'_> {
     }
 
     /// Scans the live keys of a range, clamped to the region.
-    pub fn scan(&self, space: Space, scan: &Scan<'_>) -> Result<Scanned, Unanswered> {
-        let mut scanned = Scanned::default();
+    pub fn scan(&self, space: Space, scan: &Scan<'_>) -> Result<ScanResult, ViewError> {
+        let mut scanned = ScanResult::default();
         self.scan_into(space, scan, &mut scanned, &mut 0)?;
         Ok(scanned)
     }
@@ -195,22 +198,22 @@ impl View<'_> {
         &self,
         space: Space,
         scan: &Scan<'_>,
-        scanned: &mut Scanned,
+        scanned: &mut ScanResult,
         bytes: &mut usize,
-    ) -> Result<(), Unanswered> {
+    ) -> Result<(), ViewError> {
         let before = scanned.pairs.len();
         self.visit(space, scan.lower, scan.upper, scan.order, |key, value| {
             if scanned.pairs.len() - before == scan.keys_max {
-                return Step::Stop;
+                return ScanControl::Stop;
             }
             if value.collection.is_some() && scan.values == Values::Included {
-                return Step::Continue;
+                return ScanControl::Continue;
             }
             let left = |at: PlacementTime| at.0.saturating_sub(self.now.0).max(1);
             let ttl_ms = value.expires_at.map_or(0, left);
             let value = match scan.values {
                 Values::Included => value.payload,
-                Values::LeftOut => Bytes::new(),
+                Values::Omitted => Bytes::new(),
             };
             *bytes += key.len() + value.len() + PAIR_OVERHEAD;
             let cut = scan.bytes_max.is_some_and(|bytes_max| *bytes > bytes_max);
@@ -219,27 +222,32 @@ impl View<'_> {
                     Order::Forward => Some(Bytes::copy_from_slice(key)),
                     Order::Reverse => scanned.pairs.last().map(|(last, _)| last.clone()),
                 };
-                return Step::Stop;
+                return ScanControl::Stop;
             }
             if *bytes > ANSWER_BYTES_MAX && !scanned.pairs.is_empty() {
-                return Step::TooLong;
+                return ScanControl::TooLong;
             }
             scanned.pairs.push((Bytes::copy_from_slice(key), value));
             scanned.ttls_ms.push(ttl_ms);
-            Step::Continue
+            ScanControl::Continue
         })
     }
 
     /// Counts the live keys of a range, clamped to the region.
-    pub fn count(&self, space: Space, lower: &[u8], upper: &[u8]) -> Result<Counted, Unanswered> {
-        let mut counted = Counted::default();
+    pub fn count(
+        &self,
+        space: Space,
+        lower: &[u8],
+        upper: &[u8],
+    ) -> Result<CountResult, ViewError> {
+        let mut counted = CountResult::default();
         self.visit(space, lower, upper, Order::Forward, |key, _| {
             if counted.count == COUNT_KEYS_MAX {
                 counted.resume = Some(Bytes::copy_from_slice(key));
-                return Step::Stop;
+                return ScanControl::Stop;
             }
             counted.count += 1;
-            Step::Continue
+            ScanControl::Continue
         })?;
         Ok(counted)
     }
@@ -251,13 +259,13 @@ impl View<'_> {
         lower: &[u8],
         upper: &[u8],
         order: Order,
-        mut see: impl FnMut(&[u8], StoredValue) -> Step,
-    ) -> Result<(), Unanswered> {
+        mut see: impl FnMut(&[u8], StoredValue) -> ScanControl,
+    ) -> Result<(), ViewError> {
         let Some(mut range) = space.clamp(self.region, lower, upper) else {
             return Ok(());
         };
-        if self.depth == Depth::Memory {
-            return Err(Unanswered::NotCached);
+        if self.depth == ReadTier::Memory {
+            return Err(ViewError::NotCached);
         }
         let mut time = None;
         let mut iter = self.snapshot.iter(&range.start, &range.end)?;
@@ -269,13 +277,13 @@ impl View<'_> {
             if !more {
                 break;
             }
-            let Some(value) = self.live(&iter.value(), &mut time)? else {
+            let Some(value) = self.decode_live(&iter.value(), &mut time)? else {
                 iter.mark_garbage();
                 continue;
             };
             match see(space.user_key(iter.key()), value) {
-                Step::Continue => {}
-                Step::Stop => {
+                ScanControl::Continue => {}
+                ScanControl::Stop => {
                     let reached = Bytes::copy_from_slice(iter.key());
                     match order {
                         Order::Forward => range.end = reached,
@@ -283,21 +291,21 @@ impl View<'_> {
                     }
                     break;
                 }
-                Step::TooLong => return Err(Unanswered::TooLong),
+                ScanControl::TooLong => return Err(ViewError::TooLong),
             }
         }
         self.check_unlocked(&range)
     }
 
     /// Fails if a raw transaction has locked a key in this range of engine keys.
-    pub fn check_unlocked(&self, data: &KeyRange) -> Result<(), Unanswered> {
+    pub fn check_unlocked(&self, data: &KeyRange) -> Result<(), ViewError> {
         if self.may_have_locks
             && data.start < data.end
-            && let Some(range) = space::raw_locks(data)
+            && let Some(range) = space::raw_lock_range(data)
         {
             let mut locks = self.snapshot.iter(&range.start, &range.end)?;
             if locks.next()? {
-                return Err(Unanswered::Blocked(Blocker::decode(
+                return Err(ViewError::Blocked(Blocker::decode(
                     locks.key(),
                     &locks.value(),
                 )?));
@@ -307,35 +315,35 @@ impl View<'_> {
     }
 
     /// Returns the stored form of a key's value. Fails if the key is locked.
-    pub fn stored(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
+    pub fn get_stored(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if self.may_have_locks && space == Space::Plain {
             let at = engine::raw_lock(key);
             if let Some(lock) = self.lookup(&at)? {
-                return Err(Unanswered::Blocked(Blocker::decode(&at, &lock)?));
+                return Err(ViewError::Blocked(Blocker::decode(&at, &lock)?));
             }
         }
         self.lookup(&space.engine_key(key))
     }
 
     /// Returns the record at an engine key, whatever its kind, lock and expiry.
-    pub fn lookup(&self, engine_key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
+    pub fn lookup(&self, engine_key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         match self.depth {
-            Depth::Disk => Ok(self.snapshot.get(engine_key)?),
-            Depth::Memory => match self.snapshot.try_get(engine_key)? {
+            ReadTier::Disk => Ok(self.snapshot.get(engine_key)?),
+            ReadTier::Memory => match self.snapshot.try_get(engine_key)? {
                 Cached::Found(value) => Ok(Some(value)),
                 Cached::Missing => Ok(None),
-                Cached::NeedsRead => Err(Unanswered::NotCached),
+                Cached::NeedsRead => Err(ViewError::NotCached),
             },
         }
     }
 
     /// Decodes a stored value, returning `None` if it has expired. `region_time` caches the
     /// region's time once it is read.
-    fn live(
+    fn decode_live(
         &self,
         stored: &Bytes,
         region_time: &mut Option<PlacementTime>,
-    ) -> Result<Option<StoredValue>, Unanswered> {
+    ) -> Result<Option<StoredValue>, ViewError> {
         let value = StoredValue::decode(stored)?;
         if value.ends_at().is_none() {
             return Ok(Some(value));
@@ -348,18 +356,18 @@ impl View<'_> {
             return Ok(None);
         }
         match value.expired_at(self.now) {
-            true => Err(Unanswered::TimeBehind(self.now)),
+            true => Err(ViewError::TimeBehind(self.now)),
             false => Ok(Some(value)),
         }
     }
 
     /// Returns the region's time in the snapshot.
-    pub fn region_time(&self) -> Result<PlacementTime, Unanswered> {
+    pub fn region_time(&self) -> Result<PlacementTime, ViewError> {
         Ok(self.machine_state()?.time)
     }
 
     /// Returns the region's machine state in the snapshot.
-    pub(crate) fn machine_state(&self) -> Result<MachineState, Unanswered> {
+    pub(crate) fn machine_state(&self) -> Result<MachineState, ViewError> {
         let Some(state) = self.lookup(&space::region_state_key(self.region.id))? else {
             return Ok(MachineState::default());
         };
@@ -369,15 +377,15 @@ impl View<'_> {
 }
 
 /// Returns the bytes of a string, and refuses a collection.
-pub fn string(value: StoredValue) -> Result<Bytes, Unanswered> {
+pub fn require_string(value: StoredValue) -> Result<Bytes, ViewError> {
     match value.collection {
         None => Ok(value.payload),
-        Some(head) => Err(Unanswered::WrongType(head.kind)),
+        Some(head) => Err(ViewError::WrongType(head.kind)),
     }
 }
 
 /// The action to take after visiting a key.
-pub(super) enum Step {
+pub(super) enum ScanControl {
     /// Continue with the next key.
     Continue,
     /// Stop the scan.

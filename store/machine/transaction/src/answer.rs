@@ -44,12 +44,12 @@ pub enum Status {
     /// The transaction committed at this timestamp.
     Committed(Timestamp),
     /// The transaction was rolled back.
-    RolledBack(RolledBack),
+    RolledBack(RollbackReason),
 }
 
 /// The reason a transaction is reported as rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RolledBack {
+pub enum RollbackReason {
     /// The transaction had already been rolled back.
     Earlier,
     /// The transaction's TTL expired.
@@ -90,7 +90,7 @@ pub enum Refusal {
         lock: Box<Lock>,
     },
     /// Another transaction committed the key first, or this transaction was rolled back.
-    #[error("write conflict: {}", conflict(.reason, .committed))]
+    #[error("write conflict: {}", describe_conflict(.reason, .committed))]
     Conflict {
         /// The conflicting key.
         key: Bytes,
@@ -99,7 +99,7 @@ pub enum Refusal {
         /// The key's newest commit timestamp.
         committed: Timestamp,
         /// The kind of conflict.
-        reason: Reason,
+        reason: ConflictReason,
     },
     /// A key that must not exist has a value.
     #[error("the key exists already")]
@@ -108,7 +108,7 @@ pub enum Refusal {
         key: Bytes,
     },
     /// The client's assertion about a key is false.
-    #[error("the client wrongly asserted that the key {}", believed(.assertion))]
+    #[error("the client wrongly asserted that the key {}", describe_assertion(.assertion))]
     AssertionFailed {
         /// The key that the assertion is about.
         key: Bytes,
@@ -142,7 +142,7 @@ pub enum Refusal {
         primary: Bytes,
     },
     /// The key is not the primary of the transaction.
-    #[error("the primary key of the transaction is another one")]
+    #[error("the transaction has a different primary key")]
     PrimaryMismatch {
         /// The key that was given as the primary.
         key: Bytes,
@@ -183,7 +183,7 @@ pub enum Refusal {
 
 /// The kind of a write conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum ConflictReason {
     /// An optimistic transaction has not seen the newest commit.
     Optimistic,
     /// A pessimistic transaction deferred this key's conflict check until commit, and the check
@@ -195,16 +195,16 @@ pub enum Reason {
     SelfRolledBack,
 }
 
-fn believed(assertion: &Assertion) -> &'static str {
+fn describe_assertion(assertion: &Assertion) -> &'static str {
     match assertion {
         Assertion::Exists => "exists",
         Assertion::NotExists => "does not exist",
     }
 }
 
-fn conflict(reason: &Reason, committed: &Timestamp) -> String {
+fn describe_conflict(reason: &ConflictReason, committed: &Timestamp) -> String {
     match reason {
-        Reason::SelfRolledBack => "the transaction was rolled back".to_owned(),
+        ConflictReason::SelfRolledBack => "the transaction was rolled back".to_owned(),
         _ => format!("another transaction has committed the key at {committed}"),
     }
 }

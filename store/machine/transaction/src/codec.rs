@@ -28,9 +28,9 @@ use crate::record::{Change, Gone, Intent, Lock, Newest, Past, Value, Version};
 /// The format version of all records.
 const FORMAT: u8 = 1;
 /// The bit of a kind that marks the value as stored in a separate body.
-const BODY: u8 = 0x80;
+const BODY_FLAG: u8 = 0x80;
 /// The flag of a lock whose transaction commits asynchronously.
-const ASYNC: u8 = 1;
+const ASYNC_FLAG: u8 = 1;
 
 /// An error from decoding a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,15 +68,15 @@ impl Newest {
     pub fn decode(record: &Bytes) -> Result<Newest, RecordError> {
         let mut input = Input::open(record)?;
         let kind = input.u8()?;
-        let (commit, start) = (timestamp(&mut input)?, timestamp(&mut input)?);
-        let touched = timestamp(&mut input)?;
+        let (commit, start) = (decode_timestamp(&mut input)?, decode_timestamp(&mut input)?);
+        let touched = decode_timestamp(&mut input)?;
         let version = match kind {
             0 if (commit, start) == (Timestamp::ZERO, Timestamp::ZERO) => None,
             0 => return Err(RecordError::Kind(kind)),
             _ => Some(Version {
                 commit,
                 start,
-                change: change(kind, 1, &mut input)?,
+                change: decode_change(kind, 1, &mut input)?,
             }),
         };
         input.close()?;
@@ -109,7 +109,7 @@ impl Past {
     pub fn decode(record: &Bytes) -> Result<Past, RecordError> {
         let mut input = Input::open(record)?;
         let kind = input.u8()?;
-        let (commit, until) = (timestamp(&mut input)?, timestamp(&mut input)?);
+        let (commit, until) = (decode_timestamp(&mut input)?, decode_timestamp(&mut input)?);
         let past = match (kind, commit, until) {
             (0, Timestamp::ZERO, Timestamp::ZERO) => Past::RolledBack,
             (1, _, Timestamp::ZERO) => Past::LockOnly { commit },
@@ -117,7 +117,7 @@ impl Past {
             _ => Past::Replaced {
                 commit,
                 until,
-                change: change(kind, 2, &mut input)?,
+                change: decode_change(kind, 2, &mut input)?,
             },
         };
         input.close()?;
@@ -136,7 +136,7 @@ impl Lock {
         let keys = self.secondaries.iter().map(|key| 4 + key.len());
         let keys = 4 + self.primary.len() + 4 + keys.sum::<usize>();
         let mut out = header(kind, 1 + 40 + keys, value);
-        out.put_u8(if self.is_async { ASYNC } else { 0 });
+        out.put_u8(if self.is_async { ASYNC_FLAG } else { 0 });
         out.put_u64_le(self.start.0);
         out.put_u64_le(self.ttl_ms);
         out.put_u64_le(self.for_update.0);
@@ -155,13 +155,13 @@ impl Lock {
         let mut input = Input::open(record)?;
         let kind = input.u8()?;
         let flags = input.u8()?;
-        if flags & !ASYNC != 0 {
+        if flags & !ASYNC_FLAG != 0 {
             return Err(RecordError::Kind(flags));
         }
-        let start = timestamp(&mut input)?;
+        let start = decode_timestamp(&mut input)?;
         let ttl_ms = input.u64()?;
-        let for_update = timestamp(&mut input)?;
-        let min_commit = timestamp(&mut input)?;
+        let for_update = decode_timestamp(&mut input)?;
+        let min_commit = decode_timestamp(&mut input)?;
         let size = input.u64()?;
         let primary = input.bytes()?;
         // Not preallocated, so that a corrupt count cannot cause a huge allocation.
@@ -172,7 +172,7 @@ impl Lock {
         let intent = match kind {
             2 => Intent::LockOnly,
             3 => Intent::Pessimistic,
-            _ => Intent::Change(change(kind, 0, &mut input)?),
+            _ => Intent::Change(decode_change(kind, 0, &mut input)?),
         };
         input.close()?;
         Ok(Lock {
@@ -183,7 +183,7 @@ impl Lock {
             min_commit,
             size,
             primary,
-            is_async: flags == ASYNC,
+            is_async: flags == ASYNC_FLAG,
             secondaries,
         })
     }
@@ -201,7 +201,7 @@ impl Gone {
     /// Decodes a record produced by [`Gone::encode`].
     pub fn decode(record: &Bytes) -> Result<Gone, RecordError> {
         let mut input = Input::open(record)?;
-        let until = timestamp(&mut input)?;
+        let until = decode_timestamp(&mut input)?;
         input.close()?;
         Ok(Gone { until })
     }
@@ -211,16 +211,16 @@ impl Gone {
 fn change_parts(change: &Change, put: u8) -> (u8, Option<&Value>) {
     match change {
         Change::Put(value @ Value::Inline(_)) => (put, Some(value)),
-        Change::Put(value @ Value::Body { .. }) => (put | BODY, Some(value)),
+        Change::Put(value @ Value::Body { .. }) => (put | BODY_FLAG, Some(value)),
         Change::Delete => (put + 1, None),
     }
 }
 
 /// Decodes a change from its kind byte and the rest of the record.
-fn change(kind: u8, put: u8, input: &mut Input) -> Result<Change, RecordError> {
+fn decode_change(kind: u8, put: u8, input: &mut Input) -> Result<Change, RecordError> {
     if kind == put {
         Ok(Change::Put(Value::Inline(input.rest())))
-    } else if kind == put | BODY {
+    } else if kind == put | BODY_FLAG {
         let len = input.u32()?;
         Ok(Change::Put(Value::Body { len }))
     } else if kind == put + 1 {
@@ -251,7 +251,7 @@ fn put_value(mut out: Vec<u8>, value: Option<&Value>) -> Bytes {
     Bytes::from(out)
 }
 
-fn timestamp(input: &mut Input) -> Result<Timestamp, RecordError> {
+fn decode_timestamp(input: &mut Input) -> Result<Timestamp, RecordError> {
     input.u64().map(Timestamp)
 }
 

@@ -191,7 +191,7 @@ pub struct CheckStatus {
 
 impl Prewrite {
     /// Returns whether a rejection may reveal whether a key has a value.
-    pub fn tells_values(&self) -> bool {
+    pub fn reveals_existence(&self) -> bool {
         let tells = |it: &Mutation| {
             it.assertion.is_some()
                 || matches!(it.action, Action::Insert(_) | Action::CheckNotExists)
@@ -226,7 +226,7 @@ impl Command {
     }
 
     /// Returns the command's timestamps that the client obtained from placement, padded with zeros.
-    pub fn drawn(&self) -> [Timestamp; 3] {
+    pub fn allocated_timestamps(&self) -> [Timestamp; 3] {
         let (second, third) = match self {
             Command::Prewrite(prewrite) => (prewrite.for_update, Timestamp::ZERO),
             Command::LockKeys(lock) => (lock.for_update, Timestamp::ZERO),
@@ -239,7 +239,7 @@ impl Command {
 
     /// Returns the timestamp that the client may have derived from one it obtained, or zero if
     /// there is none. It may exceed the obtained timestamp by one.
-    pub fn computed(&self) -> Timestamp {
+    pub fn derived_timestamp(&self) -> Timestamp {
         match self {
             Command::Prewrite(prewrite) => prewrite.min_commit,
             Command::LockKeys(lock) => lock.min_commit,

@@ -5,8 +5,8 @@
 //! checks the transaction's own records, so that a repeated command gets its original result.
 
 mod finish;
+mod pessimistic;
 mod prewrite;
-mod reserve;
 mod status;
 
 use crate::Timestamp;
@@ -37,17 +37,19 @@ impl Decision {
 /// The reasons for the rejection: either other transactions' locks on one or more keys, or a single
 /// other reason.
 pub fn decide(command: &Command, slots: &[Slot]) -> Result<Decision, Vec<Refusal>> {
-    check_timestamps(command).map_err(one)?;
+    check_timestamps(command).map_err(single_refusal)?;
     match command {
         Command::Prewrite(prewrite) => prewrite::decide(prewrite, slots),
-        Command::Commit { commit, .. } => finish::commit(*commit, slots).map_err(one),
-        Command::RollBack { .. } => finish::roll_back(slots).map_err(one),
-        Command::Resolve { commit, .. } => finish::resolve(*commit, slots).map_err(one),
-        Command::LockKeys(lock) => reserve::lock(lock, slots),
-        Command::UnlockKeys { for_update, .. } => Ok(reserve::unlock(*for_update, slots)),
-        Command::Heartbeat { ttl_ms, .. } => status::heartbeat(*ttl_ms, &slots[0]).map_err(one),
-        Command::CheckStatus(check) => status::check(check, &slots[0]).map_err(one),
-        Command::CheckSecondaries { .. } => Ok(status::secondaries(slots)),
+        Command::Commit { commit, .. } => finish::commit(*commit, slots).map_err(single_refusal),
+        Command::RollBack { .. } => finish::roll_back(slots).map_err(single_refusal),
+        Command::Resolve { commit, .. } => finish::resolve(*commit, slots).map_err(single_refusal),
+        Command::LockKeys(lock) => pessimistic::lock(lock, slots),
+        Command::UnlockKeys { for_update, .. } => Ok(pessimistic::unlock(*for_update, slots)),
+        Command::Heartbeat { ttl_ms, .. } => {
+            status::heartbeat(*ttl_ms, &slots[0]).map_err(single_refusal)
+        }
+        Command::CheckStatus(check) => status::check(check, &slots[0]).map_err(single_refusal),
+        Command::CheckSecondaries { .. } => Ok(status::check_secondaries(slots)),
     }
 }
 
@@ -55,8 +57,8 @@ pub fn decide(command: &Command, slots: &[Slot]) -> Result<Decision, Vec<Refusal
 /// after the start.
 fn check_timestamps(command: &Command) -> Result<(), Refusal> {
     let (start, commit) = (command.start(), command.commit());
-    let is_commit = |commit: Timestamp| commit.is_point() && commit > start;
-    match start.is_point() && commit.is_none_or(is_commit) {
+    let is_commit = |commit: Timestamp| commit.is_valid() && commit > start;
+    match start.is_valid() && commit.is_none_or(is_commit) {
         true => Ok(()),
         false => Err(Refusal::Timestamps {
             start,
@@ -65,19 +67,21 @@ fn check_timestamps(command: &Command) -> Result<(), Refusal> {
     }
 }
 
-fn one(refusal: Refusal) -> Vec<Refusal> {
+fn single_refusal(refusal: Refusal) -> Vec<Refusal> {
     vec![refusal]
 }
 
 /// Combines the outcomes of all keys. Other transactions' locks are returned together, so that the
 /// client can resolve them in one batch. For any other error, only the first is returned.
-fn together<T>(outcomes: impl Iterator<Item = Result<T, Refusal>>) -> Result<Vec<T>, Vec<Refusal>> {
+fn combine_outcomes<T>(
+    outcomes: impl Iterator<Item = Result<T, Refusal>>,
+) -> Result<Vec<T>, Vec<Refusal>> {
     let (mut passed, mut locked) = (Vec::new(), Vec::new());
     for outcome in outcomes {
         match outcome {
             Ok(outcome) => passed.push(outcome),
             Err(refusal @ Refusal::Locked { .. }) => locked.push(refusal),
-            Err(refusal) => return Err(one(refusal)),
+            Err(refusal) => return Err(single_refusal(refusal)),
         }
     }
     match locked.is_empty() {

@@ -25,7 +25,7 @@ pub struct Reader {
 
 /// The result of reading a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum ReadResult {
     /// The key has a visible value.
     Value {
         /// The value.
@@ -47,43 +47,43 @@ pub enum Seen {
 
 impl Reader {
     /// Determines the result of a read from a key's lock and newest version.
-    pub fn see(&self, key: &[u8], lock: Option<&Lock>, newest: &Newest) -> Seen {
-        if let Some(lock) = lock.filter(|lock| !self.passes(key, lock)) {
+    pub fn read(&self, key: &[u8], lock: Option<&Lock>, newest: &Newest) -> ReadResult {
+        if let Some(lock) = lock.filter(|lock| !self.can_ignore(key, lock)) {
             return match &lock.intent {
                 Intent::Change(change) if self.committed.contains(&lock.start) => {
-                    seen(change, lock.start, None)
+                    read_result(change, lock.start, None)
                 }
-                _ => Seen::Locked(lock.clone()),
+                _ => ReadResult::Locked(lock.clone()),
             };
         }
         match &newest.version {
-            None => Seen::Nothing,
+            None => ReadResult::Nothing,
             Some(Version {
                 commit,
                 start,
                 change,
-            }) if *commit <= self.version => seen(change, *start, Some(*commit)),
-            Some(_) => Seen::Replaced,
+            }) if *commit <= self.version => read_result(change, *start, Some(*commit)),
+            Some(_) => ReadResult::Replaced,
         }
     }
 
     /// Returns the result of reading a replaced version, or `None` if it was not the newest at the
     /// read timestamp.
-    pub fn see_past(&self, start: Timestamp, past: &Past) -> Option<Seen> {
+    pub fn read_past(&self, start: Timestamp, past: &Past) -> Option<ReadResult> {
         match past {
             Past::Replaced {
                 commit,
                 until,
                 change,
             } if (*commit..*until).contains(&self.version) => {
-                Some(seen(change, start, Some(*commit)))
+                Some(read_result(change, start, Some(*commit)))
             }
             _ => None,
         }
     }
 
     /// Returns whether the reader can ignore a lock.
-    fn passes(&self, key: &[u8], lock: &Lock) -> bool {
+    fn can_ignore(&self, key: &[u8], lock: &Lock) -> bool {
         // A single-key read of the newest version may be ordered before an unacknowledged commit.
         // An asynchronous commit, however, may already have been acknowledged.
         let is_unknown = self.version == Timestamp::MAX && self.is_single;
@@ -102,10 +102,10 @@ pub fn past_range(key: &[u8], version: Timestamp) -> Range<Bytes> {
     at(version)..at(Timestamp::ZERO)
 }
 
-fn seen(change: &Change, start: Timestamp, commit: Option<Timestamp>) -> Seen {
+fn read_result(change: &Change, start: Timestamp, commit: Option<Timestamp>) -> ReadResult {
     match change {
-        Change::Delete => Seen::Nothing,
-        Change::Put(value) => Seen::Value {
+        Change::Delete => ReadResult::Nothing,
+        Change::Put(value) => ReadResult::Value {
             value: value.clone(),
             start,
             commit,

@@ -147,7 +147,7 @@ impl Change {
 impl Newest {
     /// Returns the timestamp of the newest commit of any kind, which conflict checks compare
     /// against.
-    pub fn last(&self) -> Timestamp {
+    pub fn last_commit(&self) -> Timestamp {
         let commit = self.version.as_ref().map(|version| version.commit);
         commit.unwrap_or_default().max(self.touched)
     }
@@ -159,7 +159,7 @@ impl Newest {
             .version
             .as_ref()
             .is_some_and(|version| version.change != Change::Delete);
-        !has_value && self.last() <= safe_point
+        !has_value && self.last_commit() <= safe_point
     }
 }
 

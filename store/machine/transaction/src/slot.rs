@@ -31,7 +31,7 @@ pub struct Slot {
 
 /// The outcome of a transaction on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum KeyOutcome {
     /// The transaction committed at this timestamp.
     Committed(Timestamp),
     /// The transaction was rolled back.
@@ -40,7 +40,7 @@ pub enum Fate {
 
 impl Slot {
     /// Returns the engine keys of the records that [`Slot::load`] will read.
-    pub fn wanted(command: &Command) -> Vec<Bytes> {
+    pub fn keys_to_read(command: &Command) -> Vec<Bytes> {
         let (start, mut buffer) = (command.start().0, Vec::new());
         let of_key =
             |key: &Bytes| engine::records(key, start, &mut buffer).map(Bytes::copy_from_slice);
@@ -81,15 +81,15 @@ impl Slot {
 
     /// Returns the transaction's outcome on this key, or `None` if it is undecided or was
     /// collected.
-    pub fn fate(&self) -> Option<Fate> {
+    pub fn outcome(&self) -> Option<KeyOutcome> {
         let newest = self.newest.version.as_ref();
         if let Some(version) = newest.filter(|version| version.start == self.start) {
-            return Some(Fate::Committed(version.commit));
+            return Some(KeyOutcome::Committed(version.commit));
         }
         match self.past.as_ref()? {
-            Past::RolledBack => Some(Fate::RolledBack),
+            Past::RolledBack => Some(KeyOutcome::RolledBack),
             Past::LockOnly { commit } | Past::Replaced { commit, .. } => {
-                Some(Fate::Committed(*commit))
+                Some(KeyOutcome::Committed(*commit))
             }
         }
     }
@@ -100,13 +100,13 @@ impl Slot {
     }
 
     /// Returns the transaction's own lock if a prewrite created it.
-    pub fn prewritten(&self) -> Option<&Lock> {
+    pub fn prewrite_lock(&self) -> Option<&Lock> {
         self.own_lock()
             .filter(|lock| lock.intent != Intent::Pessimistic)
     }
 
     /// Returns the transaction's own lock if it is pessimistic.
-    pub fn reserved(&self) -> Option<&Lock> {
+    pub fn pessimistic_lock(&self) -> Option<&Lock> {
         self.own_lock()
             .filter(|lock| lock.intent == Intent::Pessimistic)
     }
@@ -125,6 +125,6 @@ impl Slot {
     /// Returns whether the transaction has no record on this key and can never get one. It is older
     /// than the safe point, holds no lock, and may not take one.
     pub fn is_collected(&self) -> bool {
-        self.is_old && self.own_lock().is_none() && self.fate().is_none()
+        self.is_old && self.own_lock().is_none() && self.outcome().is_none()
     }
 }

@@ -40,7 +40,7 @@ impl Timestamp {
     }
 
     /// Returns whether this is a valid start or commit timestamp.
-    pub fn is_point(self) -> bool {
+    pub fn is_valid(self) -> bool {
         self != Timestamp::ZERO && self != Timestamp::MAX
     }
 }

@@ -6,7 +6,7 @@ use tinykv_mutants::{Mutant, planted};
 
 use crate::Timestamp;
 use crate::record::{Change, Gone, Intent, Lock, Newest, Past, Version};
-use crate::slot::{Fate, Slot};
+use crate::slot::{KeyOutcome, Slot};
 
 /// A change of the region's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Writes {
 
     /// Records that the transaction committed a lock on the key without changing its value.
     fn commit_lock(&mut self, slot: &Slot, commit: Timestamp) {
-        self.past(slot, slot.start, &Past::LockOnly { commit });
+        self.put_past(slot, slot.start, &Past::LockOnly { commit });
         let newest = Newest {
             touched: commit,
             ..slot.newest.clone()
@@ -76,7 +76,7 @@ impl Writes {
             until,
             change: replaced.change.clone(),
         };
-        self.past(slot, replaced.start, &past);
+        self.put_past(slot, replaced.start, &past);
     }
 
     /// Removes the transaction's lock and body, and writes a rollback record that blocks late
@@ -88,8 +88,8 @@ impl Writes {
             self.delete(engine::body(&slot.key, slot.start.0));
         }
         self.unlock(slot);
-        if slot.fate() != Some(Fate::RolledBack) {
-            self.past(slot, slot.start, &Past::RolledBack);
+        if slot.outcome() != Some(KeyOutcome::RolledBack) {
+            self.put_past(slot, slot.start, &Past::RolledBack);
         }
     }
 
@@ -106,11 +106,11 @@ impl Writes {
     }
 
     /// Stores a long value.
-    pub(crate) fn body(&mut self, slot: &Slot, value: Bytes) {
+    pub(crate) fn put_body(&mut self, slot: &Slot, value: Bytes) {
         self.put(engine::body(&slot.key, slot.start.0), value);
     }
 
-    fn past(&mut self, slot: &Slot, start: Timestamp, past: &Past) {
+    fn put_past(&mut self, slot: &Slot, start: Timestamp, past: &Past) {
         self.put(engine::past(&slot.key, start.0), past.encode());
     }
 

@@ -8,7 +8,7 @@ use tinykv_mutants::{Mutant, planted};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::machine::{
-    ApplyContext, KeyRange, Lookup, NeedsKeys, Observation, ObservationKind, Staged, Write,
+    ApplyContext, KeyRange, Lookup, NeedsKeys, Observation, ObservationKind, StagedWrites, Write,
 };
 
 /// Size of the Bloom filter in words. With the 50 writes of a busy run, about one lookup in twenty
@@ -45,7 +45,7 @@ impl Overlay {
             Operation::DeleteRange { start, end } => (&start[..]..&end[..]).contains(&key),
             Operation::Ingest(table) => table.spans(key),
         };
-        let (word, bit) = place_in_filter(hash);
+        let (word, bit) = filter_position(hash);
         let point = match self.filter[word] & bit {
             0 => None,
             _ => {
@@ -67,7 +67,7 @@ impl Overlay {
             match &write {
                 Write::Put(key, _) | Write::Delete(key) => {
                     let hash = xxh3_64(key);
-                    let (word, bit) = place_in_filter(hash);
+                    let (word, bit) = filter_position(hash);
                     self.filter[word] |= bit;
                     if self.first_points.len() < FIRST_POINTS_MAX {
                         self.first_points.push((hash, batch.len()));
@@ -94,7 +94,7 @@ impl Overlay {
     }
 }
 
-fn place_in_filter(hash: u64) -> (usize, u64) {
+fn filter_position(hash: u64) -> (usize, u64) {
     ((hash >> 6) as usize % FILTER_WORDS, 1 << (hash % 64))
 }
 
@@ -138,7 +138,7 @@ impl ApplyContext<'_> {
         keys: [&[u8]; N],
     ) -> [Result<Option<Bytes>, NeedsKeys>; N] {
         for key in keys {
-            self.reader.announce(key);
+            self.reader.prefetch(key);
         }
         keys.map(|key| self.get(key))
     }
@@ -204,7 +204,7 @@ impl ApplyContext<'_> {
     }
 }
 
-impl Staged {
+impl StagedWrites {
     fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
         self.writes.iter().rev().find_map(|write| match write {
             Write::Put(at, value) if at.as_ref() == key => Some(Some(value.clone())),

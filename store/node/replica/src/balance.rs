@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use tinykv_raft::GroupId;
 
 /// Minimum difference of two shards' loads that justifies a move, in events per second.
-const GAP_MIN: u64 = 200;
+const LOAD_GAP_MIN: u64 = 200;
 
 /// Maximum number of groups that leave a shard at once.
 const MOVES_MAX: usize = 64;
@@ -33,7 +33,7 @@ pub fn plan_moves(
     for (group, load) in groups {
         let target = (0..loads.len()).min_by_key(|it| loads[*it]).unwrap_or(own);
         let gap = loads[own] - loads[target];
-        if load == 0 || gap < GAP_MIN.max(loads[own] / 4) || moves.len() == MOVES_MAX {
+        if load == 0 || gap < LOAD_GAP_MIN.max(loads[own] / 4) || moves.len() == MOVES_MAX {
             break;
         }
         // A larger group would only move the imbalance, and then come back.

@@ -151,7 +151,7 @@ pub enum AdminCommand {
 }
 
 /// A decoded log entry.
-pub(crate) enum Decoded {
+pub(crate) enum DecodedEntry {
     Machine {
         epoch: RegionEpoch,
         body: Bytes,
@@ -162,14 +162,14 @@ pub(crate) enum Decoded {
     },
 }
 
-pub(crate) fn decode_entry(encoded: &Bytes) -> Result<Decoded, FormatError> {
+pub(crate) fn decode_entry(encoded: &Bytes) -> Result<DecodedEntry, FormatError> {
     let mut from = Decoder::new(encoded, FORMAT_COMMAND, "command")?;
     let kind = from.u8()?;
     let epoch = from.epoch()?;
     let command = match kind {
         KIND_MACHINE => {
             let body = encoded.slice(HEADER_LEN..);
-            return Ok(Decoded::Machine { epoch, body });
+            return Ok(DecodedEntry::Machine { epoch, body });
         }
         KIND_OPEN => AdminCommand::Open,
         KIND_SPLIT => decode_split(from.rest())?,
@@ -183,7 +183,7 @@ pub(crate) fn decode_entry(encoded: &Bytes) -> Result<Decoded, FormatError> {
         }
         _ => return Err(from.error("unknown kind of command")),
     };
-    Ok(Decoded::Admin { epoch, command })
+    Ok(DecodedEntry::Admin { epoch, command })
 }
 
 fn encode_merge(write: impl FnOnce(&mut Encoder)) -> Bytes {
@@ -219,9 +219,8 @@ pub(crate) fn is_readable(entry: &Entry) -> bool {
         Payload::Empty => true,
         Payload::Command(encoded) => decode_entry(encoded).is_ok(),
         Payload::Membership(change) if change.steps.is_empty() => true,
-        Payload::Membership(change) => {
-            MembershipContext::decode(&change.context).is_ok_and(|context| context.says(change))
-        }
+        Payload::Membership(change) => MembershipContext::decode(&change.context)
+            .is_ok_and(|context| context.matches_change(change)),
     }
 }
 
@@ -302,7 +301,7 @@ pub(crate) struct MembershipContext {
 
 impl MembershipContext {
     /// Returns whether the context describes the same steps as the Raft `change`.
-    pub(crate) fn says(&self, change: &MembershipChange) -> bool {
+    pub(crate) fn matches_change(&self, change: &MembershipChange) -> bool {
         let steps = self.changes.iter().map(PeerChange::step);
         steps.eq(change.steps.iter().copied())
     }

@@ -58,7 +58,7 @@ pub struct ShardConfig {
     /// Maximum number of entries by which a learner may lag and still be promoted. Default 1,024.
     pub promote_lag_max: u64,
     /// The retry delay suggested in [`crate::Refusal::Busy`]. Default 20 ms.
-    pub busy_wait: Duration,
+    pub busy_retry_delay: Duration,
     /// Time between the campaigns of two groups whose leaders failed together. Default 1 ms.
     pub campaign_stagger: Duration,
     /// Maximum time over which the campaigns of all groups whose leaders failed together are
@@ -71,7 +71,7 @@ pub struct ShardConfig {
     pub hibernate_after_ticks: Option<u32>,
     /// Ticks that a frozen region waits for all its peers to receive its whole log, before it asks
     /// its target to decline the merge. Default 100.
-    pub merge_patience_ticks: u32,
+    pub merge_timeout_ticks: u32,
     /// This store's priority for leadership, which [`crate::Event::SetLeaderPriority`] changes.
     /// Default `Normal`.
     pub leader_priority: LeaderPriority,
@@ -111,11 +111,11 @@ impl ShardConfig {
             log_bytes_max: 64 << 20,
             log_bytes_silent_max: 16 << 20,
             promote_lag_max: 1_024,
-            busy_wait: Duration::from_millis(20),
+            busy_retry_delay: Duration::from_millis(20),
             campaign_stagger: Duration::from_millis(1),
             campaign_spread_max: Duration::from_millis(500),
             hibernate_after_ticks: None,
-            merge_patience_ticks: 100,
+            merge_timeout_ticks: 100,
             leader_priority: LeaderPriority::Normal,
             observe: false,
             observe_writes: false,

@@ -10,8 +10,8 @@ use tinykv_raft::{EntryId, GroupId, PeerId, SupportEpoch};
 use tinykv_wal::Batch;
 
 use crate::effects::{
-    Check, Destroy, Dropped, Effects, EntryFetch, LeaseCell, LogWrite, Observed, RegionChange,
-    SnapshotHandle, SnapshotInstall, SnapshotSend, ValueFetch,
+    ChecksumRequest, DestroyRequest, DroppedMessage, Effects, EntryFetch, LeaseCell, LogWrite,
+    ObservedEntry, RegionChange, SnapshotHandle, SnapshotInstall, SnapshotSend, ValueFetch,
 };
 use crate::event::{LocalMessage, PeerMessage};
 use crate::machine::ReadError;
@@ -22,11 +22,11 @@ use crate::region::StoreId;
 #[derive(Debug)]
 pub enum Effect<'a, R> {
     /// Clear the group's lease cell.
-    VoidLease(GroupId),
+    RevokeLease(GroupId),
     /// Route this group's events to this shard.
     Route(GroupId),
     /// Count a message that was not processed.
-    CountDropped(Dropped),
+    CountDropped(DroppedMessage),
     /// Send these messages immediately.
     Send(Drain<'a, PeerMessage>),
     /// Write the batch to the LSM. It must be visible when the shell returns.
@@ -40,7 +40,7 @@ pub enum Effect<'a, R> {
     /// Fill or extend the group's lease cell.
     GrantLease(LeaseCell),
     /// Report a command's changes to observers.
-    Observe(Observed),
+    Observe(ObservedEntry),
     /// Pass records, and the messages that depend on them, to the log after those of earlier runs.
     Persist(LogWrite),
     /// Read entries from the log.
@@ -50,7 +50,7 @@ pub enum Effect<'a, R> {
     /// Read engine keys into the cache.
     Prefetch(Vec<Bytes>),
     /// Compute a checksum over the current state of the LSM.
-    Check(Check),
+    Check(ChecksumRequest),
     /// Stream a snapshot of the current state of the LSM to another store.
     SendSnapshot(Box<SnapshotSend>),
     /// Ingest a received snapshot.
@@ -58,7 +58,7 @@ pub enum Effect<'a, R> {
     /// Remove the files of a received snapshot.
     Discard(SnapshotHandle),
     /// Drop the data of a removed peer.
-    Destroy(Destroy),
+    Destroy(DestroyRequest),
     /// Begin a flush.
     Flush,
     /// Post the message to the shard of its destination group.
@@ -90,15 +90,15 @@ impl<R> Effects<R> {
         let regions = self.region_changes.iter().filter_map(RegionChange::region);
 
         // Revoke leases before sending any message that may end them (C2).
-        each(self.lease_voids.drain(..), Effect::VoidLease, shell)?;
+        execute_each(self.lease_revocations.drain(..), Effect::RevokeLease, shell)?;
         // A store that learns of a child may write to it immediately.
-        each(regions, |region| Effect::Route(region.id), shell)?;
-        each(self.dropped.drain(..), Effect::CountDropped, shell)?;
+        execute_each(regions, |region| Effect::Route(region.id), shell)?;
+        execute_each(self.dropped.drain(..), Effect::CountDropped, shell)?;
         if !self.messages.is_empty() {
             shell(Effect::Send(self.messages.drain(..)))?;
         }
         // Appends do not depend on applied state, so their sync can overlap with the apply write.
-        each(appends, Effect::Persist, shell)?;
+        execute_each(appends, Effect::Persist, shell)?;
         if !self.apply.is_empty() {
             shell(Effect::Write(&self.apply))?;
             self.apply.clear();
@@ -108,36 +108,36 @@ impl<R> Effects<R> {
         for (group, peer, error) in self.damaged.drain(..) {
             shell(Effect::ReportDamage(group, peer, error))?;
         }
-        each(self.region_changes.drain(..), Effect::Publish, shell)?;
+        execute_each(self.region_changes.drain(..), Effect::Publish, shell)?;
         for (waiter, outcome) in self.replies.drain(..) {
             shell(Effect::Reply(waiter, outcome))?;
         }
         // A lease refers to the published region, so grant it after publishing.
-        each(self.leases.drain(..), Effect::GrantLease, shell)?;
-        each(self.observed.drain(..), Effect::Observe, shell)?;
-        each(persist, Effect::Persist, shell)?;
+        execute_each(self.leases.drain(..), Effect::GrantLease, shell)?;
+        execute_each(self.observed.drain(..), Effect::Observe, shell)?;
+        execute_each(persist, Effect::Persist, shell)?;
         // All LSM reads below see this run's writes.
-        each(self.entry_fetches.drain(..), Effect::FetchEntries, shell)?;
-        each(self.value_fetches.drain(..), Effect::FetchValues, shell)?;
+        execute_each(self.entry_fetches.drain(..), Effect::FetchEntries, shell)?;
+        execute_each(self.value_fetches.drain(..), Effect::FetchValues, shell)?;
         if !self.prefetches.is_empty() {
             shell(Effect::Prefetch(take(&mut self.prefetches)))?;
         }
-        each(self.checks.drain(..), Effect::Check, shell)?;
+        execute_each(self.checks.drain(..), Effect::Check, shell)?;
         let sends = self.snapshot_sends.drain(..).map(Box::new);
-        each(sends, Effect::SendSnapshot, shell)?;
-        each(self.snapshot_installs.drain(..), Effect::Install, shell)?;
-        each(self.snapshot_discards.drain(..), Effect::Discard, shell)?;
-        each(self.destroys.drain(..), Effect::Destroy, shell)?;
+        execute_each(sends, Effect::SendSnapshot, shell)?;
+        execute_each(self.snapshot_installs.drain(..), Effect::Install, shell)?;
+        execute_each(self.snapshot_discards.drain(..), Effect::Discard, shell)?;
+        execute_each(self.destroys.drain(..), Effect::Destroy, shell)?;
         if take(&mut self.flush) {
             shell(Effect::Flush)?;
         }
-        each(self.local.drain(..), Effect::Post, shell)?;
+        execute_each(self.local.drain(..), Effect::Post, shell)?;
         if !self.commits.is_empty() {
             shell(Effect::ListCommits(self.commits.drain(..)))?;
         }
-        each(self.withdrawals.drain(..), Effect::Withdraw, shell)?;
-        each(self.wanted_support.take(), Effect::WantSupport, shell)?;
-        each(self.watched_stores.take(), Effect::Watch, shell)
+        execute_each(self.withdrawals.drain(..), Effect::Withdraw, shell)?;
+        execute_each(self.wanted_support.take(), Effect::WantSupport, shell)?;
+        execute_each(self.watched_stores.take(), Effect::Watch, shell)
     }
 
     fn log_write(&mut self) -> Option<LogWrite> {
@@ -170,7 +170,7 @@ fn only_appends(write: &LogWrite) -> bool {
     records.all(|record| matches!(record, Entries { .. } | HardState { .. }))
 }
 
-fn each<'a, T, R, E>(
+fn execute_each<'a, T, R, E>(
     effects: impl IntoIterator<Item = T>,
     effect: impl Fn(T) -> Effect<'a, R>,
     shell: &mut impl FnMut(Effect<'_, R>) -> Result<(), E>,

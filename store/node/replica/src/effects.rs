@@ -20,9 +20,9 @@ use crate::region::{Peer, Region, RegionEpoch, RegionState, StoreId};
 #[derive(Debug)]
 pub struct Effects<R> {
     /// Lease cells to clear.
-    pub lease_voids: Vec<GroupId>,
+    pub lease_revocations: Vec<GroupId>,
     /// Messages that were not processed, to be counted by reason.
-    pub dropped: Vec<Dropped>,
+    pub dropped: Vec<DroppedMessage>,
     /// Messages to send immediately. They may be lost.
     pub messages: Vec<PeerMessage>,
     /// The batch to write to the LSM immediately: the data, region states and applied indexes of
@@ -38,7 +38,7 @@ pub struct Effects<R> {
     /// Lease cells to fill or extend.
     pub leases: Vec<LeaseCell>,
     /// The changes made by applied commands, in apply order per group.
-    pub observed: Vec<Observed>,
+    pub observed: Vec<ObservedEntry>,
     /// Records for the log to persist.
     pub wal: Batch,
     /// Messages to send once `wal` is durable. They may be lost.
@@ -55,7 +55,7 @@ pub struct Effects<R> {
     pub prefetches: Vec<Bytes>,
     /// Checksums to compute, over snapshots taken immediately (as of `apply`). No event reports the
     /// result.
-    pub checks: Vec<Check>,
+    pub checks: Vec<ChecksumRequest>,
     /// Snapshots to take immediately (as of `apply`) and stream to other stores.
     pub snapshot_sends: Vec<SnapshotSend>,
     /// Snapshots to ingest, whose `Installing` record is durable. The applied state of all groups
@@ -65,7 +65,7 @@ pub struct Effects<R> {
     pub snapshot_discards: Vec<SnapshotHandle>,
     /// Peers whose tombstone is durable and whose data must be dropped, after all applied state is
     /// flushed.
-    pub destroys: Vec<Destroy>,
+    pub destroys: Vec<DestroyRequest>,
     /// Whether to start a flush. A destruction or an installation is waiting for the applied state
     /// to be flushed, which [`crate::Event::Flushed`] reports.
     pub flush: bool,
@@ -85,7 +85,7 @@ pub struct Effects<R> {
 
 /// A message that was not processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Dropped {
+pub struct DroppedMessage {
     /// The destination group.
     pub group: GroupId,
     /// The sender.
@@ -230,7 +230,7 @@ impl RegionChange {
 
 /// The key changes made by one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Observed {
+pub struct ObservedEntry {
     /// The group.
     pub group: GroupId,
     /// The applied entry.
@@ -265,7 +265,7 @@ pub struct ValueFetch {
 
 /// A request to checksum a region as of its last applied entry.
 #[derive(Clone, Debug)]
-pub struct Check {
+pub struct ChecksumRequest {
     /// The group.
     pub group: GroupId,
     /// The local peer.
@@ -315,7 +315,7 @@ pub struct SnapshotInstall {
 /// A request to durably drop a destroyed peer's data: its ranges, metadata key and applied index.
 /// The shell then posts [`crate::Event::Destroyed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Destroy {
+pub struct DestroyRequest {
     /// The group.
     pub group: GroupId,
     /// The destroyed peer.

@@ -76,7 +76,7 @@ pub enum Event {
         /// Whether the receiver has the complete snapshot.
         delivered: bool,
     },
-    /// A destroyed peer's data has been durably dropped ([`crate::Destroy`]).
+    /// A destroyed peer's data has been durably dropped ([`crate::DestroyRequest`]).
     Destroyed {
         /// The group.
         group: GroupId,
@@ -93,7 +93,7 @@ pub enum Event {
     /// compacts beyond the flushed index.
     LogCut(Vec<(GroupId, EntryId)>),
     /// Creates a local peer of a new group with its first state (bootstrap).
-    Create(Birth),
+    Create(BirthParams),
     /// Placement reports that this peer is no longer a member of its group.
     Destroy {
         /// The group.
@@ -206,12 +206,12 @@ pub enum PeerBody {
     /// A message about the group's hibernation.
     Hibernation(HibernationMessage),
     /// A message about a merge.
-    Merge(MergeWord),
+    Merge(MergeMessage),
 }
 
 /// A message between peers about a merge. It may be lost and is resent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MergeWord {
+pub enum MergeMessage {
     /// A request from a source on a follower's store, forwarded to the target's leader.
     MergeRequest {
         /// The target epoch named in the freeze.
@@ -482,7 +482,7 @@ pub enum InstallError {
 
 /// The parameters for creating a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Birth {
+pub struct BirthParams {
     /// The peer.
     pub peer: Peer,
     /// The region's first state, which must be identical for all founding members.

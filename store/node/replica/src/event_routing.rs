@@ -69,17 +69,17 @@ impl Event {
         match self {
             Event::Persisted(token) => panic!("{token:?} names no shard"),
             Event::Flushed(flushed) => {
-                for (shard, part) in divide(flushed, shard_of) {
+                for (shard, part) in partition_by_shard(flushed, shard_of) {
                     post(shard, Event::Flushed(part.into_iter().collect()));
                 }
             }
             Event::LogCut(cuts) => {
-                for (shard, part) in divide(cuts, shard_of) {
+                for (shard, part) in partition_by_shard(cuts, shard_of) {
                     post(shard, Event::LogCut(part));
                 }
             }
             Event::Committed(commits) => {
-                for (shard, part) in divide(commits, shard_of) {
+                for (shard, part) in partition_by_shard(commits, shard_of) {
                     post(shard, Event::Committed(part));
                 }
             }
@@ -88,7 +88,7 @@ impl Event {
     }
 }
 
-fn divide<T>(
+fn partition_by_shard<T>(
     items: impl IntoIterator<Item = (GroupId, T)>,
     shard_of: impl Fn(GroupId) -> usize,
 ) -> BTreeMap<usize, Vec<(GroupId, T)>> {

@@ -82,7 +82,7 @@
 //!
 //! The peer's tombstone is kept until no message can recreate the peer
 //! ([`Event::ForgetTombstone`]). Placement releases it once no store has a peer whose membership
-//! still includes the removed one ([`Presence`]).
+//! still includes the removed one ([`PeerDigest`]).
 //!
 //! # Damage
 //!
@@ -164,7 +164,7 @@ mod event;
 mod event_routing;
 mod lsm_reader;
 mod machine;
-mod presence;
+mod peer_digest;
 mod record;
 mod stall;
 mod store_liveness;
@@ -187,13 +187,13 @@ pub use command::{AdminCommand, Command, PeerChange};
 pub use config::ShardConfig;
 pub use effect::Effect;
 pub use effects::{
-    Check, Destroy, DropReason, Dropped, Effects, EntryFetch, LeaseCell, LogWrite, Observed,
-    PersistToken, RegionChange, SnapshotHandle, SnapshotInstall, SnapshotSend, Supporters,
-    ValueFetch,
+    ChecksumRequest, DestroyRequest, DropReason, DroppedMessage, Effects, EntryFetch, LeaseCell,
+    LogWrite, ObservedEntry, PersistToken, RegionChange, SnapshotHandle, SnapshotInstall,
+    SnapshotSend, Supporters, ValueFetch,
 };
 pub use event::{
-    AdminAction, AdminRequest, Birth, Event, HibernationMessage, InstallError, LocalBody,
-    LocalMessage, MergeRequest, MergeWord, PeerBody, PeerMessage, Proposal, ReadRequest,
+    AdminAction, AdminRequest, BirthParams, Event, HibernationMessage, InstallError, LocalBody,
+    LocalMessage, MergeMessage, MergeRequest, PeerBody, PeerMessage, Proposal, ReadRequest,
     ReceivedSnapshot, SourceStopped,
 };
 pub use lsm_reader::{LsmReader, Retry, read_pairs};
@@ -201,18 +201,18 @@ pub use machine::{
     ApplyContext, KeyRange, Lookup, NeedsKeys, Observation, ObservationKind, ReadError, Reader,
     Reshape, StateMachine, Write,
 };
-pub use merge::{Absorbed, Freeze, MergePhase, MergeStatus, MergeTarget, Merges};
+pub use merge::{AbsorbedGroup, Freeze, MergePhase, MergeState, MergeStatus, MergeTarget};
 pub use outcome::{
-    Answer, BusyReason, Doubt, MembershipRefusal, MergeRefusal, Outcome, ReadGrant, Refusal,
-    SplitRefusal, WaiterId,
+    Answer, BusyReason, MembershipRefusal, MergeRefusal, Outcome, ReadGrant, Refusal, SplitRefusal,
+    UndeterminedReason, WaiterId,
 };
-pub use presence::Presence;
+pub use peer_digest::PeerDigest;
 pub use range_owners::RangeOwners;
 pub use record::{BirthRecord, InstallRecord, SplitPoint, TombstoneRecord};
 pub use region::{
     FIRST_ENTRY, Peer, PeerRole, Region, RegionEpoch, RegionState, RoutingRange, StoreId,
 };
-pub use replica::{CatchUp, GroupStatus, Replica, continue_without};
+pub use replica::{CatchUpCounts, GroupStatus, Replica, forced_removal_entries};
 pub use shard::{
     Factory, Handover, RecoverError, RecoveredReplica, RecoveredShard, RecoveredTombstone, Shard,
     divide_recovered,

@@ -53,7 +53,7 @@ impl Reader for LsmReader<'_> {
         }
     }
 
-    fn announce(&self, key: &[u8]) {
+    fn prefetch(&self, key: &[u8]) {
         self.snapshot().announce(key);
     }
 

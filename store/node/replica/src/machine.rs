@@ -44,12 +44,12 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Returns the engine keys that [`StateMachine::apply`] will read. This is only a hint. If the
     /// group recently had to wait for the disk, the shell prefetches the keys while the entry
     /// replicates.
-    fn wanted(_command: &Self::Command) -> Vec<Bytes> {
+    fn keys_to_read(_command: &Self::Command) -> Vec<Bytes> {
         Vec::new()
     }
 
     /// Returns whether two regions that meet at this routing key may be merged.
-    fn may_join(_border: &[u8]) -> bool {
+    fn may_merge_at(_border: &[u8]) -> bool {
         true
     }
 
@@ -61,7 +61,7 @@ pub trait StateMachine: Sized + Send + 'static {
 
     /// Combines the machine data ([`ApplyContext::set_machine`]) of a merge's target and source
     /// into that of the merged region. The default suits machines that store no such data.
-    fn join(target: &Bytes, _source: &Bytes) -> Bytes {
+    fn merge_data(target: &Bytes, _source: &Bytes) -> Bytes {
         target.clone()
     }
 
@@ -119,7 +119,7 @@ pub trait Reader {
     fn get(&self, key: &[u8]) -> Lookup;
 
     /// Hints that [`Reader::get`] is about to be called for this key.
-    fn announce(&self, _key: &[u8]) {}
+    fn prefetch(&self, _key: &[u8]) {}
 
     /// Returns the value of an engine key, reading from disk if necessary. Used only while a shard
     /// starts.
@@ -157,12 +157,12 @@ pub struct ApplyContext<'a> {
     pub(crate) batch: &'a WriteBatch,
     pub(crate) fetched: &'a std::collections::BTreeMap<Bytes, Option<Bytes>>,
     pub(crate) state: &'a RegionState,
-    pub(crate) staged: Staged,
+    pub(crate) staged: StagedWrites,
 }
 
 /// The pending writes of one command.
 #[derive(Default)]
-pub(crate) struct Staged {
+pub(crate) struct StagedWrites {
     pub(crate) writes: Vec<Write>,
     pub(crate) machine: Option<Bytes>,
     pub(crate) observed: Vec<Observation>,

@@ -17,13 +17,13 @@ const ABSORBED_MAX: usize = 32;
 /// The merge information in a region's state: its current merge as a source, and its past merges as
 /// a target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Merges {
+pub struct MergeState {
     /// The region's phase as a merge source.
     pub phase: MergePhase,
     /// The groups that this region has absorbed, including those that they had absorbed, oldest
     /// first and without duplicates. Group ids are never reused, so a listed group is permanently
     /// gone.
-    pub absorbed: Vec<Absorbed>,
+    pub absorbed: Vec<AbsorbedGroup>,
     /// `absorbed` lists every direct merge that gave the region a version above this one.
     pub forgotten: u64,
     /// `absorbed` lists every inherited group that was added at a version above this one.
@@ -72,7 +72,7 @@ pub struct Freeze {
 
 /// A group that was merged into another region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Absorbed {
+pub struct AbsorbedGroup {
     /// The group.
     pub group: GroupId,
     /// The version that the absorbing region reached with this merge.
@@ -120,7 +120,7 @@ impl MergeTarget {
     }
 }
 
-impl Merges {
+impl MergeState {
     /// Returns the freeze, if the region is frozen.
     pub fn freeze(&self) -> Option<&Freeze> {
         match &self.phase {
@@ -134,7 +134,7 @@ impl Merges {
         self.absorbed.iter().any(|it| it.group == group)
     }
 
-    fn remember(&mut self, absorbed: Absorbed) {
+    fn record_absorbed(&mut self, absorbed: AbsorbedGroup) {
         if self.has_absorbed(absorbed.group) {
             // The group was inherited twice, for example through both halves of a split.
             return;
@@ -178,7 +178,7 @@ impl Merges {
         to.u64(self.forgotten_inherited);
     }
 
-    pub(crate) fn decode_from(from: &mut Decoder<'_>) -> Result<Merges, FormatError> {
+    pub(crate) fn decode_from(from: &mut Decoder<'_>) -> Result<MergeState, FormatError> {
         let phase = match from.u8()? {
             0 => MergePhase::Apart,
             1 => MergePhase::Frozen(Freeze {
@@ -192,8 +192,8 @@ impl Merges {
             },
             _ => return Err(from.error("unknown phase of a merge")),
         };
-        let absorbed: Vec<Absorbed> = from.list(|from| {
-            Ok(Absorbed {
+        let absorbed: Vec<AbsorbedGroup> = from.list(|from| {
+            Ok(AbsorbedGroup {
                 group: GroupId(from.u64()?),
                 version: from.u64()?,
                 is_inherited: from.flag()?,
@@ -202,7 +202,7 @@ impl Merges {
         if absorbed.len() > ABSORBED_MAX {
             return Err(from.error("too many absorbed groups"));
         }
-        Ok(Merges {
+        Ok(MergeState {
             phase,
             absorbed,
             forgotten: from.u64()?,
@@ -216,8 +216,8 @@ pub(crate) fn check<S: StateMachine>(source: &Region, target: &Region) -> Result
     if source.id == target.id {
         return Err(MergeRefusal::SameRegion);
     }
-    let border = border(source, target).ok_or(MergeRefusal::NotNeighbours)?;
-    if !S::may_join(border) {
+    let border = shared_boundary(source, target).ok_or(MergeRefusal::NotNeighbours)?;
+    if !S::may_merge_at(border) {
         return Err(MergeRefusal::BorderStays {
             key: border.clone(),
         });
@@ -239,7 +239,7 @@ fn stores(region: &Region) -> Vec<StoreId> {
 }
 
 /// Returns the key at which two regions meet, if they are adjacent.
-fn border<'a>(one: &'a Region, other: &'a Region) -> Option<&'a Bytes> {
+fn shared_boundary<'a>(one: &'a Region, other: &'a Region) -> Option<&'a Bytes> {
     if !one.end.is_empty() && one.end == other.start {
         Some(&one.end)
     } else if !other.end.is_empty() && other.end == one.start {
@@ -250,7 +250,11 @@ fn border<'a>(one: &'a Region, other: &'a Region) -> Option<&'a Bytes> {
 }
 
 /// Returns the source's state after the freeze.
-pub(crate) fn frozen(source: &RegionState, target: &Region, prepared: EntryId) -> RegionState {
+pub(crate) fn frozen_state(
+    source: &RegionState,
+    target: &Region,
+    prepared: EntryId,
+) -> RegionState {
     let mut frozen = source.clone();
     frozen.region.epoch.version += 1;
     frozen.region.epoch.conf_ver += 1;
@@ -264,33 +268,36 @@ pub(crate) fn frozen(source: &RegionState, target: &Region, prepared: EntryId) -
 }
 
 /// Returns the target's state after it has absorbed the frozen source.
-pub(crate) fn merged<S: StateMachine>(target: &RegionState, source: &RegionState) -> RegionState {
+pub(crate) fn merged_state<S: StateMachine>(
+    target: &RegionState,
+    source: &RegionState,
+) -> RegionState {
     let RoutingRange { start, end } = target.region.range().hull(&source.region.range());
     let mut merged = target.clone();
     merged.region.start = start;
     merged.region.end = end;
     let version = target.region.epoch.version.max(source.region.epoch.version) + 1;
     merged.region.epoch.version = version;
-    merged.machine = S::join(&target.machine, &source.machine);
+    merged.machine = S::merge_data(&target.machine, &source.machine);
     let merges = &mut merged.merges;
     if source.merges.forgotten > 0 || source.merges.forgotten_inherited > 0 {
         // The source has forgotten some of its merges, so the inherited list is incomplete.
         merges.forgotten_inherited = version;
     }
-    let absorbed = |group, is_inherited| Absorbed {
+    let absorbed = |group, is_inherited| AbsorbedGroup {
         group,
         version,
         is_inherited,
     };
     for earlier in &source.merges.absorbed {
-        merges.remember(absorbed(earlier.group, true));
+        merges.record_absorbed(absorbed(earlier.group, true));
     }
-    merges.remember(absorbed(source.region.id, false));
+    merges.record_absorbed(absorbed(source.region.id, false));
     merged
 }
 
 /// Returns the source's final state after the target named in its freeze has absorbed it.
-pub(crate) fn remains(source: &RegionState) -> RegionState {
+pub(crate) fn final_source_state(source: &RegionState) -> RegionState {
     let mut remains = source.clone();
     if let Some(freeze) = source.merges.freeze() {
         let into = freeze.merge_target();

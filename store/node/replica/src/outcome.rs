@@ -22,7 +22,7 @@ pub enum Outcome<R> {
     /// way.
     DefinitelyNot(Refusal),
     /// The request may have taken effect, or may still do so, at most once.
-    Undetermined(Doubt),
+    Undetermined(UndeterminedReason),
 }
 
 /// The result of a successful request, by kind of request.
@@ -240,7 +240,7 @@ pub enum MergeRefusal {
 
 /// The reason the outcome of a proposed command is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Doubt {
+pub enum UndeterminedReason {
     /// The deadline passed while the command was pending in the log.
     DeadlineExceeded,
     /// The replica was removed or destroyed while the command was pending in its log.

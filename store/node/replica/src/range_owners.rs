@@ -39,11 +39,11 @@ impl RangeOwners {
 
     /// Replaces the group's range with `range`, unless another group holds some of its keys.
     pub(crate) fn claim(&self, group: GroupId, range: &RoutingRange) -> Result<(), GroupId> {
-        self.claim_beside(group, range, &BTreeSet::new())
+        self.claim_replacing(group, range, &BTreeSet::new())
     }
 
     /// Like `claim`, but allows overlap with the `dying` groups, which the installation destroys.
-    pub(crate) fn claim_beside(
+    pub(crate) fn claim_replacing(
         &self,
         group: GroupId,
         range: &RoutingRange,
@@ -60,7 +60,7 @@ impl RangeOwners {
     }
 
     /// Atomically records the ranges that groups hold according to their applied state.
-    pub(crate) fn hold(&self, regions: impl IntoIterator<Item = (GroupId, RoutingRange)>) {
+    pub(crate) fn set_ranges(&self, regions: impl IntoIterator<Item = (GroupId, RoutingRange)>) {
         let mut regions = regions.into_iter().peekable();
         if regions.peek().is_some() {
             self.lock().extend(regions);
@@ -69,7 +69,7 @@ impl RangeOwners {
 
     /// Records the range of a damaged peer's leftover data, unless the group already holds a range,
     /// which covers at least these keys.
-    pub(crate) fn keep(&self, group: GroupId, range: RoutingRange) {
+    pub(crate) fn reserve_leftover(&self, group: GroupId, range: RoutingRange) {
         self.lock().entry(group).or_insert(range);
     }
 
@@ -141,7 +141,7 @@ mod tests {
     fn keys_are_claimed_once_and_free_again_when_released() {
         let range_owners = RangeOwners::default();
         let (one, two) = (GroupId(1), GroupId(2));
-        range_owners.hold([(one, range("b", "m"))]);
+        range_owners.set_ranges([(one, range("b", "m"))]);
         assert_eq!(range_owners.claim(two, &range("a", "c")), Err(one));
         assert_eq!(range_owners.claim(two, &range("c", "")), Err(one));
         assert_eq!(range_owners.claim(two, &range("m", "")), Ok(()));

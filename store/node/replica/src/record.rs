@@ -42,13 +42,13 @@ pub struct BirthRecord {
     pub parent: Option<SplitPoint>,
     /// Whether the peer may have existed and voted on this store before part of the log was lost.
     /// Such a peer is created by a message, has no state and does not participate (D6).
-    pub may_have_lived: bool,
+    pub may_have_existed: bool,
 }
 
 /// Tags for the first state in a birth record.
 const NO_STATE: u8 = 0;
 const STATE: u8 = 1;
-const NO_STATE_ANY_MORE: u8 = 2;
+const STATE_LOST: u8 = 2;
 
 impl BirthRecord {
     /// Encodes the payload.
@@ -58,7 +58,7 @@ impl BirthRecord {
         to.epoch(self.epoch);
         to.bytes(&self.start);
         match &self.state {
-            None if self.may_have_lived => to.u8(NO_STATE_ANY_MORE),
+            None if self.may_have_existed => to.u8(STATE_LOST),
             None => to.u8(NO_STATE),
             Some(state) => {
                 to.u8(STATE);
@@ -78,7 +78,7 @@ impl BirthRecord {
         let (state, may_have_lived) = match from.u8()? {
             NO_STATE => (None, false),
             STATE => (Some(RegionState::decode_from(&mut from)?), false),
-            NO_STATE_ANY_MORE => (None, true),
+            STATE_LOST => (None, true),
             _ => return Err(from.error("unknown tag for the first state")),
         };
         let parent = from.option(decode_parent)?;
@@ -89,7 +89,7 @@ impl BirthRecord {
             start,
             state,
             parent,
-            may_have_lived,
+            may_have_existed: may_have_lived,
         })
     }
 }
@@ -167,7 +167,7 @@ pub struct InstallRecord {
 
 impl InstallRecord {
     /// Returns all regions whose existing data the installation drops.
-    pub fn dropped(&self) -> impl Iterator<Item = &Region> {
+    pub fn dropped_regions(&self) -> impl Iterator<Item = &Region> {
         let others = self.before.iter().chain(&self.absorbed);
         std::iter::once(&self.after.region).chain(others)
     }

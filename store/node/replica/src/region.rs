@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tinykv_raft::{Configuration, EntryId, GroupId, PeerId};
 
 use crate::codec::{Decoder, Encoder, FormatError};
-use crate::merge::Merges;
+use crate::merge::MergeState;
 
 /// The id of a store, or of a member in placement's own group. Never 0, never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -95,7 +95,7 @@ impl RegionEpoch {
     };
 
     /// Returns whether the epoch is plausible: both counters are far below overflow.
-    pub(crate) fn is_possible(self) -> bool {
+    pub(crate) fn is_plausible(self) -> bool {
         const END: u64 = 1 << 62;
         self.conf_ver < END && self.version < END
     }
@@ -244,7 +244,7 @@ pub struct RegionState {
     /// clock. It should be small, because every change rewrites all of it.
     pub machine: Bytes,
     /// The region's merge phase and merge history.
-    pub merges: Merges,
+    pub merges: MergeState,
 }
 
 impl RegionState {
@@ -254,7 +254,7 @@ impl RegionState {
             region,
             open,
             machine,
-            merges: Merges::default(),
+            merges: MergeState::default(),
         }
     }
 
@@ -285,7 +285,7 @@ impl RegionState {
             region: from.region()?,
             open: from.flag()?,
             machine: from.bytes()?,
-            merges: Merges::decode_from(from)?,
+            merges: MergeState::decode_from(from)?,
         })
     }
 }

@@ -2,7 +2,7 @@
 
 mod absorbing;
 mod applying;
-mod continuing;
+mod forced_removal;
 mod hibernation;
 mod life;
 mod lifecycle;
@@ -37,18 +37,18 @@ use crate::machine::StateMachine;
 use crate::record::SplitPoint;
 use crate::region::{Peer, Region, RegionEpoch, RegionState};
 
-pub(crate) use self::absorbing::Stopped;
-pub use self::continuing::continue_without;
-pub(crate) use self::life::{Life, Origin};
+pub(crate) use self::absorbing::StoppedSources;
+pub use self::forced_removal::forced_removal_entries;
+pub(crate) use self::life::{LifecycleState, Origin};
 pub(crate) use self::lifecycle::stored_state;
-pub use self::status::{CatchUp, GroupStatus};
-pub(crate) use self::support::{Pace, Timer};
+pub use self::status::{CatchUpCounts, GroupStatus};
+pub(crate) use self::support::{TickRate, Timer};
 
 use self::hibernation::IdleState;
 use self::log::LogExtent;
-use self::merging::Merging;
+use self::merging::MergeProgress;
 use self::requests::Requests;
-use self::splitting::{ProposedSplit, Splitting};
+use self::splitting::{PendingSplit, ProposedSplit};
 use self::transfer::Transfer;
 use self::write_times::TimedEntry;
 
@@ -59,7 +59,7 @@ use self::write_times::TimedEntry;
 pub struct Replica<S: StateMachine> {
     group: GroupId,
     peer: Peer,
-    life: Life,
+    lifecycle: LifecycleState,
     /// An epoch at which this peer was certainly a member, recorded at its creation.
     birth_epoch: RegionEpoch,
     /// The applied region state, excluding the data. `None` until the first snapshot.
@@ -76,7 +76,7 @@ pub struct Replica<S: StateMachine> {
     /// Committed entries waiting for apply, in order.
     committed: VecDeque<Entry>,
     committed_bytes: usize,
-    parked: Option<Parked>,
+    parked: Option<ParkedEntry>,
     /// The number of upcoming proposals whose keys are prefetched. Prefetching wakes a thread,
     /// which is wasted work while the keys are in memory.
     prefetches_left: u32,
@@ -86,17 +86,17 @@ pub struct Replica<S: StateMachine> {
 
     requests: Requests,
     transfer: Option<Transfer>,
-    merging: Merging,
+    merging: MergeProgress,
 
     /// A snapshot that was stepped into the core and awaits its decision.
-    offered: Option<Offer>,
+    offered: Option<OfferedSnapshot>,
     /// Snapshots requested by the core. They are taken after this run's entries are applied.
     snapshots_wanted: Vec<SnapshotRequest>,
     /// The snapshots being sent: each receiver and the snapshot's last entry.
     sending: BTreeMap<PeerId, EntryId>,
     log: LogExtent,
     /// On a leader, the entry whose write latency is being measured.
-    timed: Option<TimedEntry>,
+    timed_entry: Option<TimedEntry>,
 
     /// The last published lease.
     published: Option<LeaseCell>,
@@ -109,11 +109,11 @@ pub struct Replica<S: StateMachine> {
     /// Peers outside the region that contacted this peer, kept so that they can be answered.
     non_members: BTreeMap<PeerId, Peer>,
     /// On a leader, the time of the last message from each peer.
-    heard: BTreeMap<PeerId, Duration>,
-    rest: IdleState,
+    last_heard: BTreeMap<PeerId, Duration>,
+    idle: IdleState,
     pub(crate) timer: Timer,
     /// On a leader, whether the shard will list its commit index in the next heartbeats.
-    is_listed: bool,
+    is_commit_queued: bool,
     /// The last commit index that was listed.
     listed_commit: LogIndex,
     /// The time to campaign, set when the leader's store is dead.
@@ -130,14 +130,14 @@ pub struct Replica<S: StateMachine> {
     /// On a leader, the split that is proposed but not applied.
     proposed_split: Option<ProposedSplit>,
     /// The committed split that apply has reached.
-    splitting: Option<Splitting>,
+    splitting: Option<PendingSplit>,
     /// The index of the last split or merge that other local groups depend on.
     split_floor: LogIndex,
 }
 
 /// The first committed entry, while it waits for values from disk.
 #[derive(Debug)]
-struct Parked {
+struct ParkedEntry {
     entry: EntryId,
     /// Whether the shell is still reading.
     is_waiting: bool,
@@ -146,11 +146,11 @@ struct Parked {
 
 /// A received snapshot that the core has not yet accepted or rejected.
 #[derive(Debug)]
-struct Offer {
+struct OfferedSnapshot {
     state: RegionState,
     handle: SnapshotHandle,
     /// The absorbed regions whose local peers the installation destroys.
-    sources: Stopped,
+    sources: StoppedSources,
 }
 
 /// A snapshot being installed.
@@ -163,7 +163,7 @@ pub(crate) struct Install {
     /// The absorbed regions whose data the installation drops.
     absorbed: Vec<Region>,
     /// The sources that have not yet been notified of their destruction.
-    sources: Stopped,
+    sources: StoppedSources,
     handle: SnapshotHandle,
 }
 
@@ -197,7 +197,7 @@ impl<S: StateMachine> Replica<S> {
     /// Returns whether this peer is the leader and is neither damaged nor stopped for a merge. A
     /// peer that is being removed counts as leader until it is destroyed.
     pub fn is_leader(&self) -> bool {
-        let is_out = self.life.is_damaged() || self.life.stopped().is_some();
+        let is_out = self.lifecycle.is_damaged() || self.lifecycle.stop_reason().is_some();
         !is_out && self.raft.role() == Role::Leader
     }
 

@@ -8,12 +8,12 @@ use tinykv_raft::{EntryId, GroupId, PeerId, Ready, ReadyNumber};
 use tinykv_wal::{Batch, Record};
 
 use crate::config::ShardConfig;
-use crate::effects::{DropReason, Dropped, Effects, RegionChange};
+use crate::effects::{DropReason, DroppedMessage, Effects, RegionChange};
 use crate::machine::{Reader, Write};
 use crate::outcome::{Outcome, Refusal, WaiterId};
 use crate::region::StoreId;
 use crate::stall::StallDetector;
-use crate::supports::Supports;
+use crate::supports::SupportEpochs;
 
 /// One run of the shard: the time, the LSM reader and the effects collected so far.
 pub(crate) struct Run<'a, R> {
@@ -27,9 +27,9 @@ pub(crate) struct Run<'a, R> {
     /// The stall detector, which the shard also moves into the run and takes back.
     pub(crate) stall: StallDetector,
     /// The support between this store and others, which is moved in the same way.
-    pub(crate) supports: Supports,
+    pub(crate) supports: SupportEpochs,
     /// The peers to notify when this run's records are durable.
-    pub(crate) awaiting: Vec<Awaiting>,
+    pub(crate) awaiting: Vec<PersistWaiter>,
     /// A buffer for the work of one Raft core at a time.
     pub(crate) ready: Ready,
     /// A buffer for the writes of one command at a time. It is empty between commands.
@@ -38,16 +38,16 @@ pub(crate) struct Run<'a, R> {
 
 /// A peer that is waiting for a run's records to become durable.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Awaiting {
+pub(crate) struct PersistWaiter {
     pub(crate) group: GroupId,
     /// The peer's id, so that a later peer of the group is not notified by mistake.
     pub(crate) peer: PeerId,
-    pub(crate) what: Durable,
+    pub(crate) record: AwaitedRecord,
 }
 
 /// The record that a peer is waiting for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Durable {
+pub(crate) enum AwaitedRecord {
     Birth,
     Ready(ReadyNumber),
     Installing(EntryId),
@@ -67,7 +67,7 @@ impl<'a, R> Run<'a, R> {
             effects: Effects::default(),
             fresh: BTreeSet::new(),
             stall: StallDetector::default(),
-            supports: Supports::default(),
+            supports: SupportEpochs::default(),
             awaiting: Vec::new(),
             ready: Ready::default(),
             writes: Vec::new(),
@@ -89,7 +89,7 @@ impl<'a, R> Run<'a, R> {
     }
 
     pub(crate) fn drop_message(&mut self, group: GroupId, from: PeerId, reason: DropReason) {
-        self.effects.dropped.push(Dropped {
+        self.effects.dropped.push(DroppedMessage {
             group,
             from,
             reason,
@@ -104,7 +104,7 @@ impl<'a, R> Run<'a, R> {
 impl<R> Default for Effects<R> {
     fn default() -> Effects<R> {
         Effects {
-            lease_voids: Vec::new(),
+            lease_revocations: Vec::new(),
             dropped: Vec::new(),
             messages: Vec::new(),
             apply: WriteBatch::new(),
@@ -138,6 +138,6 @@ impl<R> Default for Effects<R> {
 pub(crate) fn busy(config: &ShardConfig, reason: crate::outcome::BusyReason) -> Refusal {
     Refusal::Busy {
         reason,
-        wait: config.busy_wait,
+        wait: config.busy_retry_delay,
     }
 }

@@ -24,17 +24,17 @@ use crate::config::ShardConfig;
 use crate::effects::{Effects, PersistToken, RegionChange};
 use crate::event::Event;
 use crate::machine::{Reader, StateMachine, Write};
-use crate::presence::Presence;
+use crate::peer_digest::PeerDigest;
 use crate::range_owners::RangeOwners;
 use crate::region::{Peer, StoreId};
-use crate::replica::{CatchUp, GroupStatus, Life, Pace, Replica};
-use crate::run::{Awaiting, Run};
+use crate::replica::{CatchUpCounts, GroupStatus, LifecycleState, Replica, TickRate};
+use crate::run::{PersistWaiter, Run};
 use crate::stall::StallDetector;
 use crate::store_support::HOLD_MAX;
-use crate::supports::Supports;
+use crate::supports::SupportEpochs;
 use crate::tombstone::{Stage, Tombstone};
 
-use self::hibernation::Sleepers;
+use self::hibernation::HibernationIndex;
 use self::replicas::{Handle, Replicas};
 use self::timers::TimerWheel;
 
@@ -53,24 +53,24 @@ pub struct Shard<S: StateMachine> {
     replicas: Replicas<S>,
     tombstones: BTreeMap<GroupId, Tombstone>,
     /// Runs whose records are not yet known to be durable, oldest first.
-    unpersisted: VecDeque<Unpersisted>,
+    unpersisted: VecDeque<UnpersistedRun>,
     last_token: PersistToken,
     /// The peers that wait for the runs in `unpersisted`, oldest first.
-    awaiting: VecDeque<(PersistToken, Awaiting)>,
+    awaiting: VecDeque<(PersistToken, PersistWaiter)>,
     buffers: Buffers<S::Reply>,
     /// The local children of splits, by parent. Some may have been destroyed.
     children: BTreeMap<GroupId, BTreeSet<GroupId>>,
     /// The children activated by a split that the last run applied.
-    newly_awake: BTreeSet<GroupId>,
+    activated_children: BTreeSet<GroupId>,
     /// The groups that were taken over from other shards since the last run.
     arrivals: Vec<GroupId>,
     /// Tombstones whose parents have yet to apply the split.
     tombstones_awaiting_split: BTreeSet<GroupId>,
-    sleepers: Sleepers,
+    hibernation: HibernationIndex,
     timers: TimerWheel,
     /// Settled leaders whose followers may not know their commit index.
     unannounced: Vec<GroupId>,
-    supports: Supports,
+    supports: SupportEpochs,
     /// Whether some peer can make progress once the runs in `unpersisted` are durable.
     awaits_log: bool,
     /// The stores known to be alive ([`Event::StoreFresh`]).
@@ -91,7 +91,7 @@ pub struct Shard<S: StateMachine> {
 }
 
 /// A run whose records are not known to be durable.
-struct Unpersisted {
+struct UnpersistedRun {
     token: PersistToken,
     since: Duration,
     /// Whether the run wrote records. A run that only sends messages needs no sync of its own.
@@ -101,7 +101,7 @@ struct Unpersisted {
 /// Empty lists that keep their capacity between runs, so that a run allocates none of its own.
 struct Buffers<R> {
     effects: Effects<R>,
-    awaiting: Vec<Awaiting>,
+    awaiting: Vec<PersistWaiter>,
     ready: Ready,
     writes: Vec<Write>,
     finished: Vec<Handle>,
@@ -137,14 +137,14 @@ impl<S: StateMachine> Shard<S> {
                 finished: Vec::new(),
             },
             children: BTreeMap::new(),
-            newly_awake: BTreeSet::new(),
+            activated_children: BTreeSet::new(),
             arrivals: Vec::new(),
             is_store_stalled: false,
             tombstones_awaiting_split: BTreeSet::new(),
-            sleepers: Sleepers::default(),
+            hibernation: HibernationIndex::default(),
             timers: TimerWheel::default(),
             unannounced: Vec::new(),
-            supports: Supports::default(),
+            supports: SupportEpochs::default(),
             awaits_log: false,
             fresh: BTreeSet::new(),
             range_owners: Arc::default(),
@@ -209,13 +209,13 @@ impl<S: StateMachine> Shard<S> {
         run.stall = std::mem::take(&mut self.stall);
         run.supports = std::mem::take(&mut self.supports);
         if is_priority_new {
-            self.spread_priority(&run);
+            self.apply_priority(&run);
         }
         self.after_splits(&mut run);
         self.after_moves(&mut run);
         for event in inbox.drain(..) {
             self.dispatch(event, &mut run);
-            self.check_lives();
+            self.check_lifecycles();
         }
         self.finish(run)
     }
@@ -230,9 +230,9 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Checks, in debug builds, that every touched peer is in a consistent lifecycle state.
-    fn check_lives(&self) {
+    fn check_lifecycles(&self) {
         if cfg!(debug_assertions) {
-            self.replicas.touched().for_each(Replica::check_life);
+            self.replicas.touched().for_each(Replica::check_lifecycle);
         }
     }
 
@@ -252,8 +252,8 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Returns the hash of the shard's peers and their epochs.
-    pub fn presence(&self) -> Presence {
-        let mut presence = Presence::default();
+    pub fn peer_digest(&self) -> PeerDigest {
+        let mut presence = PeerDigest::default();
         for (group, replica) in self.replicas.iter() {
             presence.add(group, replica.peer().id, replica.epoch());
         }
@@ -284,8 +284,8 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Counts the voters that have to catch up.
-    pub fn catch_up(&self) -> CatchUp {
-        let mut counts = CatchUp::default();
+    pub fn catch_up_counts(&self) -> CatchUpCounts {
+        let mut counts = CatchUpCounts::default();
         for (_, replica) in self.replicas.iter() {
             replica.count_catch_up(&mut counts);
         }
@@ -301,8 +301,8 @@ impl<S: StateMachine> Shard<S> {
 
     /// Returns the lifecycle state of a local peer.
     #[cfg(test)]
-    pub(crate) fn life(&self, group: GroupId) -> &Life {
-        self.replicas.get(group).expect("a local peer").life()
+    pub(crate) fn lifecycle(&self, group: GroupId) -> &LifecycleState {
+        self.replicas.get(group).expect("a local peer").lifecycle()
     }
 
     /// Returns the state machine of a local group.
@@ -322,20 +322,20 @@ impl<S: StateMachine> Shard<S> {
             self.end_run(handle);
         }
         self.buffers.finished = finished;
-        run.effects.watched_stores = self.sleepers.take_news();
+        run.effects.watched_stores = self.hibernation.take_if_changed();
         self.fresh = std::mem::take(&mut run.fresh);
         self.stall = std::mem::take(&mut run.stall);
-        run.effects.wanted_support = run.supports.take_news();
+        run.effects.wanted_support = run.supports.take_if_changed();
         self.supports = std::mem::take(&mut run.supports);
-        self.complete_regions(&mut run);
-        self.hold_regions(&run);
+        self.add_descendants_to_replies(&mut run);
+        self.update_range_owners(&run);
         let must_persist = !run.effects.wal.is_empty()
             || !run.effects.messages_after_persist.is_empty()
             || !run.awaiting.is_empty();
         if must_persist {
             self.last_token = PersistToken(self.last_token.0 + 1);
             run.effects.persist = Some(self.last_token);
-            self.unpersisted.push_back(Unpersisted {
+            self.unpersisted.push_back(UnpersistedRun {
                 token: self.last_token,
                 since: run.now,
                 has_records: !run.effects.wal.is_empty(),
@@ -358,20 +358,20 @@ impl<S: StateMachine> Shard<S> {
         replica.end_run();
         self.awaits_log = self.awaits_log || !replica.ignores_log();
         let limit = self.config.hibernate_after_ticks;
-        let pace = replica.pace(limit);
-        if pace == Pace::Slow && replica.begin_listing() {
+        let pace = replica.tick_rate(limit);
+        if pace == TickRate::Slow && replica.queue_commit_notice() {
             self.unannounced.push(handle.group);
         }
-        self.sleepers
-            .set_pace(handle.group, replica.timer.pace, pace);
+        self.hibernation
+            .set_tick_rate(handle.group, replica.timer.tick_rate, pace);
         self.timers.schedule(handle.group, &mut replica.timer, pace);
-        self.sleepers
+        self.hibernation
             .watch(handle.group, replica.stores_watched(limit));
     }
 
     /// Removes a replica from the slab and from the hibernation index.
     fn remove(&mut self, group: GroupId) -> Option<Replica<S>> {
-        self.sleepers.forget(group);
+        self.hibernation.forget(group);
         self.replicas.remove(group)
     }
 
@@ -394,16 +394,16 @@ impl<S: StateMachine> Shard<S> {
         let Some(replica) = self.replicas.at(handle) else {
             return;
         };
-        replica.stop_if_wanted(run);
-        if matches!(replica.life(), Life::Active) {
-            return replica.check_life();
+        replica.stop_if_requested(run);
+        if matches!(replica.lifecycle(), LifecycleState::Active) {
+            return replica.check_lifecycle();
         }
-        if replica.life().is_damaged() && replica.owes_children() {
+        if replica.lifecycle().is_damaged() && replica.is_below_split_floor() {
             self.fail_waiting_children(group, run);
         }
         self.destroy_removed(group, run);
         if let Some(replica) = self.replicas.get(group) {
-            replica.check_life();
+            replica.check_lifecycle();
         }
     }
 
@@ -412,13 +412,13 @@ impl<S: StateMachine> Shard<S> {
         let Some(replica) = self.replicas.get_mut(group) else {
             return;
         };
-        if !replica.life().is_removing() {
+        if !replica.lifecycle().is_removing() {
             return;
         }
         if replica.may_be_destroyed() {
             self.destroy(group, run);
         } else {
-            replica.leave_slowly(run);
+            replica.flush_before_removal(run);
         }
     }
 
@@ -439,16 +439,16 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Updates range ownership before any effect of this run becomes visible.
-    fn hold_regions(&self, run: &Run<'_, S::Reply>) {
+    fn update_range_owners(&self, run: &Run<'_, S::Reply>) {
         let changes = run.effects.region_changes.iter();
         let regions = changes.filter_map(RegionChange::region);
         self.range_owners
-            .hold(regions.map(|region| (region.id, region.range())));
+            .set_ranges(regions.map(|region| (region.id, region.range())));
         // A damaged peer never announced its recovered or initial region, but its destruction still
         // drops that range. No other group may claim the range until then.
         for (group, ..) in &run.effects.damaged {
             if let Some(region) = self.replicas.get(*group).and_then(Replica::region) {
-                self.range_owners.keep(*group, region.range());
+                self.range_owners.reserve_leftover(*group, region.range());
             }
         }
     }

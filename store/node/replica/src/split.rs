@@ -22,7 +22,7 @@ pub struct SplitIds {
 
 /// Returns the region after the split (the left part, which keeps its id) and its children from
 /// left to right.
-pub(crate) fn parts_of(
+pub(crate) fn split_into_parts(
     region: &Region,
     keys: &[Bytes],
     ids: &[SplitIds],
@@ -139,13 +139,14 @@ mod tests {
     }
 
     fn refused(keys_: &[&'static str], ids: &[SplitIds]) -> SplitRefusal {
-        parts_of(&region(), &keys(keys_), ids).expect_err("it makes no sense")
+        split_into_parts(&region(), &keys(keys_), ids).expect_err("it makes no sense")
     }
 
     #[test]
     fn the_parent_keeps_the_left_part_and_all_parts_get_the_same_epoch() {
         let ids = [ids(10, [12, 11]), ids(20, [21, 22])];
-        let (parent, children) = parts_of(&region(), &keys(&["f", "m"]), &ids).expect("fine");
+        let (parent, children) =
+            split_into_parts(&region(), &keys(&["f", "m"]), &ids).expect("fine");
         let epoch = RegionEpoch {
             conf_ver: 5,
             version: 9,
@@ -179,9 +180,9 @@ mod tests {
             end: Bytes::new(),
             ..region()
         };
-        let refusal = parts_of(&whole, &keys(&[""]), &one).expect_err("the beginning");
+        let refusal = split_into_parts(&whole, &keys(&[""]), &one).expect_err("the beginning");
         assert_eq!(refusal, border(""));
-        assert!(parts_of(&whole, &keys(&["y"]), &one).is_ok());
+        assert!(split_into_parts(&whole, &keys(&["y"]), &one).is_ok());
     }
 
     #[test]

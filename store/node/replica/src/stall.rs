@@ -23,10 +23,10 @@ const HUNG_AFTER: Duration = Duration::from_secs(1);
 
 /// The time after which an unfinished write counts as a stall without a comparison: when the shard
 /// leads no group, or when no disk responds.
-const HUNG_ALONE_AFTER: Duration = Duration::from_secs(10);
+const HUNG_WITHOUT_BASELINE_AFTER: Duration = Duration::from_secs(10);
 
 /// Shorter slow writes count as a stall when they are the majority over this period.
-const CRAWL_WINDOW: Duration = Duration::from_secs(2);
+const SLOW_WINDOW: Duration = Duration::from_secs(2);
 
 /// A stall ends when less than a quarter of the writes are slow over this period.
 const RECOVERY_WINDOW: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct WriteTimes {
     /// The time until the entry was durable locally, or the time so far if it is not yet durable.
     pub(crate) own: Duration,
-    /// The time until the entry was committed.
+    /// The time until the entry was committed, times the number of local writes that it waited for.
     pub(crate) others: Duration,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct StallDetector {
 struct Stall {
     since: Duration,
     /// Writes that take at least this long are slow.
-    slow_from: Duration,
+    slow_threshold: Duration,
 }
 
 /// Counts of slow and total writes since a start time.
@@ -76,7 +76,7 @@ struct Window {
 }
 
 impl WriteTimes {
-    fn slow_from(self) -> Duration {
+    fn slow_threshold(self) -> Duration {
         (self.others * SLOW_FACTOR).max(SLOW_MIN)
     }
 }
@@ -89,20 +89,20 @@ impl StallDetector {
 
     /// Records that an entry proposed by this shard has become durable locally.
     pub(crate) fn on_leader_write(&mut self, times: WriteTimes, now: Duration) {
-        let is_slow = times.own >= times.slow_from();
+        let is_slow = times.own >= times.slow_threshold();
         if self.stall.is_none()
             && (is_slow || self.window.is_some())
-            && let Some(window) = self.count(is_slow, CRAWL_WINDOW, now)
+            && let Some(window) = self.count(is_slow, SLOW_WINDOW, now)
             && window.slow * 2 > window.all
         {
-            self.begin(times.slow_from(), now);
+            self.begin(times.slow_threshold(), now);
         }
     }
 
     /// Records that an entry proposed by this shard is still not durable locally.
     pub(crate) fn on_leader_waiting(&mut self, times: WriteTimes, now: Duration) {
-        if times.own >= times.slow_from().max(HUNG_AFTER) {
-            self.begin(times.slow_from(), now);
+        if times.own >= times.slow_threshold().max(HUNG_AFTER) {
+            self.begin(times.slow_threshold(), now);
         }
     }
 
@@ -114,7 +114,7 @@ impl StallDetector {
     /// Records that a write of this shard became durable after `latency`.
     pub(crate) fn on_persisted(&mut self, latency: Duration, now: Duration) {
         if let Some(stall) = self.stall
-            && let Some(window) = self.count(latency >= stall.slow_from, RECOVERY_WINDOW, now)
+            && let Some(window) = self.count(latency >= stall.slow_threshold, RECOVERY_WINDOW, now)
             && window.slow * 4 < window.all
         {
             self.stall = None;
@@ -127,8 +127,8 @@ impl StallDetector {
             return self.stall.is_some() && now >= self.sampled_at + PROBE_INTERVAL;
         };
         let hung_after = match self.stall {
-            Some(stall) => stall.slow_from.max(HUNG_AFTER),
-            None => HUNG_ALONE_AFTER,
+            Some(stall) => stall.slow_threshold.max(HUNG_AFTER),
+            None => HUNG_WITHOUT_BASELINE_AFTER,
         };
         if age >= hung_after {
             self.on_hang(now);
@@ -138,7 +138,10 @@ impl StallDetector {
 
     /// Begins a stall, or restarts the recovery from the present one.
     fn begin(&mut self, slow_from: Duration, since: Duration) {
-        self.stall.get_or_insert(Stall { since, slow_from });
+        self.stall.get_or_insert(Stall {
+            since,
+            slow_threshold: slow_from,
+        });
         self.window = None;
     }
 

@@ -6,7 +6,7 @@
 //! share a group that hibernates or is about to. Each process has one `StoreLiveness`. It does no
 //! I/O, and the shell drives it:
 //!
-//! 1. Call [`StoreLiveness::need`], [`StoreLiveness::want_support`], [`StoreLiveness::withdraw`] and
+//! 1. Call [`StoreLiveness::set_watched`], [`StoreLiveness::want_support`], [`StoreLiveness::withdraw_support`] and
 //!    [`StoreLiveness::list_commits`] for the corresponding [effects](crate::Effect).
 //! 2. Call [`StoreLiveness::on_heartbeat`] with each incoming [`Heartbeat`].
 //! 3. Call [`StoreLiveness::poll`] after each of these and at every tick. It returns the heartbeats
@@ -31,7 +31,7 @@ use crate::store_support::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LivenessConfig {
     /// Interval between heartbeat requests to a store that is otherwise silent. Default 400 ms.
-    pub call_every: Duration,
+    pub request_interval: Duration,
     /// Silence after which a store is lost. Default 1,200 ms.
     pub lost_after: Duration,
     /// Silence after which a store is lost once its connection has broken. Default 300 ms.
@@ -41,7 +41,7 @@ pub struct LivenessConfig {
 impl Default for LivenessConfig {
     fn default() -> LivenessConfig {
         LivenessConfig {
-            call_every: Duration::from_millis(400),
+            request_interval: Duration::from_millis(400),
             lost_after: Duration::from_millis(1_200),
             lost_after_break: Duration::from_millis(300),
         }
@@ -89,16 +89,16 @@ pub struct StoreLiveness {
     config: LivenessConfig,
     seq: u64,
     /// The stores that each shard watches.
-    needs: BTreeMap<usize, BTreeSet<StoreId>>,
-    stores: BTreeMap<StoreId, OtherStore>,
+    watched: BTreeMap<usize, BTreeSet<StoreId>>,
+    stores: BTreeMap<StoreId, WatchedStore>,
     polled_at: Option<Duration>,
-    news: LivenessChanges,
+    changes: LivenessChanges,
     support: StoreSupport,
 }
 
 /// A store that at least one shard watches.
 #[derive(Debug)]
-struct OtherStore {
+struct WatchedStore {
     /// The `boot` and `seq` of the store's last heartbeat.
     last: Option<(u64, u64)>,
     /// Whether the store was reported to the shards as alive.
@@ -106,7 +106,7 @@ struct OtherStore {
     /// The time at which the store is lost unless a heartbeat arrives.
     deadline: Duration,
     /// The time of the next heartbeat request to the store.
-    call_at: Duration,
+    request_at: Duration,
 }
 
 impl StoreLiveness {
@@ -116,40 +116,45 @@ impl StoreLiveness {
             boot,
             config,
             seq: 0,
-            needs: BTreeMap::new(),
+            watched: BTreeMap::new(),
             stores: BTreeMap::new(),
             polled_at: None,
-            news: LivenessChanges::default(),
+            changes: LivenessChanges::default(),
             support: StoreSupport::new(boot),
         }
     }
 
     /// Replaces the set of stores that `shard` watches.
-    pub fn need(&mut self, shard: usize, stores: impl IntoIterator<Item = StoreId>, now: Duration) {
-        self.needs.insert(shard, stores.into_iter().collect());
-        let needed: BTreeSet<StoreId> = self.needs.values().flatten().copied().collect();
+    pub fn set_watched(
+        &mut self,
+        shard: usize,
+        stores: impl IntoIterator<Item = StoreId>,
+        now: Duration,
+    ) {
+        self.watched.insert(shard, stores.into_iter().collect());
+        let needed: BTreeSet<StoreId> = self.watched.values().flatten().copied().collect();
         for (store, gone) in self
             .stores
             .extract_if(.., |store, _| !needed.contains(store))
         {
             if gone.is_fresh {
                 // No shard watches the store, so its freshness would go stale.
-                self.news.lost.push(store);
+                self.changes.lost.push(store);
             }
         }
         for store in needed {
-            self.stores.entry(store).or_insert(OtherStore {
+            self.stores.entry(store).or_insert(WatchedStore {
                 last: None,
                 is_fresh: false,
                 deadline: now + self.config.lost_after,
-                call_at: now,
+                request_at: now,
             });
         }
     }
 
     /// Replaces the set of stores whose support `shard` wants.
     pub fn want_support(&mut self, shard: usize, stores: Vec<StoreId>) {
-        self.support.want(shard, stores);
+        self.support.set_wanted(shard, stores);
     }
 
     /// Lists committed entries in the next request for each store's support.
@@ -158,7 +163,7 @@ impl StoreLiveness {
     }
 
     /// Ends an epoch of this store's support.
-    pub fn withdraw(&mut self, epoch: SupportEpoch, now: Duration) {
+    pub fn withdraw_support(&mut self, epoch: SupportEpoch, now: Duration) {
         self.support.withdraw(epoch, now);
     }
 
@@ -169,7 +174,7 @@ impl StoreLiveness {
 
     /// Handles a heartbeat from another store.
     pub fn on_heartbeat(&mut self, from: StoreId, heartbeat: Heartbeat, now: Duration) {
-        self.news.commits.extend(heartbeat.commits);
+        self.changes.commits.extend(heartbeat.commits);
         if heartbeat.is_call {
             let promise = heartbeat
                 .request
@@ -178,7 +183,7 @@ impl StoreLiveness {
                 promise,
                 ..self.heartbeat(false)
             };
-            self.news.heartbeats.push((from, answer));
+            self.changes.heartbeats.push((from, answer));
         }
         if let Some(promise) = heartbeat.promise {
             self.support.on_promise(from, promise, now);
@@ -193,15 +198,15 @@ impl StoreLiveness {
         store.last = Some(heard);
         store.deadline = now + self.config.lost_after;
         // One request and its reply inform both sides, so postpone this store's own request.
-        store.call_at = now + self.config.call_every;
+        store.request_at = now + self.config.request_interval;
         let is_restarted = before.is_some_and(|(boot, _)| boot < heartbeat.boot);
         if is_restarted && store.is_fresh {
             store.is_fresh = false;
-            self.news.lost.push(from);
+            self.changes.lost.push(from);
         }
         if !store.is_fresh {
             store.is_fresh = true;
-            self.news.fresh.push(from);
+            self.changes.fresh.push(from);
         }
     }
 
@@ -210,7 +215,7 @@ impl StoreLiveness {
     pub fn on_unreachable(&mut self, store: StoreId, now: Duration) {
         if let Some(store) = self.stores.get_mut(&store) {
             store.deadline = store.deadline.min(now + self.config.lost_after_break);
-            store.call_at = now;
+            store.request_at = now;
         }
     }
 
@@ -221,7 +226,7 @@ impl StoreLiveness {
             .map_or(Duration::ZERO, |at| now.saturating_sub(at));
         self.polled_at = Some(now);
         // If this process was paused, the silence is no evidence that the other stores failed.
-        let is_own_pause = since >= self.config.call_every;
+        let is_own_pause = since >= self.config.request_interval;
         if is_own_pause {
             self.support.on_pause(now);
         }
@@ -230,14 +235,14 @@ impl StoreLiveness {
         for (id, store) in &mut self.stores {
             if is_own_pause {
                 store.deadline = store.deadline.max(now + self.config.lost_after);
-                store.call_at = now;
+                store.request_at = now;
             }
             if store.is_fresh && store.deadline <= now {
                 store.is_fresh = false;
-                self.news.lost.push(*id);
+                self.changes.lost.push(*id);
             }
-            if store.call_at <= now {
-                store.call_at = now + self.config.call_every;
+            if store.request_at <= now {
+                store.request_at = now + self.config.request_interval;
                 calls.entry(*id).or_default();
             }
         }
@@ -248,12 +253,12 @@ impl StoreLiveness {
                 request,
                 ..self.heartbeat(true)
             };
-            self.news.heartbeats.push((store, call));
+            self.changes.heartbeats.push((store, call));
         }
         LivenessChanges {
             renewals: std::mem::take(&mut self.support.renewals),
             support: std::mem::take(&mut self.support.changes),
-            ..std::mem::take(&mut self.news)
+            ..std::mem::take(&mut self.changes)
         }
     }
 

@@ -103,14 +103,14 @@ pub(crate) struct StoreSupport {
     request_at: BTreeMap<StoreId, Duration>,
     /// The commits to list in that request.
     commits: BTreeMap<StoreId, Vec<(GroupId, EntryId)>>,
-    given: BTreeMap<StoreId, Given>,
-    received: BTreeMap<StoreId, Received>,
+    given: BTreeMap<StoreId, GivenSupport>,
+    received: BTreeMap<StoreId, ReceivedSupport>,
     pub(crate) renewals: Vec<SupportRenewal>,
     pub(crate) changes: Vec<(StoreId, SupportChange)>,
 }
 
 #[derive(Debug)]
-struct Given {
+struct GivenSupport {
     epoch: SupportEpoch,
     /// The supported store's boot number.
     boot: u64,
@@ -119,7 +119,7 @@ struct Given {
 }
 
 #[derive(Debug)]
-struct Received {
+struct ReceivedSupport {
     epoch: SupportEpoch,
     /// Whether the shards currently rely on the epoch.
     is_current: bool,
@@ -154,7 +154,7 @@ impl StoreSupport {
     }
 
     /// Replaces the stores whose support a shard wants.
-    pub(crate) fn want(&mut self, shard: usize, stores: Vec<StoreId>) {
+    pub(crate) fn set_wanted(&mut self, shard: usize, stores: Vec<StoreId>) {
         self.wanted.insert(shard, stores);
         let wanted: BTreeSet<StoreId> = self.wanted.values().flatten().copied().collect();
         self.request_at.retain(|store, _| wanted.contains(store));
@@ -193,7 +193,7 @@ impl StoreSupport {
             self.last_epoch.0 += 1;
             self.changes
                 .push((from, SupportChange::Given(self.last_epoch)));
-            Given {
+            GivenSupport {
                 epoch: self.last_epoch,
                 boot,
                 hold_until: now,
@@ -223,7 +223,7 @@ impl StoreSupport {
         else {
             return;
         };
-        let received = self.received.entry(from).or_insert(Received {
+        let received = self.received.entry(from).or_insert(ReceivedSupport {
             epoch,
             is_current: false,
             heard_at: now,
@@ -239,7 +239,7 @@ impl StoreSupport {
             self.changes.push((from, SupportChange::Received(epoch)));
         }
         let round_trip = (received.round_trip * 3 + round_trip) / 4;
-        *received = Received {
+        *received = ReceivedSupport {
             epoch,
             is_current: true,
             heard_at: now,
@@ -291,7 +291,7 @@ impl StoreSupport {
         requests.collect()
     }
 
-    fn withdraw_where(&mut self, ends: impl Fn(&Given) -> bool, now: Duration) {
+    fn withdraw_where(&mut self, ends: impl Fn(&GivenSupport) -> bool, now: Duration) {
         for (store, given) in self.given.extract_if(.., |_, given| ends(given)) {
             let withdrawn = SupportChange::Withdrawn {
                 epoch: given.epoch,

@@ -13,16 +13,16 @@ const WANTED_TICKS: u32 = 25;
 /// The current epochs, as [`crate::Event::Support`] reported them, and the support that the shard's
 /// leaders want.
 #[derive(Debug, Default)]
-pub(crate) struct Supports {
+pub(crate) struct SupportEpochs {
     given: BTreeMap<StoreId, SupportEpoch>,
     received: BTreeMap<StoreId, SupportEpoch>,
     /// The wanted stores, each with its remaining ticks.
     wanted: BTreeMap<StoreId, u32>,
     /// Whether the set of wanted stores changed since it was last reported.
-    is_news: bool,
+    has_changed: bool,
 }
 
-impl Supports {
+impl SupportEpochs {
     pub(crate) fn on_change(&mut self, store: StoreId, change: SupportChange) {
         match change {
             SupportChange::Given(epoch) => self.given.insert(store, epoch),
@@ -33,14 +33,14 @@ impl Supports {
     }
 
     /// Returns the epoch in which this store supports `store`.
-    pub(crate) fn given(&self, store: StoreId) -> Option<SupportEpoch> {
+    pub(crate) fn given_epoch(&self, store: StoreId) -> Option<SupportEpoch> {
         self.given.get(&store).copied()
     }
 
     /// Returns the epoch that applies to a message from `store`.
-    pub(crate) fn of(&self, store: StoreId, message: &Message) -> Option<SupportEpoch> {
+    pub(crate) fn epoch_for(&self, store: StoreId, message: &Message) -> Option<SupportEpoch> {
         match message.body {
-            MessageBody::Append(_) => self.given(store),
+            MessageBody::Append(_) => self.given_epoch(store),
             MessageBody::AppendReply(_) => self.received.get(&store).copied(),
             _ => None,
         }
@@ -48,7 +48,7 @@ impl Supports {
 
     /// Records that an awake leader has a peer on `store`.
     pub(crate) fn want(&mut self, store: StoreId) {
-        self.is_news |= self.wanted.insert(store, WANTED_TICKS).is_none();
+        self.has_changed |= self.wanted.insert(store, WANTED_TICKS).is_none();
     }
 
     pub(crate) fn is_any_wanted(&self) -> bool {
@@ -59,13 +59,13 @@ impl Supports {
     pub(crate) fn on_tick(&mut self) {
         self.wanted.retain(|_, ticks| {
             *ticks -= 1;
-            self.is_news |= *ticks == 0;
+            self.has_changed |= *ticks == 0;
             *ticks > 0
         });
     }
 
     /// Returns the wanted stores if the set changed since the last call.
-    pub(crate) fn take_news(&mut self) -> Option<Vec<StoreId>> {
-        std::mem::take(&mut self.is_news).then(|| self.wanted.keys().copied().collect())
+    pub(crate) fn take_if_changed(&mut self) -> Option<Vec<StoreId>> {
+        std::mem::take(&mut self.has_changed).then(|| self.wanted.keys().copied().collect())
     }
 }

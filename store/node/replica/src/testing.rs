@@ -12,9 +12,9 @@ use crate::{
 
 /// A key-value map with no in-memory state. Regions are never merged at the key `stays`.
 #[derive(Debug)]
-pub struct Map;
+pub struct MapMachine;
 
-impl StateMachine for Map {
+impl StateMachine for MapMachine {
     type Reply = Option<Bytes>;
     /// Key and value.
     type Command = (Bytes, Bytes);
@@ -52,11 +52,11 @@ impl StateMachine for Map {
         }
     }
 
-    fn may_join(border: &[u8]) -> bool {
+    fn may_merge_at(border: &[u8]) -> bool {
         border != b"stays"
     }
 
-    fn join(target: &Bytes, source: &Bytes) -> Bytes {
+    fn merge_data(target: &Bytes, source: &Bytes) -> Bytes {
         target.max(source).clone()
     }
 

@@ -6,7 +6,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::GroupId;
 use tinykv_wal::Record;
 
-use crate::effects::Destroy;
+use crate::effects::DestroyRequest;
 use crate::machine::StateMachine;
 use crate::record::TombstoneRecord;
 use crate::run::Run;
@@ -74,7 +74,7 @@ impl Tombstone {
         let is_own = self.record.merged_into.is_none() || planted(Mutant::MergedDataDropped);
         let own = region.iter().filter(|_| is_own);
         let drop = own.flat_map(|region| S::ranges(region));
-        run.effects.destroys.push(Destroy {
+        run.effects.destroys.push(DestroyRequest {
             group,
             peer: self.record.peer.id,
             drop: drop.collect(),

@@ -2,7 +2,7 @@
 //!
 //! Two latencies are recorded on completion: from proposing a command to applying it, and each
 //! write and sync of the log. Recording increments one power-of-two bucket. The reporter
-//! periodically evaluates the new samples ([`Slowness::look`]). A sync in progress counts with its
+//! periodically evaluates the new samples ([`Slowness::update`]). A sync in progress counts with its
 //! current age, because a hung sync would otherwise never be recorded.
 //!
 //! The score is 1 while the 99th percentile is normal, and 100 when it is longer than any client
@@ -13,16 +13,16 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::moment::Moment;
+use super::atomic_time::AtomicTime;
 
 /// The highest latencies that count as normal, for commands and for syncs.
-const COMMAND_NORMAL: Duration = Duration::from_millis(100);
-const SYNC_NORMAL: Duration = Duration::from_millis(50);
+const COMMAND_LATENCY_NORMAL: Duration = Duration::from_millis(100);
+const SYNC_LATENCY_NORMAL: Duration = Duration::from_millis(50);
 /// The latency at which clients have given up and the score is 100.
-const STUCK: Duration = Duration::from_secs(3);
+const STUCK_LATENCY: Duration = Duration::from_secs(3);
 /// The smoothing weights of a measurement that is worse, or better, than the current score.
-const UPWARDS: f64 = 0.5;
-const DOWNWARDS: f64 = 0.2;
+const RISE_WEIGHT: f64 = 0.5;
+const DECAY_WEIGHT: f64 = 0.2;
 
 /// Number of power-of-two buckets of microseconds. The last one is open-ended and includes all
 /// latencies of half an hour or more.
@@ -50,7 +50,7 @@ fn bucket(latency: Duration) -> usize {
 }
 
 /// Returns the upper bound of a bucket.
-fn longest(bucket: usize) -> Duration {
+fn upper_bound(bucket: usize) -> Duration {
     Duration::from_micros(1 << bucket)
 }
 
@@ -60,7 +60,7 @@ pub struct Latencies {
     commands: Buckets,
     syncs: Buckets,
     /// The start time of the sync in progress.
-    sync_began: Moment,
+    sync_began: AtomicTime,
 }
 
 impl Latencies {
@@ -107,24 +107,24 @@ impl Default for Slowness {
 impl Slowness {
     /// Updates the score with the samples since the last call and returns it, from 1 (healthy) to
     /// 100 (stuck).
-    pub fn look(&mut self, latencies: &Latencies, now: Duration) -> u64 {
-        let commands = since(&mut self.commands, latencies.commands.counts());
-        let mut syncs = since(&mut self.syncs, latencies.syncs.counts());
+    pub fn update(&mut self, latencies: &Latencies, now: Duration) -> u64 {
+        let commands = take_delta(&mut self.commands, latencies.commands.counts());
+        let mut syncs = take_delta(&mut self.syncs, latencies.syncs.counts());
         if let Some(age) = latencies.sync_began.age(now) {
             syncs[bucket(age)] += 1;
         }
-        let commands = score(percentile_99(&commands), COMMAND_NORMAL);
-        let measured = commands.max(score(percentile_99(&syncs), SYNC_NORMAL));
+        let commands = score(percentile_99(&commands), COMMAND_LATENCY_NORMAL);
+        let measured = commands.max(score(percentile_99(&syncs), SYNC_LATENCY_NORMAL));
         let weight = match measured > self.score {
-            true => UPWARDS,
-            false => DOWNWARDS,
+            true => RISE_WEIGHT,
+            false => DECAY_WEIGHT,
         };
         self.score += (measured - self.score) * weight;
         self.score.round().clamp(1.0, 100.0) as u64
     }
 }
 
-fn since(before: &mut [u64; BUCKETS], counts: [u64; BUCKETS]) -> [u64; BUCKETS] {
+fn take_delta(before: &mut [u64; BUCKETS], counts: [u64; BUCKETS]) -> [u64; BUCKETS] {
     let before = std::mem::replace(before, counts);
     std::array::from_fn(|at| counts[at] - before[at])
 }
@@ -137,7 +137,7 @@ fn percentile_99(counts: &[u64; BUCKETS]) -> Duration {
     for (at, count) in counts.iter().enumerate().rev() {
         seen += count;
         if seen > above {
-            return longest(at);
+            return upper_bound(at);
         }
     }
     Duration::ZERO
@@ -148,7 +148,7 @@ fn score(latency: Duration, normal: Duration) -> f64 {
         return 1.0;
     }
     let times = |of: Duration| (of.as_secs_f64() / normal.as_secs_f64()).ln();
-    (1.0 + 99.0 * times(latency) / times(STUCK)).min(100.0)
+    (1.0 + 99.0 * times(latency) / times(STUCK_LATENCY)).min(100.0)
 }
 
 #[cfg(test)]
@@ -168,7 +168,7 @@ mod tests {
             for (count, latency) in syncs {
                 (0..*count).for_each(|_| latencies.on_sync_ended(*latency));
             }
-            score = slowness.look(&latencies, Duration::ZERO);
+            score = slowness.update(&latencies, Duration::ZERO);
         }
         score
     }
@@ -191,7 +191,7 @@ mod tests {
         let (latencies, mut slowness) = (Latencies::default(), Slowness::default());
         (0..10).for_each(|_| latencies.on_command(9_000 * MS));
         let scores: Vec<u64> = (0..4)
-            .map(|_| slowness.look(&latencies, Duration::ZERO))
+            .map(|_| slowness.update(&latencies, Duration::ZERO))
             .collect();
         assert_eq!(scores, [51, 41, 33, 26]);
     }
@@ -200,15 +200,15 @@ mod tests {
     fn a_hung_sync_raises_the_score() {
         let (latencies, mut slowness) = (Latencies::default(), Slowness::default());
         latencies.on_sync_begun(1_000 * MS);
-        assert_eq!(slowness.look(&latencies, 1_001 * MS), 1);
+        assert_eq!(slowness.update(&latencies, 1_001 * MS), 1);
         for second in 5..20 {
-            slowness.look(&latencies, second * 1_000 * MS);
+            slowness.update(&latencies, second * 1_000 * MS);
         }
-        assert_eq!(slowness.look(&latencies, 20_000 * MS), 100);
+        assert_eq!(slowness.update(&latencies, 20_000 * MS), 100);
         latencies.on_sync_ended(19_000 * MS);
         let mut score = 100;
         for second in 21..60 {
-            score = slowness.look(&latencies, second * 1_000 * MS);
+            score = slowness.update(&latencies, second * 1_000 * MS);
         }
         assert_eq!(score, 1);
     }
@@ -218,8 +218,11 @@ mod tests {
         for us in [0, 1, 2, 3, 4, 1_000, 1 << 40] {
             let latency = Duration::from_micros(us);
             let at = bucket(latency);
-            assert!(latency <= longest(at) || at == BUCKETS - 1, "{latency:?}");
-            assert!(at < 2 || latency >= longest(at - 1), "{latency:?}");
+            assert!(
+                latency <= upper_bound(at) || at == BUCKETS - 1,
+                "{latency:?}"
+            );
+            assert!(at < 2 || latency >= upper_bound(at - 1), "{latency:?}");
         }
     }
 }

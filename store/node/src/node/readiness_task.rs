@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tinykv_replica::{CatchUp, Shard, StateMachine, StoreId};
+use tinykv_replica::{CatchUpCounts, Shard, StateMachine, StoreId};
 
 use crate::handle::NodeHandle;
 use crate::readiness::{Readiness, is_cut_off};
@@ -19,7 +19,9 @@ pub(super) async fn run<S: StateMachine>(node: NodeHandle<S>) {
         let last = node.readiness();
         let next = match (&last, cut_off_from(&node)) {
             (Readiness::Ready, None) => Readiness::Ready,
-            (Readiness::Starting(_), _) | (_, None) => last.after(catch_up(&node).await),
+            (Readiness::Starting(_), _) | (_, None) => {
+                last.next_state(query_catch_up_counts(&node).await)
+            }
             (_, Some(stores)) => Readiness::CutOff(stores),
         };
         if std::mem::discriminant(&last) != std::mem::discriminant(&next) {
@@ -37,7 +39,11 @@ pub(super) async fn run<S: StateMachine>(node: NodeHandle<S>) {
 
 /// Returns the unreachable stores if they cut the node off.
 fn cut_off_from<S: StateMachine>(node: &NodeHandle<S>) -> Option<Vec<StoreId>> {
-    let unreachable: Vec<StoreId> = node.unreachable().iter().map(|it| it.store).collect();
+    let unreachable: Vec<StoreId> = node
+        .unreachable_stores()
+        .iter()
+        .map(|it| it.store)
+        .collect();
     if unreachable.is_empty() {
         return None;
     }
@@ -49,9 +55,9 @@ fn cut_off_from<S: StateMachine>(node: &NodeHandle<S>) -> Option<Vec<StoreId>> {
     is_cut_off(states.iter().map(|it| &it.region), &unreachable).then_some(unreachable)
 }
 
-async fn catch_up<S: StateMachine>(node: &NodeHandle<S>) -> CatchUp {
-    let mut all = CatchUp::default();
-    for answer in node.inner.shards.query_all(Shard::catch_up) {
+async fn query_catch_up_counts<S: StateMachine>(node: &NodeHandle<S>) -> CatchUpCounts {
+    let mut all = CatchUpCounts::default();
+    for answer in node.inner.shards.query_all(Shard::catch_up_counts) {
         let counts = answer.await.unwrap_or_default();
         all.behind += counts.behind;
         all.leaderless += counts.leaderless;

@@ -11,7 +11,7 @@
 //! according to the region's time.
 //!
 //! A store computes at most [`RUNNING_MAX`] checksums concurrently and rejects further checks. It
-//! keeps the last [`KEPT_MAX`] results. A restarted replica may apply the entry again and recompute
+//! keeps the last [`RESULTS_MAX`] results. A restarted replica may apply the entry again and recompute
 //! the checksum. No caller waits for that result, and it is stored like any other.
 //!
 //! [`StateMachine::is_content`]: tinykv_replica::StateMachine::is_content
@@ -23,19 +23,19 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tinykv_lsm::{LsmError, Snapshot};
 use tinykv_raft::{EntryId, GroupId};
-use tinykv_replica::{Check, KeyRange, RegionState};
+use tinykv_replica::{ChecksumRequest, KeyRange, RegionState};
 use tokio::sync::watch;
 
 /// Maximum number of concurrent checksum jobs.
 pub const RUNNING_MAX: usize = 4;
 /// Maximum number of results that are kept.
-pub const KEPT_MAX: usize = 256;
+pub const RESULTS_MAX: usize = 256;
 /// Bytes of keys and values read in one turn.
 const TURN_BYTES_MAX: u64 = 16 << 20;
 
 /// The checksum of a replica's contents at a log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sum {
+pub struct ReplicaChecksum {
     /// The last entry that the replica had applied.
     pub entry: EntryId,
     /// CRC-32C of the region's state, then of all keys and values in order.
@@ -48,7 +48,7 @@ pub struct Sum {
 
 /// The reason a checksum could not be computed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotSummed {
+pub enum ChecksumError {
     /// The store is too busy; see [`RUNNING_MAX`].
     #[error("the store is already computing {RUNNING_MAX} checksums")]
     Busy,
@@ -60,53 +60,57 @@ pub enum NotSummed {
 /// A store's checksum results, by region and check id.
 #[derive(Debug, Default)]
 pub struct Checksums {
-    board: Mutex<Board>,
-    news: watch::Sender<()>,
+    results: Mutex<ResultTable>,
+    updates: watch::Sender<()>,
 }
 
 type Key = (GroupId, u64);
 
 #[derive(Debug, Default)]
-struct Board {
+struct ResultTable {
     running: usize,
     /// The result of each check; `None` while it is in progress.
-    sums: BTreeMap<Key, Option<Result<Sum, NotSummed>>>,
+    sums: BTreeMap<Key, Option<Result<ReplicaChecksum, ChecksumError>>>,
     /// The finished checks, oldest first.
     finished: VecDeque<Key>,
 }
 
 impl Checksums {
     /// Registers a check as in progress. Returns `false` if too many are running already.
-    pub(crate) fn begin(&self, check: &Check) -> bool {
+    pub(crate) fn begin(&self, check: &ChecksumRequest) -> bool {
         let key = (check.group, check.id);
-        let mut board = self.board.lock();
+        let mut board = self.results.lock();
         if board.running < RUNNING_MAX {
             board.running += 1;
             board.sums.insert(key, None);
             return true;
         }
-        board.finish(key, Err(NotSummed::Busy));
+        board.finish(key, Err(ChecksumError::Busy));
         drop(board);
-        self.news.send_replace(());
+        self.updates.send_replace(());
         false
     }
 
     /// Publishes the result of a check.
-    pub(crate) fn end(&self, check: &Check, result: Result<Sum, NotSummed>) {
-        let mut board = self.board.lock();
+    pub(crate) fn end(
+        &self,
+        check: &ChecksumRequest,
+        result: Result<ReplicaChecksum, ChecksumError>,
+    ) {
+        let mut board = self.results.lock();
         board.running -= 1;
         board.finish((check.group, check.id), result);
         drop(board);
-        self.news.send_replace(());
+        self.updates.send_replace(());
     }
 
     /// Waits for the result of a check. The caller must set a timeout, because this never returns
     /// if the check is never applied here.
-    pub async fn wait(&self, group: GroupId, check: u64) -> Result<Sum, NotSummed> {
-        let mut news = self.news.subscribe();
+    pub async fn wait(&self, group: GroupId, check: u64) -> Result<ReplicaChecksum, ChecksumError> {
+        let mut news = self.updates.subscribe();
         loop {
             news.borrow_and_update();
-            if let Some(Some(result)) = self.board.lock().sums.get(&(group, check)) {
+            if let Some(Some(result)) = self.results.lock().sums.get(&(group, check)) {
                 return result.clone();
             }
             if news.changed().await.is_err() {
@@ -117,11 +121,11 @@ impl Checksums {
     }
 }
 
-impl Board {
-    fn finish(&mut self, key: Key, result: Result<Sum, NotSummed>) {
+impl ResultTable {
+    fn finish(&mut self, key: Key, result: Result<ReplicaChecksum, ChecksumError>) {
         self.sums.insert(key, Some(result));
         self.finished.push_back(key);
-        if self.finished.len() > KEPT_MAX
+        if self.finished.len() > RESULTS_MAX
             && let Some(oldest) = self.finished.pop_front()
         {
             self.sums.remove(&oldest);
@@ -130,28 +134,32 @@ impl Board {
 }
 
 /// A filter for the pairs that the checksum covers: [`tinykv_replica::StateMachine::is_content`].
-type IsContent = fn(&RegionState, &[u8], &Bytes) -> bool;
+type ContentFilter = fn(&RegionState, &[u8], &Bytes) -> bool;
 
 /// A checksum computation that proceeds in turns.
-pub(crate) struct Summing {
+pub(crate) struct ChecksumJob {
     snapshot: Snapshot,
     state: Arc<RegionState>,
-    is_content: IsContent,
+    is_content: ContentFilter,
     /// The ranges that remain to be read.
     ranges: VecDeque<KeyRange>,
-    sum: Sum,
+    sum: ReplicaChecksum,
 }
 
-impl Summing {
-    pub(crate) fn new(check: &Check, snapshot: Snapshot, is_content: IsContent) -> Summing {
-        Summing {
+impl ChecksumJob {
+    pub(crate) fn new(
+        check: &ChecksumRequest,
+        snapshot: Snapshot,
+        is_content: ContentFilter,
+    ) -> ChecksumJob {
+        ChecksumJob {
             snapshot,
             state: Arc::clone(&check.state),
             is_content,
             ranges: check.ranges.iter().cloned().collect(),
-            sum: Sum {
+            sum: ReplicaChecksum {
                 entry: check.entry,
-                crc32c: framed(0, &check.state.encode()),
+                crc32c: crc_with_length(0, &check.state.encode()),
                 pairs: 0,
                 bytes: 0,
             },
@@ -159,11 +167,11 @@ impl Summing {
     }
 
     /// Reads one turn's worth of data. Returns the checksum once all ranges have been read.
-    pub(crate) fn turn(&mut self) -> Result<Option<Sum>, LsmError> {
-        self.turn_of(TURN_BYTES_MAX)
+    pub(crate) fn advance(&mut self) -> Result<Option<ReplicaChecksum>, LsmError> {
+        self.advance_by(TURN_BYTES_MAX)
     }
 
-    fn turn_of(&mut self, bytes_max: u64) -> Result<Option<Sum>, LsmError> {
+    fn advance_by(&mut self, bytes_max: u64) -> Result<Option<ReplicaChecksum>, LsmError> {
         let mut read = 0;
         while let Some(range) = self.ranges.front_mut() {
             let mut iter = self.snapshot.iter_once(&range.start, &range.end)?;
@@ -174,8 +182,8 @@ impl Summing {
                 let (key, value) = (iter.key(), iter.value());
                 read += (key.len() + value.len()) as u64;
                 if (self.is_content)(&self.state, key, &value) {
-                    let crc = framed(self.sum.crc32c, key);
-                    self.sum.crc32c = framed(crc, &value);
+                    let crc = crc_with_length(self.sum.crc32c, key);
+                    self.sum.crc32c = crc_with_length(crc, &value);
                     self.sum.pairs += 1;
                     self.sum.bytes += (key.len() + value.len()) as u64;
                 }
@@ -196,7 +204,7 @@ impl Summing {
 
 /// Adds `bytes` to a CRC with a length prefix, so that moving a byte between adjacent strings
 /// changes the checksum.
-fn framed(crc: u32, bytes: &[u8]) -> u32 {
+fn crc_with_length(crc: u32, bytes: &[u8]) -> u32 {
     let length = (bytes.len() as u64).to_le_bytes();
     crc32c::crc32c_append(crc32c::crc32c_append(crc, &length), bytes)
 }

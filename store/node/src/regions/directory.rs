@@ -64,7 +64,7 @@ impl RegionEntry {
 
     /// Calls `look` with the state machine's part of the region state. The slice is empty until the
     /// first state is published.
-    pub fn machine<T>(&self, look: impl FnOnce(&[u8]) -> T) -> T {
+    pub fn with_machine_state<T>(&self, look: impl FnOnce(&[u8]) -> T) -> T {
         let view = self.view.load();
         look(view.state.as_ref().map_or(&[], |state| &state.machine))
     }
@@ -88,7 +88,7 @@ pub struct Directory {
     /// replaces it may briefly both be present.
     by_start: SkipMap<(Bytes, GroupId), Arc<RegionEntry>>,
     /// Held by a shard while it changes both maps. Readers do not take it.
-    writing: Mutex<()>,
+    write_lock: Mutex<()>,
     changes: watch::Sender<()>,
     timeline: Timeline,
     /// The newest epoch of each store that has supported this one, and the expiry of its promises.
@@ -137,14 +137,14 @@ impl Directory {
     }
 
     /// Returns the number of groups that this node leads.
-    pub fn leaders(&self) -> usize {
+    pub fn leader_count(&self) -> usize {
         let all = self.by_group.iter();
         all.filter(|it| it.value().view.load().leads).count()
     }
 
     /// Subscribes to future changes. Updates of leases and of state machine state send no
     /// notification.
-    pub fn changes(&self) -> watch::Receiver<()> {
+    pub fn subscribe_changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
@@ -186,7 +186,7 @@ impl Directory {
     }
 
     /// Revokes a group's lease, so that later reads go through its shard.
-    pub fn void_lease(&self, group: GroupId) {
+    pub fn revoke_lease(&self, group: GroupId) {
         if let Some(entry) = self.group(group) {
             entry.lease.publish(None);
         }
@@ -281,7 +281,7 @@ impl Directory {
     }
 
     fn put_view(&self, group: GroupId, view: RegionView) {
-        let _writing = self.writing.lock();
+        let _writing = self.write_lock.lock();
         let start = |view: &RegionView| view.state.as_ref().map(|s| s.region.start.clone());
         let new_start = start(&view);
         let (entry, old_start) = match self.group(group) {
@@ -312,7 +312,7 @@ impl Directory {
     }
 
     fn remove(&self, group: GroupId, peer: PeerId) {
-        let _writing = self.writing.lock();
+        let _writing = self.write_lock.lock();
         let Some(entry) = self.group(group) else {
             return;
         };

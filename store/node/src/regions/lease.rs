@@ -124,7 +124,7 @@ impl LeaseCell {
 
     /// Records that a read was served. The flag is written once per renewal, so that readers do not
     /// contend for its cache line. No read result depends on it.
-    fn note_read(&self) {
+    fn mark_read(&self) {
         if !self.is_read.load(Ordering::Relaxed) {
             self.is_read.store(true, Ordering::Relaxed);
         }
@@ -155,7 +155,7 @@ pub fn read_in_lease<T>(
         && before.region.id == after.region.id
         && before.region.epoch == after.region.epoch;
     if same && after.is_valid(now) && in_region(&after) {
-        cell.note_read();
+        cell.mark_read();
         Ok(taken)
     } else {
         Err(NotInLease)

@@ -17,7 +17,7 @@ const ALL_EVENTS_MAX: usize = 65_536;
 
 /// Identical events within this time are merged into a count, so that a flood of refusals does not
 /// displace other events.
-const REPEAT_TIME: Duration = Duration::from_secs(60);
+const COALESCE_WINDOW: Duration = Duration::from_secs(60);
 
 /// The recent events of all regions.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl Timeline {
         let mut alike = events
             .iter_mut()
             .rev()
-            .take_while(|it| it.kind == kind && at < it.at + REPEAT_TIME);
+            .take_while(|it| it.kind == kind && at < it.at + COALESCE_WINDOW);
         if let Some(same) = alike.find(|it| it.text == text) {
             same.times += 1;
             return;
@@ -69,7 +69,7 @@ impl Timeline {
         }
     }
 
-    pub(crate) fn of(&self, group: GroupId) -> VecDeque<Event> {
+    pub(crate) fn events_for(&self, group: GroupId) -> VecDeque<Event> {
         self.regions
             .lock()
             .0
@@ -166,7 +166,7 @@ mod tests {
         });
         assert!(
             timeline
-                .of(GroupId(1))
+                .events_for(GroupId(1))
                 .iter()
                 .map(|it| it.times)
                 .eq([1, 500, 500])

@@ -7,7 +7,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use tinykv_lsm::{LevelStatistics, Lsm, Statistics};
 
-use super::{counter, gauge};
+use super::{encode_counter, encode_gauge};
 
 /// Encodes all metrics of the engine.
 pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, lsm: &Lsm) -> Result<(), fmt::Error> {
@@ -41,7 +41,7 @@ pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, lsm: &Lsm) -> Result<(
         ),
     ];
     for (name, help, value) in gauges {
-        gauge(encoder, name, help, value)?;
+        encode_gauge(encoder, name, help, value)?;
     }
     encode_counters(encoder, &statistics)?;
     encode_fractions(encoder, &statistics)?;
@@ -107,7 +107,7 @@ fn encode_counters(
         ),
     ];
     for (name, help, value) in counters {
-        counter(encoder, name, help, value)?;
+        encode_counter(encoder, name, help, value)?;
     }
     Ok(())
 }
@@ -116,19 +116,19 @@ fn encode_fractions(
     encoder: &mut DescriptorEncoder<'_>,
     statistics: &Statistics,
 ) -> Result<(), fmt::Error> {
-    counter(
+    encode_counter(
         encoder,
         "engine_stalled_seconds",
         "Time for which compaction was so far behind that writes were stopped",
         statistics.stalled.as_secs_f64(),
     )?;
-    gauge(
+    encode_gauge(
         encoder,
         "engine_write_amplification",
         "Bytes of tables written for each byte of keys and values since the start",
         statistics.write_amplification(),
     )?;
-    gauge(
+    encode_gauge(
         encoder,
         "engine_space_amplification",
         "Bytes of all tables for each byte of the last level",

@@ -10,7 +10,7 @@ use tinykv_env::{Env, ErrorClass, classify, is_shortage};
 use tinykv_lsm::LsmError;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::leave_marker;
-use tinykv_process::spawn::Fatal;
+use tinykv_process::spawn::FatalHandler;
 use tinykv_wal::{ReadError, WalError};
 
 /// A handle for terminating the process after a storage error. Cheap to clone.
@@ -18,11 +18,11 @@ use tinykv_wal::{ReadError, WalError};
 pub(crate) struct FatalErrors {
     env: Arc<dyn Env>,
     data_dir: PathBuf,
-    fatal: Fatal,
+    fatal: FatalHandler,
 }
 
 impl FatalErrors {
-    pub(crate) fn new(env: Arc<dyn Env>, data_dir: PathBuf, fatal: Fatal) -> FatalErrors {
+    pub(crate) fn new(env: Arc<dyn Env>, data_dir: PathBuf, fatal: FatalHandler) -> FatalErrors {
         FatalErrors {
             env,
             data_dir,
@@ -32,7 +32,7 @@ impl FatalErrors {
 
     /// Writes the failed-fsync marker and terminates the process. A failed sync is never retried
     /// (D4).
-    pub(crate) fn failed_sync(&self, sentence: &str) {
+    pub(crate) fn on_failed_sync(&self, sentence: &str) {
         if let Err(error) = leave_marker(self.env.as_ref(), &self.data_dir, sentence) {
             tracing::error!("cannot leave a marker: {error}");
         }
@@ -41,24 +41,24 @@ impl FatalErrors {
 
     /// Terminates the process because its storage is unusable for a reason other than a failed
     /// sync.
-    pub(crate) fn storage(&self, sentence: &str) {
+    pub(crate) fn on_storage_failure(&self, sentence: &str) {
         self.fatal.report(Failure::storage(sentence));
     }
 
     /// Terminates the process because of an engine error.
     pub(crate) fn stop(&self, error: &EngineError) {
         match error.kind() {
-            ErrorKind::Failed => self.failed_sync(&error.to_string()),
-            _ => self.storage(&error.to_string()),
+            ErrorKind::Failed => self.on_failed_sync(&error.to_string()),
+            _ => self.on_storage_failure(&error.to_string()),
         }
     }
 
     /// Returns whether the engine has stopped permanently. A failed engine terminates the process;
     /// a closed engine means that shutdown is already in progress.
-    pub(crate) fn is_final(&self, error: &EngineError) -> bool {
+    pub(crate) fn is_fatal(&self, error: &EngineError) -> bool {
         match error.kind() {
             ErrorKind::Failed => {
-                self.failed_sync(&error.to_string());
+                self.on_failed_sync(&error.to_string());
                 true
             }
             ErrorKind::Closed => true,
@@ -68,17 +68,17 @@ impl FatalErrors {
 }
 
 /// Delay before a failed read is retried.
-const PAUSE: Duration = Duration::from_millis(10);
+const READ_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Returns whether an error is due to a lack of descriptors, memory or disk space. Such an error
 /// says nothing about the data, so it never marks a replica as damaged, however long it lasts.
 pub fn is_resource_shortage(error: &EngineError) -> bool {
-    cause(error).is_some_and(is_shortage)
+    io_cause(error).is_some_and(is_shortage)
 }
 
 /// Returns whether an error is due to a full disk or an exhausted quota.
 pub(crate) fn is_disk_full(error: &EngineError) -> bool {
-    cause(error).is_some_and(|error| classify(error) == ErrorClass::NoSpace)
+    io_cause(error).is_some_and(|error| classify(error) == ErrorClass::NoSpace)
 }
 
 /// Pauses and returns `true` if a read failed for lack of resources, so that the caller can retry
@@ -93,11 +93,11 @@ pub(crate) fn wait_for_shortage(error: &LsmError, failures: u32) -> bool {
     if failures == 0 {
         tracing::warn!("a read is waiting for system resources: {source}");
     }
-    std::thread::park_timeout(PAUSE);
+    std::thread::park_timeout(READ_RETRY_DELAY);
     true
 }
 
-fn cause(error: &EngineError) -> Option<&io::Error> {
+fn io_cause(error: &EngineError) -> Option<&io::Error> {
     match error {
         EngineError::Io(error)
         | EngineError::Wal(WalError::Io(error) | WalError::DiskFull(error))

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tinykv_engine::{Engine, EngineError};
 use tinykv_lsm::{Ingest, OriginId, WriteBatch};
 use tinykv_raft::{EntryId, GroupId};
-use tinykv_replica::{Destroy, KeyRange, RegionState, SnapshotHandle};
+use tinykv_replica::{DestroyRequest, KeyRange, RegionState, SnapshotHandle};
 
 use crate::transport::snapshot::SnapshotFiles;
 
@@ -35,7 +35,7 @@ pub(crate) fn ingest(
     // Otherwise a parent's split could be replayed over its child's newer state.
     engine.lsm().flush()?;
     let ingest = Ingest {
-        drop: pairs(ingestion.drop),
+        drop: to_bound_pairs(ingestion.drop),
         files: tables,
         applied: Some((OriginId(ingestion.group.0), ingestion.snapshot.index.0)),
     };
@@ -45,7 +45,7 @@ pub(crate) fn ingest(
 /// Durably drops the data of a destroyed peer.
 pub(crate) fn destroy(
     engine: &Engine,
-    destroy: &Destroy,
+    destroy: &DestroyRequest,
     state_key: Bytes,
 ) -> Result<(), EngineError> {
     engine.lsm().flush()?;
@@ -54,14 +54,14 @@ pub(crate) fn destroy(
     batch.forget(OriginId(destroy.group.0));
     engine.write(&batch)?;
     engine.lsm().ingest(&Ingest {
-        drop: pairs(&destroy.drop),
+        drop: to_bound_pairs(&destroy.drop),
         files: Vec::new(),
         applied: None,
     })?;
     Ok(engine.lsm().flush()?)
 }
 
-fn pairs(ranges: &[KeyRange]) -> Vec<(Bytes, Bytes)> {
+fn to_bound_pairs(ranges: &[KeyRange]) -> Vec<(Bytes, Bytes)> {
     let pair = |range: &KeyRange| (range.start.clone(), range.end.clone());
     ranges.iter().map(pair).collect()
 }

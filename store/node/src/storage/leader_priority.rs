@@ -14,11 +14,11 @@ use std::time::Duration;
 use tinykv_raft::LeaderPriority;
 
 /// The time within which leaderships are transferred, if a peer can take them.
-const HANDED_OVER_AFTER: Duration = Duration::from_secs(2);
+const LEADER_TRANSFER_TIME: Duration = Duration::from_secs(2);
 
 /// A detector for the start and end of a disk space shortage. It does no I/O.
 #[derive(Clone, Copy, Debug)]
-pub struct Shortage {
+pub struct ShortageDetector {
     /// Time without space after which a shortage begins.
     begins_after: Duration,
     /// Time with space after which a shortage ends.
@@ -30,16 +30,16 @@ pub struct Shortage {
     changes_since: Option<Duration>,
 }
 
-impl Default for Shortage {
-    fn default() -> Shortage {
-        Shortage::new(Duration::from_secs(1), Duration::from_secs(10))
+impl Default for ShortageDetector {
+    fn default() -> ShortageDetector {
+        ShortageDetector::new(Duration::from_secs(1), Duration::from_secs(10))
     }
 }
 
-impl Shortage {
+impl ShortageDetector {
     /// Creates a detector that initially assumes there is space.
-    pub fn new(begins_after: Duration, ends_after: Duration) -> Shortage {
-        Shortage {
+    pub fn new(begins_after: Duration, ends_after: Duration) -> ShortageDetector {
+        ShortageDetector {
             begins_after,
             ends_after,
             is_short: false,
@@ -56,11 +56,11 @@ impl Shortage {
     /// Returns whether the shortage has lasted long enough for other processes to take over the
     /// leaderships they can.
     pub fn is_lasting(&self, now: Duration) -> bool {
-        self.is_short && now.saturating_sub(self.changed_at) >= HANDED_OVER_AFTER
+        self.is_short && now.saturating_sub(self.changed_at) >= LEADER_TRANSFER_TIME
     }
 
     /// Records whether there is space. Returns the new leader priority if it changes.
-    pub fn look(&mut self, has_space: bool, now: Duration) -> Option<LeaderPriority> {
+    pub fn update(&mut self, has_space: bool, now: Duration) -> Option<LeaderPriority> {
         if has_space != self.is_short {
             self.changes_since = None;
             return None;
@@ -86,11 +86,11 @@ mod tests {
 
     /// Returns the priority changes, given whether there is space in each second.
     fn follows(seconds: &[bool]) -> Vec<(usize, LeaderPriority)> {
-        let mut shortage = Shortage::new(Duration::from_secs(1), Duration::from_secs(3));
+        let mut shortage = ShortageDetector::new(Duration::from_secs(1), Duration::from_secs(3));
         let looks = seconds.iter().enumerate();
         let changes = looks.filter_map(|(second, has_space)| {
             let now = Duration::from_secs(second as u64);
-            Some((second, shortage.look(*has_space, now)?))
+            Some((second, shortage.update(*has_space, now)?))
         });
         changes.collect()
     }
@@ -114,10 +114,10 @@ mod tests {
 
     #[test]
     fn a_shortage_counts_as_lasting_after_the_transfer_period() {
-        let mut shortage = Shortage::default();
+        let mut shortage = ShortageDetector::default();
         let mut lasts = |second| {
             let now = Duration::from_secs(second);
-            shortage.look(false, now);
+            shortage.update(false, now);
             shortage.is_lasting(now)
         };
         assert_eq!([0, 1, 2, 3].map(&mut lasts), [false, false, false, true]);

@@ -19,18 +19,18 @@ use std::time::Duration;
 use tinykv_env::{Env, FileHandle, Prng};
 
 /// The file's name in the data directory, between its creation and its immediate unlinking.
-const NAME: &str = "RESERVE";
+const FILE_NAME: &str = "RESERVE";
 /// The file is written in blocks of this size, and its length is a multiple of it.
 const BLOCK_BYTES: u64 = 8 << 20;
 /// The file's size is at most the store's data size divided by this number.
-const STORE_PARTS: u64 = 2;
+const STORE_SIZE_DIVISOR: u64 = 2;
 /// Ordinary writes are rejected if the free space is below the reserve divided by this number,
 /// regardless of the file's size.
-const FREE_PARTS: u64 = 4;
+const FREE_SPACE_DIVISOR: u64 = 4;
 /// Initial delay before the file is rewritten after a write failed for lack of space.
-const WAIT: Duration = Duration::from_secs(5);
+const BACKOFF_MIN: Duration = Duration::from_secs(5);
 /// Maximum delay before the file is rewritten.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// A measurement of disk usage.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,7 +40,7 @@ pub(crate) struct Usage {
     /// Total size of the tables, in bytes.
     pub(crate) stored: u64,
     /// Whether a write failed for lack of space since the last check.
-    pub(crate) found_none: bool,
+    pub(crate) hit_no_space: bool,
 }
 
 /// The disk space reserve. It is owned by the thread that monitors the disk.
@@ -53,7 +53,7 @@ pub(crate) struct Reserve {
     bytes: u64,
     file: Option<FileHandle>,
     /// The file's current size, in bytes.
-    held: u64,
+    file_bytes: u64,
     /// Whether ordinary writes are rejected.
     is_low: bool,
     /// The earliest time to rewrite the file after running out of space, and the data size back
@@ -73,10 +73,10 @@ impl Reserve {
     pub(crate) fn new(env: Arc<dyn Env>, data_dir: &Path, bytes: u64) -> Reserve {
         Reserve {
             env,
-            path: data_dir.join(NAME),
+            path: data_dir.join(FILE_NAME),
             bytes,
             file: None,
-            held: 0,
+            file_bytes: 0,
             is_low: false,
             retry: None,
         }
@@ -87,28 +87,32 @@ impl Reserve {
         if self.bytes == 0 {
             return false;
         }
-        let is_low = usage.found_none
-            || usage.available < self.bytes / FREE_PARTS
-            || usage.available.saturating_add(self.held) < self.bytes;
+        let is_low = usage.hit_no_space
+            || usage.available < self.bytes / FREE_SPACE_DIVISOR
+            || usage.available.saturating_add(self.file_bytes) < self.bytes;
         if is_low {
             self.release();
-            if !self.is_low || usage.found_none {
+            if !self.is_low || usage.hit_no_space {
                 // The write that ran out of space gets the freed space first.
-                self.wait(WAIT, usage.stored);
+                self.schedule_retry(BACKOFF_MIN, usage.stored);
             }
             self.is_low = true;
             return true;
         }
-        let wanted = (usage.stored / STORE_PARTS).min(self.bytes) / BLOCK_BYTES * BLOCK_BYTES;
+        let wanted =
+            (usage.stored / STORE_SIZE_DIVISOR).min(self.bytes) / BLOCK_BYTES * BLOCK_BYTES;
         // The space left after allocating the file must not immediately count as low.
-        let needed = wanted + (self.bytes / FREE_PARTS).max(self.bytes - wanted) + BLOCK_BYTES;
-        let free = usage.available.saturating_add(self.held);
-        let is_missing = self.is_low || self.held < wanted;
+        let needed =
+            wanted + (self.bytes / FREE_SPACE_DIVISOR).max(self.bytes - wanted) + BLOCK_BYTES;
+        let free = usage.available.saturating_add(self.file_bytes);
+        let is_missing = self.is_low || self.file_bytes < wanted;
         if is_missing && free >= needed && self.may_try(usage.stored) {
             // While writes are rejected, allocating one extra block proves that there is space for
             // some.
             let probe = if self.is_low { BLOCK_BYTES } else { 0 };
-            let taken = self.take(wanted + probe).and_then(|()| self.shrink(wanted));
+            let taken = self
+                .grow_to(wanted + probe)
+                .and_then(|()| self.shrink(wanted));
             match taken {
                 Ok(()) => {
                     self.retry = None;
@@ -117,8 +121,10 @@ impl Reserve {
                 Err(error) => {
                     tracing::debug!("no space for the reserve: {error}");
                     self.release();
-                    let wait = self.retry.map_or(WAIT, |r| (r.wait * 2).min(WAIT_MAX));
-                    self.wait(wait, usage.stored);
+                    let wait = self
+                        .retry
+                        .map_or(BACKOFF_MIN, |r| (r.wait * 2).min(BACKOFF_MAX));
+                    self.schedule_retry(wait, usage.stored);
                     self.is_low = true;
                 }
             }
@@ -130,18 +136,18 @@ impl Reserve {
     /// to have passed or a lot of data to have been deleted.
     fn may_try(&self, stored: u64) -> bool {
         self.retry.is_none_or(|retry| {
-            self.env.now() >= retry.at || stored + self.bytes / FREE_PARTS < retry.stored
+            self.env.now() >= retry.at || stored + self.bytes / FREE_SPACE_DIVISOR < retry.stored
         })
     }
 
-    fn wait(&mut self, wait: Duration, stored: u64) {
+    fn schedule_retry(&mut self, wait: Duration, stored: u64) {
         let at = self.env.now() + wait;
         self.retry = Some(Retry { at, wait, stored });
     }
 
     /// Extends the file to a length of `bytes`.
-    fn take(&mut self, bytes: u64) -> io::Result<()> {
-        if self.held >= bytes {
+    fn grow_to(&mut self, bytes: u64) -> io::Result<()> {
+        if self.file_bytes >= bytes {
             return Ok(());
         }
         let file = match &self.file {
@@ -151,9 +157,9 @@ impl Reserve {
         let mut random = Prng::new(self.env.random_u64());
         let mut block = vec![0; BLOCK_BYTES as usize];
         random.fill(&mut block);
-        while self.held < bytes {
-            file.write_at(&block, self.held)?;
-            self.held += BLOCK_BYTES;
+        while self.file_bytes < bytes {
+            file.write_at(&block, self.file_bytes)?;
+            self.file_bytes += BLOCK_BYTES;
         }
         Ok(())
     }
@@ -169,9 +175,9 @@ impl Reserve {
     }
 
     fn shrink(&mut self, bytes: u64) -> io::Result<()> {
-        if let Some(file) = self.file.as_ref().filter(|_| self.held > bytes) {
+        if let Some(file) = self.file.as_ref().filter(|_| self.file_bytes > bytes) {
             file.set_len(bytes)?;
-            self.held = bytes;
+            self.file_bytes = bytes;
         }
         Ok(())
     }
@@ -181,7 +187,7 @@ impl Reserve {
             // An error is harmless: closing the file also frees its space, and cannot fail.
             let _ = file.set_len(0);
         }
-        self.held = 0;
+        self.file_bytes = 0;
     }
 }
 

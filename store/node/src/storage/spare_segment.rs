@@ -13,7 +13,7 @@ pub(crate) struct SpareSegment(Option<oneshot::Receiver<(SpareFile, io::Result<(
 
 impl SpareSegment {
     /// Starts filling a spare segment on the pool, if the log needs one.
-    pub(crate) fn give_out(&mut self, wal: &mut Wal, pool: &Pool) {
+    pub(crate) fn maybe_start_fill(&mut self, wal: &mut Wal, pool: &Pool) {
         // An error is ignored here, because log maintenance hits it again and reports it.
         if let Ok(Some(mut file)) = wal.begin_spare() {
             let (give_back, filling) = oneshot::channel();
@@ -31,7 +31,7 @@ impl SpareSegment {
     /// # Errors
     /// The segment could not be filled. Log maintenance continues to fill it, unless it is passed
     /// to the pool again.
-    pub(crate) fn take_back(&mut self, wal: &mut Wal) -> io::Result<()> {
+    pub(crate) fn maybe_finish_fill(&mut self, wal: &mut Wal) -> io::Result<()> {
         let Some((file, filled)) = self.0.as_mut().and_then(|it| it.try_recv().ok()) else {
             return Ok(());
         };

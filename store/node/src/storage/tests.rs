@@ -7,7 +7,7 @@ use tinykv_env::OsEnv;
 use tinykv_lsm::SstWriter;
 use tinykv_process::identity::Role;
 use tinykv_raft::{EntryId, HardState, PeerId, Term};
-use tinykv_replica::testing::Map;
+use tinykv_replica::testing::MapMachine;
 use tinykv_replica::{
     BirthRecord, LsmReader, Peer, Region, RegionEpoch, RegionState, Shard, ShardConfig,
     SnapshotHandle, StoreId,
@@ -63,7 +63,7 @@ fn begin_installation(path: &Path) {
         epoch: RegionEpoch::FIRST,
         start: Bytes::new(),
         parent: None,
-        may_have_lived: false,
+        may_have_existed: false,
     };
     let record = InstallRecord {
         handle: HANDLE,
@@ -97,7 +97,7 @@ fn begin_installation(path: &Path) {
 /// Starts a shard of what is there and says whether its one replica is sound and initialised.
 fn start(path: &Path) {
     let (dir, mut storage) = open(path);
-    let found = storage.recover::<Map>(&dir).expect("recovery");
+    let found = storage.recover::<MapMachine>(&dir).expect("recovery");
     let group = &found.groups[0];
     assert_eq!(group.applied, SNAPSHOT.index);
     assert_eq!(group.log.installing, None);
@@ -109,7 +109,7 @@ fn start(path: &Path) {
     assert!(left.is_empty(), "{left:?}");
     let (shard, _) = Shard::recover(
         ShardConfig::new(StoreId(1), 1),
-        Box::new(|_| Map),
+        Box::new(|_| MapMachine),
         found.groups,
         found.tombstones,
         &LsmReader::new(storage.lsm(), &|_, _| false),
@@ -137,7 +137,7 @@ fn orphaned_snapshots_are_removed_at_startup() {
     let folder = dir.snapshot_dir().join("0000000000000001");
     dir.env().create_dir_all(&folder).expect("folder");
     dir.env().create(&folder.join("000000.sst")).expect("file");
-    let found = storage.recover::<Map>(&dir).expect("recovery");
+    let found = storage.recover::<MapMachine>(&dir).expect("recovery");
     assert!(found.groups.is_empty());
     let left = dir.env().list_dir(&dir.snapshot_dir()).expect("list");
     assert!(left.is_empty(), "{left:?}");
@@ -156,7 +156,9 @@ fn a_corrupt_snapshot_damages_only_its_replica() {
     drop((dir, storage));
     for _ in 0..2 {
         let (dir, mut storage) = open(temp.path());
-        let found = storage.recover::<Map>(&dir).expect("the others start");
+        let found = storage
+            .recover::<MapMachine>(&dir)
+            .expect("the others start");
         assert!(found.groups[0].log.damaged);
         assert!(found.groups[0].log.installing.is_some());
     }

@@ -20,7 +20,7 @@ use tinykv_replica::{Event, Handover, PeerMessage, Shard, StateMachine, WaiterId
 use tokio::sync::oneshot;
 
 use super::waiters::Reply;
-use crate::transport::{Incoming, message_size};
+use crate::transport::{IncomingConnection, message_size};
 
 /// Maximum size of the Raft messages queued for one shard, in bytes.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
@@ -34,9 +34,9 @@ pub(crate) enum Item<S: StateMachine> {
     /// A request that expects a reply.
     Request(Event, WaiterId, Reply<S::Reply>),
     /// A read-only query about the shard's groups.
-    Query(Question<S>),
+    Query(ShardQuery<S>),
     /// A connection for the shard's thread to read.
-    Connection(Box<Incoming>),
+    Connection(Box<IncomingConnection>),
     /// A group from another shard, with the channels of its pending requests.
     Handover(Box<Handover<S>>, Vec<(WaiterId, Reply<S::Reply>)>),
 }
@@ -51,11 +51,11 @@ impl<S: StateMachine> Item<S> {
 }
 
 /// A query that runs on the shard's thread.
-pub(crate) type Question<S> = Box<dyn FnOnce(&Shard<S>) + Send>;
+pub(crate) type ShardQuery<S> = Box<dyn FnOnce(&Shard<S>) + Send>;
 
 /// The reason the inbox rejected a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum InboxError {
     /// Too many requests are queued.
     Full,
     /// The shard's thread has stopped or is about to stop.
@@ -64,18 +64,18 @@ pub(crate) enum Refused {
 
 /// The inbox of one shard, with many producers and the shard's thread as its only consumer.
 pub(crate) struct Inbox<S: StateMachine> {
-    waiting: Mutex<Waiting<S>>,
+    waiting: Mutex<InboxState<S>>,
     /// Interrupts the thread's sleep.
     wake: Box<dyn Fn() + Send + Sync>,
     dropped: AtomicU64,
 }
 
-struct Waiting<S: StateMachine> {
+struct InboxState<S: StateMachine> {
     items: Vec<Item<S>>,
     /// Proposals held back until the current sync finishes.
-    gathered: Vec<Item<S>>,
+    deferred: Vec<Item<S>>,
     /// Whether a sync is in progress.
-    is_gathering: bool,
+    is_deferring: bool,
     message_bytes: usize,
     requests: usize,
     closed: bool,
@@ -87,11 +87,11 @@ struct Waiting<S: StateMachine> {
     is_asleep: bool,
 }
 
-impl<S: StateMachine> Waiting<S> {
-    fn release(&mut self) {
-        self.has_work |= !self.gathered.is_empty();
-        self.is_gathering = false;
-        self.items.append(&mut self.gathered);
+impl<S: StateMachine> InboxState<S> {
+    fn release_proposals(&mut self) {
+        self.has_work |= !self.deferred.is_empty();
+        self.is_deferring = false;
+        self.items.append(&mut self.deferred);
     }
 
     fn needs_run(&self) -> bool {
@@ -102,10 +102,10 @@ impl<S: StateMachine> Waiting<S> {
 impl<S: StateMachine> Inbox<S> {
     pub(crate) fn new(wake: impl Fn() + Send + Sync + 'static) -> Inbox<S> {
         Inbox {
-            waiting: Mutex::new(Waiting {
+            waiting: Mutex::new(InboxState {
                 items: Vec::new(),
-                gathered: Vec::new(),
-                is_gathering: false,
+                deferred: Vec::new(),
+                is_deferring: false,
                 message_bytes: 0,
                 requests: 0,
                 closed: false,
@@ -140,17 +140,17 @@ impl<S: StateMachine> Inbox<S> {
         event: Event,
         waiter: WaiterId,
         reply: Reply<S::Reply>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), InboxError> {
         let mut waiting = self.waiting.lock();
         if waiting.closed {
-            return Err(Refused::Closed);
+            return Err(InboxError::Closed);
         }
         if waiting.requests >= REQUESTS_MAX {
-            return Err(Refused::Full);
+            return Err(InboxError::Full);
         }
         waiting.requests += 1;
-        if waiting.is_gathering && matches!(event, Event::Propose(_)) {
-            waiting.gathered.push(Item::Request(event, waiter, reply));
+        if waiting.is_deferring && matches!(event, Event::Propose(_)) {
+            waiting.deferred.push(Item::Request(event, waiter, reply));
             return Ok(());
         }
         waiting.items.push(Item::Request(event, waiter, reply));
@@ -171,8 +171,10 @@ impl<S: StateMachine> Inbox<S> {
     /// Removes and returns the queued events of a group, in order.
     pub(crate) fn take_group(&self, group: GroupId) -> Vec<Item<S>> {
         let is_its = |item: &mut Item<S>| item.event().and_then(Event::group) == Some(group);
-        let Waiting {
-            items, gathered, ..
+        let InboxState {
+            items,
+            deferred: gathered,
+            ..
         } = &mut *self.waiting.lock();
         let gathered = gathered.extract_if(.., is_its);
         items.extract_if(.., is_its).chain(gathered).collect()
@@ -205,15 +207,15 @@ impl<S: StateMachine> Inbox<S> {
         receiver
     }
 
-    /// Holds proposals back until the next [`Event::Persisted`] or [`Inbox::release`].
-    pub(crate) fn gather(&self) {
-        self.waiting.lock().is_gathering = true;
+    /// Holds proposals back until the next [`Event::Persisted`] or [`Inbox::release_proposals`].
+    pub(crate) fn defer_proposals(&self) {
+        self.waiting.lock().is_deferring = true;
     }
 
     /// Releases the held proposals to the shard, so that they are answered even if the log is
     /// stuck.
-    pub(crate) fn release(&self) {
-        self.waiting.lock().release();
+    pub(crate) fn release_proposals(&self) {
+        self.waiting.lock().release_proposals();
     }
 
     /// Calls `sleep` with whether it may block, which it may only if no run is needed. The waker
@@ -232,7 +234,7 @@ impl<S: StateMachine> Inbox<S> {
     pub(crate) fn take(&self, items: &mut Vec<Item<S>>) {
         let mut waiting = self.waiting.lock();
         waiting.message_bytes = 0;
-        waiting.requests = waiting.gathered.len();
+        waiting.requests = waiting.deferred.len();
         waiting.has_work = false;
         std::mem::swap(&mut waiting.items, items);
     }
@@ -241,12 +243,12 @@ impl<S: StateMachine> Inbox<S> {
     pub(crate) fn close(&self) -> Vec<Item<S>> {
         let mut waiting = self.waiting.lock();
         waiting.closed = true;
-        waiting.release();
+        waiting.release_proposals();
         std::mem::take(&mut waiting.items)
     }
 
     /// Returns the number of Raft messages dropped because the inbox was full.
-    pub(crate) fn dropped(&self) -> u64 {
+    pub(crate) fn dropped_count(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
@@ -257,13 +259,13 @@ impl<S: StateMachine> Inbox<S> {
         }
         waiting.items.push(item);
         match waiting.items.last() {
-            Some(Item::Event(Event::Persisted(_))) => waiting.release(),
+            Some(Item::Event(Event::Persisted(_))) => waiting.release_proposals(),
             _ => waiting.has_work = true,
         }
         self.wake_if_needed(waiting);
     }
 
-    fn wake_if_needed(&self, mut waiting: MutexGuard<'_, Waiting<S>>) {
+    fn wake_if_needed(&self, mut waiting: MutexGuard<'_, InboxState<S>>) {
         if waiting.is_asleep && waiting.needs_run() {
             waiting.is_asleep = false;
             drop(waiting);

@@ -13,12 +13,12 @@ use tinykv_env::is_shortage;
 use tinykv_lsm::LsmError;
 use tinykv_raft::GroupId;
 use tinykv_replica::{
-    Check, Destroy, EntryFetch, Event, InstallError, ReadError, SnapshotHandle, SnapshotInstall,
-    SnapshotSend, StateMachine, ValueFetch,
+    ChecksumRequest, DestroyRequest, EntryFetch, Event, InstallError, ReadError, SnapshotHandle,
+    SnapshotInstall, SnapshotSend, StateMachine, ValueFetch,
 };
 
-use crate::pool::{Pool, Turn};
-use crate::regions::checksum::{Checksums, NotSummed, Summing};
+use crate::pool::{JobProgress, Pool};
+use crate::regions::checksum::{ChecksumError, ChecksumJob, Checksums};
 use crate::regions::directory::Directory;
 use crate::storage::fatal_errors::{FatalErrors, is_resource_shortage};
 use crate::storage::install::{self, Ingestion};
@@ -26,7 +26,7 @@ use crate::threads::shards::Shards;
 use crate::transport::snapshot::{SnapshotFiles, SnapshotSender};
 
 /// Number of attempts after which an error other than a lack of resources counts as permanent.
-const TURNS_MAX: u32 = 50;
+const ATTEMPTS_MAX: u32 = 50;
 
 /// The job launcher of one shard. Each result goes to the shard that owns its group by then.
 pub(crate) struct Jobs<S: StateMachine> {
@@ -44,26 +44,28 @@ impl<S: StateMachine> Jobs<S> {
     pub(crate) fn fetch_entries(&self, request: EntryFetch) {
         let log = self.engine.log_reader();
         let shards = Arc::clone(&self.shards);
-        self.pool.push_patient(Box::new(move || {
+        self.pool.push_resumable(Box::new(move || {
             let fetch = &request.fetch;
             let entries = log.entries(request.group, fetch.from, fetch.upto, fetch.bytes_max);
             let entries = match entries {
-                Err(tinykv_wal::ReadError::Io(error)) if is_shortage(&error) => return Turn::Again,
+                Err(tinykv_wal::ReadError::Io(error)) if is_shortage(&error) => {
+                    return JobProgress::Again;
+                }
                 // The log was truncated meanwhile, so the replica sends a snapshot instead.
                 Err(tinykv_wal::ReadError::Truncated { .. }) => Ok(Vec::new()),
                 other => other.map_err(read_error),
             };
             shards.post(Event::EntriesFetched { request, entries });
-            Turn::Done
+            JobProgress::Done
         }));
     }
 
     pub(crate) fn fetch_values(&self, fetch: ValueFetch) {
         let snapshot = self.engine.lsm().snapshot();
         let shards = Arc::clone(&self.shards);
-        self.pool.push_patient(Box::new(move || {
+        self.pool.push_resumable(Box::new(move || {
             let values = match snapshot.multi_get(&fetch.keys) {
-                Err(LsmError::Io { source }) if is_shortage(&source) => return Turn::Again,
+                Err(LsmError::Io { source }) if is_shortage(&source) => return JobProgress::Again,
                 other => other.map_err(read_error),
             };
             let values = values.map(|values| fetch.keys.iter().cloned().zip(values).collect());
@@ -72,14 +74,14 @@ impl<S: StateMachine> Jobs<S> {
                 entry: fetch.entry,
                 values,
             });
-            Turn::Done
+            JobProgress::Done
         }));
     }
 
     /// Prefetches blocks into the cache. This is only a hint, so it is skipped if the pool is busy.
     pub(crate) fn prefetch(&self, keys: Vec<Bytes>) {
         let snapshot = self.engine.lsm().snapshot();
-        self.pool.push_hint(Box::new(move || {
+        self.pool.push_optional(Box::new(move || {
             if let Err(error) = snapshot.multi_get(&keys) {
                 tracing::debug!("a prefetch failed: {error}");
             }
@@ -102,25 +104,25 @@ impl<S: StateMachine> Jobs<S> {
 
     /// Computes a replica's checksum from a current engine snapshot. The job runs in turns, so that
     /// other work can use the disk.
-    pub(crate) fn check(&self, check: Check) {
+    pub(crate) fn compute_checksum(&self, check: ChecksumRequest) {
         if !self.checksums.begin(&check) {
             return;
         }
         let snapshot = self.engine.lsm().snapshot();
-        let mut summing = Summing::new(&check, snapshot, S::is_content);
+        let mut summing = ChecksumJob::new(&check, snapshot, S::is_content);
         let sums = Arc::clone(&self.checksums);
-        self.pool.push_patient(Box::new(move || {
-            let result = match summing.turn() {
-                Ok(None) => return Turn::Again,
+        self.pool.push_resumable(Box::new(move || {
+            let result = match summing.advance() {
+                Ok(None) => return JobProgress::Again,
                 Ok(Some(sum)) => Ok(sum),
-                Err(LsmError::Io { source }) if is_shortage(&source) => Err(NotSummed::Busy),
+                Err(LsmError::Io { source }) if is_shortage(&source) => Err(ChecksumError::Busy),
                 Err(error) => {
                     tracing::error!(group = %check.group, "cannot checksum a replica: {error}");
-                    Err(NotSummed::Unreadable(error.to_string()))
+                    Err(ChecksumError::Unreadable(error.to_string()))
                 }
             };
             sums.end(&check, result);
-            Turn::Done
+            JobProgress::Done
         }));
     }
 
@@ -130,15 +132,17 @@ impl<S: StateMachine> Jobs<S> {
         let directory = Arc::clone(&self.directory);
         let shards = Arc::clone(&self.shards);
         let fatal_errors = self.fatal_errors.clone();
-        let mut patience = Patience::default();
-        self.pool.push_patient(Box::new(move || {
+        let mut patience = RetryState::default();
+        self.pool.push_resumable(Box::new(move || {
             let (group, peer, snapshot) = (install.group, install.peer.id, install.snapshot);
             let result = match directory.overlapping(&install.state.region) {
                 Some(other) => Err(InstallError::Overlap(other)),
-                None => match install::ingest(&engine, &files, &ingestion::<S>(&install)) {
+                None => match install::ingest(&engine, &files, &to_ingestion::<S>(&install)) {
                     Ok(()) => Ok(()),
-                    Err(error) if fatal_errors.is_final(&error) => return Turn::Done,
-                    Err(error) if patience.lasts(group, &error) => return Turn::Again,
+                    Err(error) if fatal_errors.is_fatal(&error) => return JobProgress::Done,
+                    Err(error) if patience.should_retry(group, &error) => {
+                        return JobProgress::Again;
+                    }
                     Err(error) => {
                         tracing::error!(%group, "a snapshot was not installed: {error}");
                         Err(InstallError::Damaged(read_error(error)))
@@ -151,7 +155,7 @@ impl<S: StateMachine> Jobs<S> {
                 snapshot,
                 result,
             });
-            Turn::Done
+            JobProgress::Done
         }));
     }
 
@@ -161,7 +165,7 @@ impl<S: StateMachine> Jobs<S> {
         let fatal_errors = self.fatal_errors.clone();
         self.pool.push(Box::new(move || {
             if let Err(error) = engine.flush_soon()
-                && !fatal_errors.is_final(&error)
+                && !fatal_errors.is_fatal(&error)
             {
                 tracing::warn!("cannot start a flush; it will be requested again: {error}");
             }
@@ -177,55 +181,57 @@ impl<S: StateMachine> Jobs<S> {
         }));
     }
 
-    pub(crate) fn destroy(&self, destroy: Destroy) {
+    pub(crate) fn destroy(&self, destroy: DestroyRequest) {
         let engine = self.engine.clone();
         let shards = Arc::clone(&self.shards);
         let state_key = S::state_key(destroy.group);
         let fatal_errors = self.fatal_errors.clone();
-        let mut patience = Patience::default();
-        self.pool.push_patient(Box::new(move || {
+        let mut patience = RetryState::default();
+        self.pool.push_resumable(Box::new(move || {
             match install::destroy(&engine, &destroy, state_key.clone()) {
                 Ok(()) => shards.post(Event::Destroyed {
                     group: destroy.group,
                     peer: destroy.peer,
                 }),
-                Err(error) if fatal_errors.is_final(&error) => {}
-                Err(error) if patience.lasts(destroy.group, &error) => return Turn::Again,
+                Err(error) if fatal_errors.is_fatal(&error) => {}
+                Err(error) if patience.should_retry(destroy.group, &error) => {
+                    return JobProgress::Again;
+                }
                 // The tombstone records the ranges, so the next start retries.
                 Err(error) => tracing::error!(
                     group = %destroy.group,
                     "the data of a removed replica was not dropped: {error}"
                 ),
             }
-            Turn::Done
+            JobProgress::Done
         }));
     }
 }
 
 /// The retry state of a job.
 #[derive(Default)]
-struct Patience {
+struct RetryState {
     has_warned: bool,
     /// The failures so far, not counting those for a lack of resources.
-    turns: u32,
+    failures: u32,
 }
 
-impl Patience {
+impl RetryState {
     /// Returns whether to retry after `error`. A lack of space, descriptors or memory is retried
     /// indefinitely. Other failed reads and writes are retried a limited number of times.
-    fn lasts(&mut self, group: GroupId, error: &EngineError) -> bool {
+    fn should_retry(&mut self, group: GroupId, error: &EngineError) -> bool {
         if !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(%group, "a snapshot or a removal has to wait: {error}");
         }
         if is_resource_shortage(error) {
             return true;
         }
-        self.turns += 1;
-        error.kind() == ErrorKind::Retry && self.turns < TURNS_MAX
+        self.failures += 1;
+        error.kind() == ErrorKind::Retry && self.failures < ATTEMPTS_MAX
     }
 }
 
-fn ingestion<S: StateMachine>(install: &SnapshotInstall) -> Ingestion<'_> {
+fn to_ingestion<S: StateMachine>(install: &SnapshotInstall) -> Ingestion<'_> {
     Ingestion {
         group: install.group,
         snapshot: install.snapshot,

@@ -22,14 +22,14 @@ use super::throttle::Throttle;
 use crate::pool::Pool;
 use crate::storage::fatal_errors::{FatalErrors, is_disk_full};
 use crate::storage::flushed::FlushedIndexes;
-use crate::storage::leader_priority::Shortage;
+use crate::storage::leader_priority::ShortageDetector;
 use crate::storage::reserve::{Reserve, Usage};
 
 /// Maximum time that an idle worker waits for a change of the tree before it checks for work
 /// anyway. Work that no change signals is scheduled by [`tinykv_lsm::Lsm::work_due_in`].
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum timeout of that wait, even if work is due sooner.
-const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// Delay after a failed job.
 const BACK_OFF: Duration = Duration::from_secs(1);
 /// Interval at which flushed indexes and engine pressure are reported while they change.
@@ -37,7 +37,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between checks of the free disk space.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of reports between retries of pool jobs that wait for space.
-const PATIENT_JOBS_REPORTS: u32 = 2;
+const REPORTS_PER_JOB_RETRY: u32 = 2;
 
 /// The `nice` increment of worker threads, relative to the process.
 const NICENESS: i32 = 10;
@@ -71,7 +71,7 @@ impl ShutdownSignal {
 
 /// The kinds of jobs that a worker runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Duty {
+enum WorkerKind {
     /// Only flushes and merges of small tables, so that they never wait behind a long compaction.
     Brief,
     /// The most urgent job of any kind.
@@ -108,12 +108,12 @@ impl Maintenance {
         let changes = parts.engine.lsm().changes();
         for number in 0..workers.max(2) {
             let duty = match number {
-                0 => Duty::Brief,
-                _ => Duty::Anything,
+                0 => WorkerKind::Brief,
+                _ => WorkerKind::Anything,
             };
             let (shutdown, parts) = (Arc::clone(&shutdown), parts.clone());
             threads.spawn(format!("maintenance-{number}"), move || {
-                work(&shutdown, &parts, duty)
+                run_worker(&shutdown, &parts, duty)
             })?;
         }
         let (report_shutdown, parts) = (Arc::clone(&shutdown), parts.clone());
@@ -121,16 +121,16 @@ impl Maintenance {
         threads.spawn("maintenance-report", move || {
             let (env, throttle) = (Arc::clone(&parts.env), Arc::clone(&parts.throttle));
             let mut reporter = Reporter::new(parts);
-            let mut shortage = Shortage::default();
+            let mut shortage = ShortageDetector::default();
             while !report_shutdown.wait(REPORT_INTERVAL) {
                 let moved = reporter.report();
                 shards.post(Event::Flushed(moved));
                 let now = env.now();
-                if let Some(leader_priority) = shortage.look(throttle.has_space(), now) {
+                if let Some(leader_priority) = shortage.update(throttle.has_space(), now) {
                     shards.post(Event::SetLeaderPriority(leader_priority));
                 }
                 throttle.set_shortage(shortage.is_short(), shortage.is_lasting(now));
-                reporter.rest();
+                reporter.wait_for_change();
             }
         })?;
         Ok(Maintenance { shutdown, changes })
@@ -143,7 +143,7 @@ impl Maintenance {
     }
 }
 
-fn work(shutdown: &ShutdownSignal, parts: &MaintenanceParts, duty: Duty) {
+fn run_worker(shutdown: &ShutdownSignal, parts: &MaintenanceParts, duty: WorkerKind) {
     // Requests get the CPU first. If that starves maintenance, back-pressure slows the writers.
     // SAFETY: takes only an integer. On Linux it affects this thread alone; on failure the priority
     // is unchanged.
@@ -156,8 +156,8 @@ fn work(shutdown: &ShutdownSignal, parts: &MaintenanceParts, duty: Duty) {
             return;
         }
         let job = match duty {
-            Duty::Anything => parts.engine.plan(),
-            Duty::Brief => parts.engine.plan_brief(),
+            WorkerKind::Anything => parts.engine.plan(),
+            WorkerKind::Brief => parts.engine.plan_brief(),
         };
         let outcome = job.map(|job| run(shutdown, parts, duty, job));
         // A full disk is reported separately.
@@ -167,14 +167,14 @@ fn work(shutdown: &ShutdownSignal, parts: &MaintenanceParts, duty: Duty) {
             .map(ToString::to_string);
         parts
             .throttle
-            .on_maintenance(matches!(duty, Duty::Brief), failure);
+            .on_maintenance(matches!(duty, WorkerKind::Brief), failure);
         match outcome {
             None => {
-                let due = lsm.work_due_in().unwrap_or(LOOK_INTERVAL);
-                changes.wait(seen, due.clamp(LOOK_INTERVAL_MIN, LOOK_INTERVAL));
+                let due = lsm.work_due_in().unwrap_or(POLL_INTERVAL);
+                changes.wait(seen, due.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL));
             }
             Some(Ok(())) => {}
-            Some(Err(error)) if parts.fatal_errors.is_final(&error) => return,
+            Some(Err(error)) if parts.fatal_errors.is_fatal(&error) => return,
             Some(Err(error)) if is_disk_full(&error) => {
                 if !parts.throttle.disk_is_low() {
                     tracing::warn!("engine maintenance waits for space: {error}");
@@ -193,14 +193,14 @@ fn work(shutdown: &ShutdownSignal, parts: &MaintenanceParts, duty: Duty) {
 fn run(
     shutdown: &ShutdownSignal,
     parts: &MaintenanceParts,
-    duty: Duty,
+    duty: WorkerKind,
     job: Job,
 ) -> Result<(), EngineError> {
     let kind = job.kind();
     let begun = parts.env.now();
     let report = job.run_paced(|pause| {
         // A merge of small tables is not paced: it is short, and a flush may be waiting for it.
-        if !pause.is_zero() && (duty == Duty::Anything || kind == JobKind::Flush) {
+        if !pause.is_zero() && (duty == WorkerKind::Anything || kind == JobKind::Flush) {
             shutdown.wait(pause);
         }
     })?;
@@ -247,20 +247,20 @@ impl Reporter {
     /// Updates the throttle and returns the applied indexes that became durable since the last
     /// report.
     fn report(&mut self) -> BTreeMap<GroupId, LogIndex> {
-        let news = self.flushed.take_news(self.parts.engine.lsm());
+        let news = self.flushed.take_advanced(self.parts.engine.lsm());
         let parts = &self.parts;
         let pressure = parts.engine.lsm().pressure().fraction;
         parts.throttle.set_pressure(pressure);
         self.check_space();
         let parts = &self.parts;
-        if self.reports.is_multiple_of(PATIENT_JOBS_REPORTS) {
-            parts.pool.again();
+        if self.reports.is_multiple_of(REPORTS_PER_JOB_RETRY) {
+            parts.pool.resume_all();
         }
         self.reports = self.reports.wrapping_add(1);
         // Writes to the active memtable cause no pressure unless another memtable awaits its flush.
         self.is_quiet = pressure <= 0.0
             && parts.engine.lsm().statistics().immutable_memtables == 0
-            && !parts.pool.has_patient_jobs();
+            && !parts.pool.has_suspended_jobs();
         news
     }
 
@@ -277,7 +277,7 @@ impl Reporter {
                 let is_low = self.reserve.check(Usage {
                     available,
                     stored: levels.iter().map(|level| level.bytes).sum(),
-                    found_none: parts.throttle.take_no_space(),
+                    hit_no_space: parts.throttle.take_no_space(),
                 });
                 parts.throttle.set_disk_is_low(is_low);
             }
@@ -286,8 +286,8 @@ impl Reporter {
     }
 
     /// Waits until there may be something to report.
-    fn rest(&self) {
-        if let Some(seen) = self.flushed.seen().filter(|_| self.is_quiet) {
+    fn wait_for_change(&self) {
+        if let Some(seen) = self.flushed.last_change_count().filter(|_| self.is_quiet) {
             let patience = SPACE_CHECK_INTERVAL - REPORT_INTERVAL;
             self.changes.wait(seen, patience);
         }

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use crate::metrics::moment::Moment;
+use crate::metrics::atomic_time::AtomicTime;
 
 /// Time without a poll after which a shard counts as stuck. Its process then stops its heartbeats,
 /// so that the shard's groups elect other leaders.
@@ -13,9 +13,9 @@ const RUN_TIME_MAX: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(crate) struct ShardHealth {
     /// The time at which the thread last woke, unless it sleeps.
-    pub(crate) running_since: Moment,
+    pub(crate) running_since: AtomicTime,
     /// See [`tinykv_replica::Shard::stalled_since`].
-    pub(crate) stalled_since: Moment,
+    pub(crate) stalled_since: AtomicTime,
     /// Events per second, as last measured. Other shards add the groups that they pass to this one.
     pub(crate) load: AtomicU64,
 }

@@ -14,35 +14,35 @@ pub(crate) struct ShardMap {
     count: usize,
     /// Groups that are not on their home shard. An entry outlives its peer, because the tombstone
     /// stays on that shard.
-    elsewhere: DashMap<GroupId, usize>,
+    overrides: DashMap<GroupId, usize>,
 }
 
 impl ShardMap {
     pub(crate) fn new(count: usize) -> ShardMap {
         ShardMap {
             count,
-            elsewhere: DashMap::new(),
+            overrides: DashMap::new(),
         }
     }
 
     /// Returns the number of the shard that owns a group.
-    pub(crate) fn of(&self, group: GroupId) -> usize {
+    pub(crate) fn shard_of(&self, group: GroupId) -> usize {
         if self.count == 1 {
             return 0;
         }
-        let elsewhere = self.elsewhere.get(&group);
+        let elsewhere = self.overrides.get(&group);
         elsewhere.map_or_else(|| self.home(group), |shard| *shard)
     }
 
     /// Assigns a group to a shard. Returns whether it was assigned to another one before.
     pub(crate) fn set(&self, group: GroupId, shard: usize) -> bool {
-        if self.of(group) == shard {
+        if self.shard_of(group) == shard {
             return false;
         }
         if self.home(group) == shard {
-            self.elsewhere.remove(&group);
+            self.overrides.remove(&group);
         } else {
-            self.elsewhere.insert(group, shard);
+            self.overrides.insert(group, shard);
         }
         true
     }
@@ -59,11 +59,11 @@ mod tests {
     #[test]
     fn only_groups_off_their_home_shard_are_listed() {
         let (shard_map, group) = (ShardMap::new(2), GroupId(7));
-        let home = shard_map.of(group);
+        let home = shard_map.shard_of(group);
         assert!(!shard_map.set(group, home));
         assert!(shard_map.set(group, 1 - home));
-        assert_eq!(shard_map.of(group), 1 - home);
+        assert_eq!(shard_map.shard_of(group), 1 - home);
         assert!(shard_map.set(group, home));
-        assert!(shard_map.elsewhere.is_empty());
+        assert!(shard_map.overrides.is_empty());
     }
 }

@@ -24,11 +24,11 @@ use super::waiters::{Reply, Waiters, refuse};
 use super::wal_queue::WalQueue;
 use crate::hooks::Hooks;
 use crate::metrics::NodeMetrics;
-use crate::pool::PoolWatch;
+use crate::pool::PoolWatchdog;
 use crate::regions::directory::Directory;
 use crate::storage::fatal_errors::{FatalErrors, wait_for_shortage};
 use crate::threads::balancer::Balancer;
-use crate::transport::{Listening, Transport};
+use crate::transport::{IncomingConnections, Transport};
 
 /// The tick interval while all groups of the shard hibernate.
 const IDLE_TICK: Duration = Duration::from_millis(200);
@@ -39,7 +39,7 @@ pub(crate) struct ShardThread<S: StateMachine> {
 
     pub(crate) shard: Shard<S>,
     pub(crate) balancer: Balancer,
-    pub(crate) listening: Listening,
+    pub(crate) connections: IncomingConnections,
     /// All shards of the process, this one included.
     pub(crate) shards: Arc<Shards<S>>,
     pub(crate) waiters: Waiters<S::Reply>,
@@ -53,7 +53,7 @@ pub(crate) struct ShardThread<S: StateMachine> {
     pub(crate) transport: Transport,
     pub(crate) wal: Arc<WalQueue>,
     pub(crate) jobs: Jobs<S>,
-    pub(crate) pool_watch: PoolWatch,
+    pub(crate) pool_watchdog: PoolWatchdog,
     pub(crate) fatal_errors: FatalErrors,
     pub(crate) metrics: NodeMetrics,
     pub(crate) hibernating: HibernationCount,
@@ -89,7 +89,7 @@ impl<S: StateMachine> ShardThread<S> {
     /// Runs until [`Event::Shutdown`] has been processed, then answers all pending requests.
     pub(crate) fn run(mut self, recovered: Effects<S::Reply>) {
         if self.execute(recovered).is_ok() {
-            self.work();
+            self.run_loop();
         }
         for item in self.inbox().close() {
             match item {
@@ -100,11 +100,11 @@ impl<S: StateMachine> ShardThread<S> {
         }
         self.waiters.abandon();
         for group in self.shard.groups() {
-            self.directory.void_lease(group);
+            self.directory.revoke_lease(group);
         }
     }
 
-    fn work(&mut self) {
+    fn run_loop(&mut self) {
         let (mut ticked, mut items, mut events) = (self.env.now(), Vec::new(), Vec::new());
         let mut stopping = false;
         while !stopping {
@@ -122,7 +122,7 @@ impl<S: StateMachine> ShardThread<S> {
                         events.push(event);
                     }
                     Item::Query(question) => question(&self.shard),
-                    Item::Connection(incoming) => self.listening.add(*incoming),
+                    Item::Connection(incoming) => self.connections.add(*incoming),
                     Item::Handover(handover, replies) => {
                         self.take_over(*handover, replies);
                         must_run = true;
@@ -154,11 +154,11 @@ impl<S: StateMachine> ShardThread<S> {
         let patience = due.saturating_sub(self.env.now());
         self.health().running_since.set(None);
         inbox.sleep(self.shard.awaits_log(), |may_block| {
-            self.listening
+            self.connections
                 .wait(if may_block { patience } else { Duration::ZERO });
         });
         self.health().running_since.set(Some(self.env.now()));
-        self.listening.read(&self.transport);
+        self.connections.read(&self.transport);
         inbox.take(items);
     }
 
@@ -170,10 +170,10 @@ impl<S: StateMachine> ShardThread<S> {
     }
 
     fn tick(&mut self, events: &mut Vec<Event>, now: Duration) {
-        self.inbox().release();
-        self.listening.close_silent(now);
+        self.inbox().release_proposals();
+        self.connections.close_silent(now);
         events.push(Event::Tick);
-        if self.pool_watch.is_stuck(&self.jobs.pool, now) {
+        if self.pool_watchdog.is_stuck(&self.jobs.pool, now) {
             events.push(Event::PoolStuck);
         }
         if self.number == 0 {
@@ -242,15 +242,15 @@ impl<S: StateMachine> ShardThread<S> {
         effects.execute(|effect| self.execute_one(effect))?;
         self.waiters.flush();
         self.shard.recycle(effects);
-        self.hibernating.set(self.shard.hibernating());
+        self.hibernating.set(self.shard.hibernating_count());
         Ok(())
     }
 
     /// Executes one effect. Work passed to other threads reports its result through the inbox.
     fn execute_one(&mut self, effect: Effect<'_, S::Reply>) -> Result<(), Stopped> {
         match effect {
-            Effect::VoidLease(group) => {
-                self.directory.void_lease(group);
+            Effect::RevokeLease(group) => {
+                self.directory.revoke_lease(group);
             }
             Effect::Route(group) => {
                 if self.shards.shard_map().set(group, self.number) {
@@ -258,7 +258,9 @@ impl<S: StateMachine> ShardThread<S> {
                 }
             }
             Effect::CountDropped(dropped) => {
-                self.metrics.unprocessed(reason(&dropped.reason)).inc();
+                self.metrics
+                    .unprocessed_counter(drop_reason_label(&dropped.reason))
+                    .inc();
                 tracing::debug!(?dropped, "a message was not processed");
             }
             Effect::Send(messages) => self.transport.send(messages),
@@ -279,7 +281,7 @@ impl<S: StateMachine> ShardThread<S> {
                     error.to_string(),
                     self.env.now(),
                 );
-                self.hooks.damaged(group, peer);
+                self.hooks.on_damaged(group, peer);
             }
             Effect::Publish(change) => self.publish(&change),
             Effect::Reply(waiter, outcome) => self.waiters.answer(waiter, outcome),
@@ -288,25 +290,25 @@ impl<S: StateMachine> ShardThread<S> {
                     self.inbox().push_notice(Event::ReadInLease(lease.group));
                 }
             }
-            Effect::Observe(observed) => self.hooks.observed(&observed),
+            Effect::Observe(observed) => self.hooks.on_observed(&observed),
             Effect::Persist(write) => {
-                self.inbox().gather();
+                self.inbox().defer_proposals();
                 self.wal.push(self.number, write);
             }
             Effect::FetchEntries(fetch) => self.jobs.fetch_entries(fetch),
             Effect::FetchValues(fetch) => self.jobs.fetch_values(fetch),
             Effect::Prefetch(keys) => self.jobs.prefetch(keys),
-            Effect::Check(check) => self.jobs.check(check),
+            Effect::Check(check) => self.jobs.compute_checksum(check),
             Effect::SendSnapshot(send) => self.jobs.send_snapshot(*send),
             Effect::Install(install) => self.jobs.install(install),
             Effect::Discard(handle) => self.jobs.discard(handle),
             Effect::Destroy(destroy) => self.jobs.destroy(destroy),
             Effect::Flush => self.jobs.flush(),
             Effect::Post(message) => self.shards.post(Event::Local(message)),
-            Effect::Watch(stores) => self.transport.need(self.number, stores),
+            Effect::Watch(stores) => self.transport.set_watched(self.number, stores),
             Effect::WantSupport(stores) => self.transport.want_support(self.number, stores),
             Effect::ListCommits(commits) => self.transport.list_commits(commits),
-            Effect::Withdraw(epoch) => self.transport.withdraw(epoch),
+            Effect::Withdraw(epoch) => self.transport.withdraw_support(epoch),
         }
         Ok(())
     }
@@ -319,12 +321,12 @@ impl<S: StateMachine> ShardThread<S> {
         }
         self.directory.timeline().on_change(change, self.env.now());
         self.directory.apply(change);
-        self.hooks.region_changed(change);
+        self.hooks.on_region_changed(change);
     }
 }
 
 /// Returns the metric label for the reason a message was not processed.
-fn reason(reason: &DropReason) -> &'static str {
+fn drop_reason_label(reason: &DropReason) -> &'static str {
     match reason {
         DropReason::Misaddressed => "misaddressed",
         DropReason::UnknownGroup => "unknown_group",

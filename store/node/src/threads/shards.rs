@@ -16,13 +16,13 @@ use tinykv_replica::{
 use tokio::sync::oneshot;
 
 use crate::regions::directory::Directory;
-use crate::threads::inbox::{Inbox, Item, Refused};
+use crate::threads::inbox::{Inbox, InboxError, Item};
 use crate::threads::shard_health::ShardHealth;
 use crate::threads::shard_map::ShardMap;
 use crate::threads::throttle::Throttle;
 use crate::threads::waiters::{Reply, Waiters};
 use crate::threads::wal_thread::Notice;
-use crate::transport::{Incoming, Sink};
+use crate::transport::{IncomingConnection, Sink};
 
 /// All shards of a process.
 pub(crate) struct Shards<S: StateMachine> {
@@ -70,7 +70,11 @@ impl<S: StateMachine> Shards<S> {
     pub(crate) fn post(&self, event: Event) {
         let _routing = self.routing.read();
         let post = |number: usize, event| self.inboxes[number].push_notice(event);
-        event.route(self.inboxes.len(), |group| self.shard_map.of(group), post);
+        event.route(
+            self.inboxes.len(),
+            |group| self.shard_map.shard_of(group),
+            post,
+        );
     }
 
     /// Posts a request to the shard of `group`.
@@ -80,9 +84,9 @@ impl<S: StateMachine> Shards<S> {
         event: Event,
         waiter: WaiterId,
         reply: Reply<S::Reply>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), InboxError> {
         let _routing = self.routing.read();
-        self.inboxes[self.shard_map.of(group)].push_request(event, waiter, reply)
+        self.inboxes[self.shard_map.shard_of(group)].push_request(event, waiter, reply)
     }
 
     /// Queues a query for the shard of `group`.
@@ -92,7 +96,7 @@ impl<S: StateMachine> Shards<S> {
         question: impl FnOnce(&Shard<S>) -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
         let _routing = self.routing.read();
-        self.inboxes[self.shard_map.of(group)].query(question)
+        self.inboxes[self.shard_map.shard_of(group)].query(question)
     }
 
     /// Queues a query for every shard. Each group is on exactly one shard when they answer.
@@ -135,7 +139,7 @@ impl<S: StateMachine> Shards<S> {
     }
 
     /// Forwards a notice from the log thread to the shards that it concerns.
-    pub(crate) fn hear(&self, notice: Notice) {
+    pub(crate) fn on_log_notice(&self, notice: Notice) {
         match notice {
             Notice::Persisted(shard, token) => {
                 self.inboxes[shard].push_notice(Event::Persisted(token))
@@ -146,17 +150,17 @@ impl<S: StateMachine> Shards<S> {
 }
 
 impl<S: StateMachine> Sink for Shards<S> {
-    fn listen(&self, lane: u8, incoming: Incoming) {
+    fn listen(&self, lane: u8, incoming: IncomingConnection) {
         let inbox = &self.inboxes[usize::from(lane) % self.inboxes.len()];
         inbox.push_all(vec![Item::Connection(Box::new(incoming))]);
     }
 
     fn deliver(&self, messages: Drain<'_, PeerMessage>) {
-        let log_keeps_up = self.throttle.messages();
+        let log_keeps_up = self.throttle.accepts_entries();
         let _routing = self.routing.read();
         let accepted = messages.filter(|it| log_keeps_up || !it.carries_entries());
         let mut routed = accepted
-            .map(|it| (self.shard_map.of(it.group), it))
+            .map(|it| (self.shard_map.shard_of(it.group), it))
             .peekable();
         while let Some(&(number, _)) = routed.peek() {
             let same_shard = || routed.next_if(|it| it.0 == number).map(|it| it.1);
@@ -168,31 +172,31 @@ impl<S: StateMachine> Sink for Shards<S> {
         self.health.iter().any(|shard| shard.is_stuck(now))
     }
 
-    fn unreachable(&self, store: StoreId) {
+    fn on_store_unreachable(&self, store: StoreId) {
         self.post(Event::StoreUnreachable(store));
     }
 
-    fn dead(&self, store: StoreId) {
+    fn on_store_dead(&self, store: StoreId) {
         self.post(Event::StoreDead(store));
     }
 
-    fn renew(&self, renewal: SupportRenewal) {
+    fn renew_support(&self, renewal: SupportRenewal) {
         self.directory.renew_support(renewal);
     }
 
-    fn support(&self, store: StoreId, change: SupportChange) {
+    fn on_support_change(&self, store: StoreId, change: SupportChange) {
         self.post(Event::Support(store, change));
     }
 
-    fn committed(&self, commits: Vec<(GroupId, EntryId)>) {
+    fn on_committed(&self, commits: Vec<(GroupId, EntryId)>) {
         self.post(Event::Committed(commits));
     }
 
-    fn fresh(&self, store: StoreId) {
+    fn on_store_fresh(&self, store: StoreId) {
         self.post(Event::StoreFresh(store));
     }
 
-    fn lost(&self, store: StoreId) {
+    fn on_store_lost(&self, store: StoreId) {
         self.post(Event::StoreLost(store));
     }
 }

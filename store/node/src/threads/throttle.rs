@@ -8,7 +8,7 @@ use tinykv_replica::BusyReason;
 /// Maximum delay of a command while the engine is under pressure but not yet at its limit.
 const DELAY_MAX: Duration = Duration::from_millis(50);
 /// The retry delay suggested to a rejected caller.
-const WAIT: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The state of all resources that may run low. It is only advisory: hard limits are enforced where
 /// the resources are used.
@@ -21,7 +21,7 @@ pub(crate) struct Throttle {
     log_is_stuck: AtomicBool,
     disk_is_low: AtomicBool,
     is_out_of_space: AtomicBool,
-    shortage_lasts: AtomicBool,
+    is_shortage_lasting: AtomicBool,
     found_no_space: AtomicBool,
     /// The error of the last job of each kind of maintenance thread, if that job failed.
     maintenance_failures: parking_lot::Mutex<[Option<String>; 2]>,
@@ -29,7 +29,7 @@ pub(crate) struct Throttle {
 
 /// The throttle's decision about a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum Admission {
     /// The command is admitted after this delay.
     After(Duration),
     /// The command is rejected for now.
@@ -51,29 +51,32 @@ impl Throttle {
             disk_is_low: AtomicBool::new(false),
             is_out_of_space: AtomicBool::new(false),
             maintenance_failures: parking_lot::Mutex::default(),
-            shortage_lasts: AtomicBool::new(false),
+            is_shortage_lasting: AtomicBool::new(false),
             found_no_space: AtomicBool::new(false),
         }
     }
 
     /// Decides whether to admit a client's command.
-    pub(crate) fn command(&self) -> Verdict {
-        let busy = |reason| Verdict::Busy { reason, wait: WAIT };
+    pub(crate) fn admit_command(&self) -> Admission {
+        let busy = |reason| Admission::Busy {
+            reason,
+            wait: RETRY_DELAY,
+        };
         if self.log_is_stuck.load(Ordering::Relaxed) && self.disk_is_low() {
             return busy(BusyReason::DiskFull);
         }
         let pressure = self.pressure.load(Ordering::Relaxed);
-        if pressure >= 1000 || !self.messages() {
+        if pressure >= 1000 || !self.accepts_entries() {
             return busy(BusyReason::WriteStall);
         }
         let share = f64::from(pressure) / 1000.0;
-        Verdict::After(DELAY_MAX.mul_f64(share * share))
+        Admission::After(DELAY_MAX.mul_f64(share * share))
     }
 
     /// Returns whether to accept entries from other leaders, which requires the log to keep up. The
     /// queue length alone is not enough, because a log that waits for space drains its queue
     /// without writing.
-    pub(crate) fn messages(&self) -> bool {
+    pub(crate) fn accepts_entries(&self) -> bool {
         !self.log_is_stuck.load(Ordering::Relaxed)
             && self.log_queue_bytes.load(Ordering::Relaxed) < self.log_queue_bytes_max
     }
@@ -127,13 +130,14 @@ impl Throttle {
 
     pub(crate) fn set_shortage(&self, is_short: bool, is_lasting: bool) {
         self.is_out_of_space.store(is_short, Ordering::Relaxed);
-        self.shortage_lasts.store(is_lasting, Ordering::Relaxed);
+        self.is_shortage_lasting
+            .store(is_lasting, Ordering::Relaxed);
     }
 
     /// Returns whether the shortage has lasted long enough for other processes to take over the
     /// leaderships they can.
-    pub(crate) fn shortage_lasts(&self) -> bool {
-        self.shortage_lasts.load(Ordering::Relaxed)
+    pub(crate) fn is_shortage_lasting(&self) -> bool {
+        self.is_shortage_lasting.load(Ordering::Relaxed)
     }
 
     /// Returns whether there has been no space for writes for some time
@@ -169,45 +173,45 @@ mod tests {
     #[test]
     fn commands_are_slowed_before_they_are_refused() {
         let throttle = Throttle::new(100);
-        assert_eq!(throttle.command(), Verdict::After(Duration::ZERO));
+        assert_eq!(throttle.admit_command(), Admission::After(Duration::ZERO));
         throttle.set_pressure(0.5);
-        assert_eq!(throttle.command(), Verdict::After(DELAY_MAX / 4));
+        assert_eq!(throttle.admit_command(), Admission::After(DELAY_MAX / 4));
         throttle.set_pressure(1.0);
-        assert!(matches!(throttle.command(), Verdict::Busy { .. }));
+        assert!(matches!(throttle.admit_command(), Admission::Busy { .. }));
         throttle.set_pressure(0.0);
         throttle.log_queue_grew(100);
-        assert!(!throttle.messages());
-        assert!(matches!(throttle.command(), Verdict::Busy { .. }));
+        assert!(!throttle.accepts_entries());
+        assert!(matches!(throttle.admit_command(), Admission::Busy { .. }));
         throttle.log_queue_shrank(1);
-        assert_eq!(throttle.command(), Verdict::After(Duration::ZERO));
+        assert_eq!(throttle.admit_command(), Admission::After(Duration::ZERO));
     }
 
     #[test]
     fn commands_and_entries_are_refused_while_the_log_waits_for_space() {
         let throttle = Throttle::new(100);
         throttle.set_log_is_stuck(true);
-        assert!(!throttle.messages());
-        let reason = match throttle.command() {
-            Verdict::Busy { reason, .. } => Some(reason),
-            Verdict::After(_) => None,
+        assert!(!throttle.accepts_entries());
+        let reason = match throttle.admit_command() {
+            Admission::Busy { reason, .. } => Some(reason),
+            Admission::After(_) => None,
         };
         assert_eq!(reason, Some(BusyReason::WriteStall));
         throttle.set_log_is_stuck(false);
-        assert!(throttle.messages());
+        assert!(throttle.accepts_entries());
     }
 
     #[test]
     fn a_full_disk_refuses_commands_only_once_the_log_is_stuck() {
         let throttle = Throttle::new(100);
         throttle.set_disk_is_low(true);
-        assert_eq!(throttle.command(), Verdict::After(Duration::ZERO));
+        assert_eq!(throttle.admit_command(), Admission::After(Duration::ZERO));
         throttle.set_log_is_stuck(true);
-        let verdict = throttle.command();
+        let verdict = throttle.admit_command();
         assert_eq!(
             verdict,
-            Verdict::Busy {
+            Admission::Busy {
                 reason: BusyReason::DiskFull,
-                wait: WAIT
+                wait: RETRY_DELAY
             }
         );
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tinykv_replica::{Doubt, Outcome, Refusal, WaiterId};
+use tinykv_replica::{Outcome, Refusal, UndeterminedReason, WaiterId};
 use tokio::sync::oneshot;
 
 use crate::threads::replies::{Answers, Replies};
@@ -61,7 +61,10 @@ impl<R: Send + 'static> Waiters<R> {
     pub(crate) fn abandon(&mut self) {
         self.flush();
         for reply in std::mem::take(&mut self.open).into_values() {
-            answer(reply, Outcome::Undetermined(Doubt::ShuttingDown));
+            answer(
+                reply,
+                Outcome::Undetermined(UndeterminedReason::ShuttingDown),
+            );
         }
     }
 }

@@ -28,21 +28,21 @@ impl WalWork {
 /// Shards never block on it. Instead, the throttle admits no new work while the queue is over its
 /// limit, so the queue exceeds the limit by at most one run of each shard.
 pub(crate) struct WalQueue {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<QueueState>,
     wake: Condvar,
     throttle: Arc<Throttle>,
     /// Maximum number of bytes taken at once. The log copies them twice to write them.
-    taken_bytes_max: usize,
+    batch_bytes_max: usize,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct QueueState {
     works: VecDeque<WalWork>,
     closed: bool,
 }
 
 /// A batch of work taken from the queue.
-pub(crate) struct Taken {
+pub(crate) struct WorkBatch {
     pub(crate) works: Vec<WalWork>,
     /// Whether the queue is closed, so that no more work will be pushed.
     pub(crate) closed: bool,
@@ -51,7 +51,7 @@ pub(crate) struct Taken {
 impl WalQueue {
     pub(crate) fn new(throttle: Arc<Throttle>, taken_bytes_max: usize) -> WalQueue {
         WalQueue {
-            taken_bytes_max,
+            batch_bytes_max: taken_bytes_max,
             waiting: Mutex::default(),
             wake: Condvar::new(),
             throttle,
@@ -67,7 +67,7 @@ impl WalQueue {
 
     /// Takes the queued work in order, up to the byte limit. If there is none, waits up to
     /// `patience`.
-    pub(crate) fn take(&self, patience: Duration) -> Taken {
+    pub(crate) fn take(&self, patience: Duration) -> WorkBatch {
         let mut waiting = self.waiting.lock();
         if waiting.works.is_empty() && !waiting.closed && !patience.is_zero() {
             self.wake.wait_for(&mut waiting, patience);
@@ -76,10 +76,10 @@ impl WalQueue {
         let is_taken = |work: &&WalWork| {
             let is_first = bytes == 0;
             bytes += work.bytes();
-            is_first || bytes <= self.taken_bytes_max
+            is_first || bytes <= self.batch_bytes_max
         };
         let count = waiting.works.iter().take_while(is_taken).count();
-        let taken = Taken {
+        let taken = WorkBatch {
             works: waiting.works.drain(..count).collect(),
             closed: waiting.closed,
         };
@@ -90,9 +90,9 @@ impl WalQueue {
     }
 
     /// Waits up to `patience` for the queue to close, and returns whether it is closed.
-    pub(crate) fn is_closed_after(&self, patience: Duration) -> bool {
+    pub(crate) fn wait_closed(&self, patience: Duration) -> bool {
         let mut waiting = self.waiting.lock();
-        let is_open = |waiting: &mut Waiting| !waiting.closed;
+        let is_open = |waiting: &mut QueueState| !waiting.closed;
         self.wake.wait_while_for(&mut waiting, is_open, patience);
         waiting.closed
     }

@@ -28,7 +28,7 @@ use crate::transport::snapshot::SnapshotFiles;
 const MAINTAIN_INTERVAL: Duration = Duration::from_millis(100);
 /// The maintenance interval of an idle log. Any new work begins with a pushed record, which wakes
 /// the thread.
-const MAINTAIN_INTERVAL_AT_REST: Duration = Duration::from_secs(1);
+const MAINTAIN_INTERVAL_IDLE: Duration = Duration::from_secs(1);
 /// Number of consecutive maintenance rounds without work after which the log counts as idle.
 const IDLE_ROUNDS: u32 = 3;
 /// Interval between retries of a write that failed for lack of space.
@@ -67,7 +67,7 @@ struct Stopped;
 
 /// Whether a maintenance round found work to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Found {
+enum MaintenanceOutcome {
     Nothing,
     Work,
 }
@@ -76,12 +76,12 @@ impl WalThread {
     /// Runs until the queue is closed and empty.
     pub(crate) fn run(mut self) {
         let mut maintained = self.env.now();
-        let (mut idle_rounds, mut merged) = (0, Merged::default());
+        let (mut idle_rounds, mut merged) = (0, MergedWrite::default());
         loop {
             let due = maintained
                 + match idle_rounds < IDLE_ROUNDS {
                     true => MAINTAIN_INTERVAL,
-                    false => MAINTAIN_INTERVAL_AT_REST,
+                    false => MAINTAIN_INTERVAL_IDLE,
                 };
             let taken = self.queue.take(due.saturating_sub(self.env.now()));
             let idle = taken.works.is_empty();
@@ -94,8 +94,8 @@ impl WalThread {
             if self.env.now() >= due {
                 maintained = self.env.now();
                 match self.maintain() {
-                    Ok(Found::Nothing) => idle_rounds = idle_rounds.saturating_add(1),
-                    Ok(Found::Work) => idle_rounds = 0,
+                    Ok(MaintenanceOutcome::Nothing) => idle_rounds = idle_rounds.saturating_add(1),
+                    Ok(MaintenanceOutcome::Work) => idle_rounds = 0,
                     Err(Stopped) => return,
                 }
             }
@@ -106,7 +106,7 @@ impl WalThread {
     }
 
     /// Writes and syncs `works`. `merged` is an empty buffer, and is left empty.
-    fn write(&mut self, works: Vec<WalWork>, merged: &mut Merged) -> Result<(), Stopped> {
+    fn write(&mut self, works: Vec<WalWork>, merged: &mut MergedWrite) -> Result<(), Stopped> {
         for work in works {
             merged.add(work);
         }
@@ -132,7 +132,7 @@ impl WalThread {
     }
 
     /// Appends the batch, waiting as long as there is no space.
-    fn append(&mut self, merged: &mut Merged) -> Result<(), Stopped> {
+    fn append(&mut self, merged: &mut MergedWrite) -> Result<(), Stopped> {
         let mut stuck = false;
         let outcome = loop {
             let Err(error) = self.wal.append(&merged.batch) else {
@@ -144,7 +144,7 @@ impl WalThread {
             }
         };
         if stuck {
-            self.wait_ends();
+            self.on_unblocked();
         }
         outcome
     }
@@ -155,13 +155,13 @@ impl WalThread {
         let mut stuck = false;
         while let Err(error) = self.wal.sync() {
             self.on_failure(&error, &mut stuck)?;
-            if self.queue.is_closed_after(RETRY_INTERVAL) {
+            if self.queue.wait_closed(RETRY_INTERVAL) {
                 tracing::warn!("the process ends while its log waits for space");
                 return Err(Stopped);
             }
         }
         if stuck {
-            self.wait_ends();
+            self.on_unblocked();
         }
         Ok(())
     }
@@ -174,7 +174,7 @@ impl WalThread {
         }
         if !*stuck {
             *stuck = true;
-            self.wait_begins(error);
+            self.on_blocked(error);
         }
         if matches!(error, WalError::DiskFull(_)) {
             self.throttle.on_no_space();
@@ -182,19 +182,19 @@ impl WalThread {
         Ok(())
     }
 
-    fn wait_begins(&self, error: &WalError) {
+    fn on_blocked(&self, error: &WalError) {
         tracing::warn!("log writes are blocked: {error}");
         self.throttle.set_log_is_stuck(true);
     }
 
-    fn wait_ends(&self) {
+    fn on_unblocked(&self) {
         self.throttle.set_log_is_stuck(false);
         tracing::info!("log writes have resumed");
     }
 
     /// Frees log space by writing queued truncation records out of order. Flushes let the shards
     /// truncate their logs, but those records are queued behind the write that needs the space.
-    fn make_room(&mut self, merged: &mut Merged) -> Result<(), Stopped> {
+    fn make_room(&mut self, merged: &mut MergedWrite) -> Result<(), Stopped> {
         self.maintain()?;
         let taken = self.queue.take(RETRY_INTERVAL);
         if taken.closed && taken.works.is_empty() {
@@ -217,17 +217,17 @@ impl WalThread {
     }
 
     /// Recycles unneeded segments, and triggers an engine flush if the log is too long.
-    fn maintain(&mut self) -> Result<Found, Stopped> {
+    fn maintain(&mut self) -> Result<MaintenanceOutcome, Stopped> {
         // If space is low, the log fills its segment itself. Otherwise two files could each get
         // half of the remaining space.
-        if self.spare.take_back(&mut self.wal).is_ok() && self.throttle.has_space() {
-            self.spare.give_out(&mut self.wal, &self.pool);
+        if self.spare.maybe_finish_fill(&mut self.wal).is_ok() && self.throttle.has_space() {
+            self.spare.maybe_start_fill(&mut self.wal, &self.pool);
         }
         match self.engine.maintain(&mut self.wal) {
             Ok(maintenance) => {
                 let found = match maintenance == Maintenance::default() {
-                    true => Found::Nothing,
-                    false => Found::Work,
+                    true => MaintenanceOutcome::Nothing,
+                    false => MaintenanceOutcome::Work,
                 };
                 if maintenance.low_on_space {
                     self.throttle.on_no_space();
@@ -246,7 +246,7 @@ impl WalThread {
                 }
                 Ok(found)
             }
-            Err(error) if error.kind() == ErrorKind::Retry => Ok(Found::Work),
+            Err(error) if error.kind() == ErrorKind::Retry => Ok(MaintenanceOutcome::Work),
             Err(error) => {
                 self.fatal_errors.stop(&error);
                 Err(Stopped)
@@ -273,14 +273,14 @@ impl WalThread {
 
 /// The combined work of all shards.
 #[derive(Default)]
-struct Merged {
+struct MergedWrite {
     batch: Batch,
     messages: Vec<tinykv_replica::PeerMessage>,
     /// The newest token of each shard, which also covers all earlier ones.
     tokens: BTreeMap<usize, PersistToken>,
 }
 
-impl Merged {
+impl MergedWrite {
     fn add(&mut self, work: WalWork) {
         let WalWork { shard, write } = work;
         self.batch.extend(write.batch);

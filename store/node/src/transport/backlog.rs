@@ -1,6 +1,6 @@
 //! Lets heartbeats and votes overtake the entries that wait for a slow link. This module does no I/O.
 //!
-//! While a lane has a backlog, only appends stay in it, and all other messages take the control lane.
+//! While a lane has a backlog, appends stay in it, and all other messages take the control lane.
 //! Raft's own heartbeats are appends that must follow the entries before them, or the follower would
 //! reject them. Each append therefore sends a heartbeat ahead that matches any log, like those during a
 //! snapshot. Its reply confirms the leader's round as usual.
@@ -42,7 +42,7 @@ impl Backlog {
     }
 
     /// Returns whether messages should overtake the lane. Reads the clock only after a blocked write.
-    pub(super) fn exists(&mut self, now: impl Fn() -> Duration) -> bool {
+    pub(super) fn is_backlogged(&mut self, now: impl Fn() -> Duration) -> bool {
         self.until.take_if(|until| now() >= *until);
         self.until.is_some()
             || self
@@ -58,7 +58,7 @@ pub fn is_backlog(wait: Duration) -> bool {
 
 /// Divides a message for a lane with a backlog. Returns the message for the control lane, and the one
 /// that stays in order.
-pub fn overtake(message: PeerMessage) -> (PeerMessage, Option<PeerMessage>) {
+pub fn split_for_control_lane(message: PeerMessage) -> (PeerMessage, Option<PeerMessage>) {
     let PeerBody::Raft(
         raft @ Message {
             body: MessageBody::Append(append),
@@ -91,14 +91,14 @@ mod tests {
         let at = |ms| move || Duration::from_millis(ms);
         let mut backlog = Backlog::default();
         backlog.on_blocked(at(0));
-        assert!(!backlog.exists(at(49)));
+        assert!(!backlog.is_backlogged(at(49)));
         backlog.on_drained(at(49));
-        assert!(!backlog.exists(at(60)));
+        assert!(!backlog.is_backlogged(at(60)));
         backlog.on_blocked(at(100));
         backlog.on_blocked(at(140));
-        assert!(backlog.exists(at(150)));
+        assert!(backlog.is_backlogged(at(150)));
         backlog.on_drained(at(1_000));
-        assert!(backlog.exists(at(1_299)));
-        assert!(!backlog.exists(at(1_300)));
+        assert!(backlog.is_backlogged(at(1_299)));
+        assert!(!backlog.is_backlogged(at(1_300)));
     }
 }

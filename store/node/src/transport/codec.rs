@@ -13,7 +13,7 @@ use tinykv_raft::{
     VoteRequest,
 };
 use tinykv_replica::{
-    Decoder, Encoder, FormatError, HibernationMessage, MergeRequest, MergeTarget, MergeWord,
+    Decoder, Encoder, FormatError, HibernationMessage, MergeMessage, MergeRequest, MergeTarget,
     PeerBody, PeerMessage, RegionState, RoutingRange,
 };
 
@@ -23,7 +23,7 @@ use values::{get_duration, get_entry, get_metadata, put_duration, put_entry, put
 pub(super) const FORMAT: u8 = 1;
 
 /// Returns a message's size for queue accounting: its payload bytes plus a fixed overhead.
-pub(crate) fn size(message: &PeerMessage) -> usize {
+pub(crate) fn accounted_bytes(message: &PeerMessage) -> usize {
     const OVERHEAD: usize = 160;
     let payload = match &message.body {
         PeerBody::Raft(Message {
@@ -42,7 +42,10 @@ pub(crate) fn size(message: &PeerMessage) -> usize {
 
 /// Encodes a batch of messages as one payload.
 pub fn encode_messages(messages: &[PeerMessage]) -> Bytes {
-    let mut out = Encoder::with_capacity(FORMAT, 64 + messages.iter().map(size).sum::<usize>());
+    let mut out = Encoder::with_capacity(
+        FORMAT,
+        64 + messages.iter().map(accounted_bytes).sum::<usize>(),
+    );
     out.list(messages, put_message);
     out.finish()
 }
@@ -128,8 +131,8 @@ fn put_message(out: &mut Encoder, message: &PeerMessage) {
             out.u8(13);
             out.peer(*peer);
         }
-        PeerBody::Hibernation(rest) => put_rest(out, *rest),
-        PeerBody::Merge(word) => put_merge_word(out, word),
+        PeerBody::Hibernation(rest) => put_hibernation(out, *rest),
+        PeerBody::Merge(word) => put_merge_message(out, word),
         PeerBody::Raft(raft) => {
             assert_eq!(
                 (raft.from, raft.to),
@@ -159,13 +162,13 @@ fn get_message(input: &mut Decoder<'_>) -> Result<PeerMessage, FormatError> {
         7 => PeerBody::Probe,
         8 => PeerBody::Hibernation(HibernationMessage::Wake),
         9 => PeerBody::Hibernation(HibernationMessage::Disown),
-        kind @ 10..=12 => PeerBody::Hibernation(get_rest(input, kind)?),
+        kind @ 10..=12 => PeerBody::Hibernation(get_hibernation(input, kind)?),
         13 => PeerBody::AskedBy(input.peer()?),
-        14 => PeerBody::Merge(MergeWord::Declined {
+        14 => PeerBody::Merge(MergeMessage::Declined {
             prepared: input.entry_id()?,
         }),
-        kind @ 15..=17 => PeerBody::Merge(get_plea(input, kind)?),
-        18 => PeerBody::Merge(MergeWord::Merged {
+        kind @ 15..=17 => PeerBody::Merge(get_merge_request(input, kind)?),
+        18 => PeerBody::Merge(MergeMessage::Merged {
             into: MergeTarget::decode_from(input)?,
         }),
         kind => {
@@ -190,7 +193,7 @@ fn get_message(input: &mut Decoder<'_>) -> Result<PeerMessage, FormatError> {
     })
 }
 
-fn put_rest(out: &mut Encoder, rest: HibernationMessage) {
+fn put_hibernation(out: &mut Encoder, rest: HibernationMessage) {
     let (kind, at) = match rest {
         HibernationMessage::Wake => (8, None),
         HibernationMessage::Disown => (9, None),
@@ -205,7 +208,7 @@ fn put_rest(out: &mut Encoder, rest: HibernationMessage) {
     }
 }
 
-fn get_rest(input: &mut Decoder<'_>, kind: u8) -> Result<HibernationMessage, FormatError> {
+fn get_hibernation(input: &mut Decoder<'_>, kind: u8) -> Result<HibernationMessage, FormatError> {
     let (term, last) = (Term(input.u64()?), LogIndex(input.u64()?));
     Ok(match kind {
         10 => HibernationMessage::Ask { term, last },
@@ -214,17 +217,17 @@ fn get_rest(input: &mut Decoder<'_>, kind: u8) -> Result<HibernationMessage, For
     })
 }
 
-fn put_merge_word(out: &mut Encoder, word: &MergeWord) {
+fn put_merge_message(out: &mut Encoder, word: &MergeMessage) {
     match word {
-        MergeWord::Declined { prepared } => {
+        MergeMessage::Declined { prepared } => {
             out.u8(14);
             out.entry_id(*prepared);
         }
-        MergeWord::Merged { into } => {
+        MergeMessage::Merged { into } => {
             out.u8(18);
             into.encode_into(out);
         }
-        MergeWord::MergeRequest {
+        MergeMessage::MergeRequest {
             epoch,
             source,
             request,
@@ -243,8 +246,8 @@ fn put_merge_word(out: &mut Encoder, word: &MergeWord) {
     }
 }
 
-fn get_plea(input: &mut Decoder<'_>, kind: u8) -> Result<MergeWord, FormatError> {
-    Ok(MergeWord::MergeRequest {
+fn get_merge_request(input: &mut Decoder<'_>, kind: u8) -> Result<MergeMessage, FormatError> {
+    Ok(MergeMessage::MergeRequest {
         epoch: input.epoch()?,
         source: GroupId(input.u64()?),
         request: match kind {

@@ -18,14 +18,14 @@ use tinykv_tls::{Channel, Stream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::outgoing::{self, Offer};
-use super::queue::{Load, PeerQueue};
+use super::outgoing::{self, OfferOutcome};
+use super::queue::{PeerQueue, SendBatch};
 use super::{
-    CONTROL_LANE, Destination, GRPC_BYTES_MAX, Reach, Shared, Transport, WIRE_VERSION, codec,
+    CONTROL_LANE, Destination, GRPC_BYTES_MAX, Reachability, Shared, Transport, WIRE_VERSION, codec,
 };
 
 /// Duration of a connection after which the next failure is logged and retried quickly.
-const LASTED_AFTER: Duration = Duration::from_secs(2);
+const STABLE_AFTER: Duration = Duration::from_secs(2);
 /// Delay after the first failed attempt. Each further failure doubles it.
 const BACK_OFF_MIN: Duration = Duration::from_millis(20);
 /// Maximum delay between attempts, which bounds how long a restarted store waits for a connection.
@@ -35,7 +35,7 @@ const FRAMES_IN_FLIGHT: usize = 4;
 
 /// The reason a connection or a connection attempt ended.
 #[derive(Debug, thiserror::Error)]
-enum Broken {
+enum ConnectionError {
     /// The store's address could not be resolved.
     #[error("its address is not known")]
     Unknown,
@@ -47,11 +47,11 @@ enum Broken {
     Lost(String),
 }
 
-impl From<io::Error> for Broken {
-    fn from(error: io::Error) -> Broken {
+impl From<io::Error> for ConnectionError {
+    fn from(error: io::Error) -> ConnectionError {
         match error.kind() {
-            io::ErrorKind::ConnectionRefused => Broken::Gone(chain(&error)),
-            _ => Broken::Lost(chain(&error)),
+            io::ErrorKind::ConnectionRefused => ConnectionError::Gone(format_error_chain(&error)),
+            _ => ConnectionError::Lost(format_error_chain(&error)),
         }
     }
 }
@@ -62,31 +62,31 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
     let shared = &transport.shared;
     let work = async {
         let mut back_off = BackOff::new();
-        queue.filled().await;
+        queue.wait_for_work().await;
         loop {
             let mut connected_at = None;
             let store = queue.store();
-            let reach = |change: &dyn Fn(&mut Reach, Duration)| {
-                change(&mut shared.reach.lock(), shared.env.now());
+            let reach = |change: &dyn Fn(&mut Reachability, Duration)| {
+                change(&mut shared.reachability.lock(), shared.env.now());
             };
-            reach(&|reach, now| reach.begin(store, !queue.is_empty(), now));
+            reach(&|reach, now| reach.on_attempt(store, !queue.is_empty(), now));
             let destination = shared.resolver.resolve(store).await;
             let broken = match &destination {
-                None => Broken::Unknown,
-                Some(destination) => match link(shared, &queue, destination).await {
+                None => ConnectionError::Unknown,
+                Some(destination) => match open_link(shared, &queue, destination).await {
                     Ok(link) => {
                         tracing::debug!(%store, protocol = link.protocol(), "connected to a peer");
-                        shared.metrics.connections(link.protocol()).inc();
+                        shared.metrics.connection_counter(link.protocol()).inc();
                         connected_at = Some(tokio::time::Instant::now());
                         if !back_off.is_first() {
                             queue.discard_appends();
                         }
                         transport.queue(store, CONTROL_LANE).request_connection();
                         let moved = queue.connect(&destination.address);
-                        reach(&|reach, now| reach.connect(store, now));
+                        reach(&|reach, now| reach.on_connected(store, now));
                         tokio::select! {
-                            broken = link.keep(shared, &queue, destination) => broken,
-                            () = moved.cancelled() => Broken::Lost("it has moved".to_owned()),
+                            broken = link.run_until_broken(shared, &queue, destination) => broken,
+                            () = moved.cancelled() => ConnectionError::Lost("it has moved".to_owned()),
                         }
                     }
                     Err(broken) => broken,
@@ -94,20 +94,23 @@ pub(super) async fn run(transport: Transport, queue: Arc<PeerQueue>) {
             };
             let address = destination.map_or_else(String::new, |it| it.address);
             let reason = broken.to_string();
-            reach(&|reach, now| reach.fail(store, &address, &reason, now));
+            reach(&|reach, now| reach.on_failure(store, &address, &reason, now));
             queue.disconnect();
             queue.clear();
-            let lasted = connected_at.is_some_and(|at| at.elapsed() > LASTED_AFTER);
-            report(
+            let lasted = connected_at.is_some_and(|at| at.elapsed() > STABLE_AFTER);
+            report_failure(
                 &transport,
                 queue.store(),
                 &broken,
                 back_off.is_first() || lasted,
             );
             tokio::time::sleep(back_off.next(lasted)).await;
-            let is_wanted = shared.reach.lock().is_wanted(store, shared.env.now());
-            if !matches!(broken, Broken::Lost(_)) && !is_wanted {
-                queue.filled().await;
+            let is_wanted = shared
+                .reachability
+                .lock()
+                .is_wanted(store, shared.env.now());
+            if !matches!(broken, ConnectionError::Lost(_)) && !is_wanted {
+                queue.wait_for_work().await;
             }
         }
     };
@@ -133,32 +136,37 @@ impl Link {
     }
 
     /// Sends the queue's content until the connection breaks, and returns the reason.
-    async fn keep(self, shared: &Shared, queue: &PeerQueue, destination: &Destination) -> Broken {
+    async fn run_until_broken(
+        self,
+        shared: &Shared,
+        queue: &PeerQueue,
+        destination: &Destination,
+    ) -> ConnectionError {
         match self {
             Link::Direct(stream) => {
                 let timeout = shared.resolver.credentials().timeouts().ping;
-                Broken::Lost(outgoing::keep(queue, stream, timeout).await)
+                ConnectionError::Lost(outgoing::run_until_broken(queue, stream, timeout).await)
             }
-            Link::Grpc(channel) => stream(shared, queue, channel, destination).await,
+            Link::Grpc(channel) => stream_frames(shared, queue, channel, destination).await,
         }
     }
 }
 
 /// Connects to a store, directly if it accepts that.
-async fn link(
+async fn open_link(
     shared: &Shared,
     queue: &PeerQueue,
     destination: &Destination,
-) -> Result<Link, Broken> {
+) -> Result<Link, ConnectionError> {
     let credentials = shared.resolver.credentials();
     let address = destination.address.trim_start_matches("http://");
     let stream = credentials.open(address).await?;
     let hello = hello(shared, queue.store(), destination);
-    let offer = outgoing::offer(stream, queue.lane(), &hello).map(Ok);
+    let offer = outgoing::offer_direct(stream, queue.lane(), &hello).map(Ok);
     match credentials.handshake(address, offer).await? {
-        Offer::Accepted(stream) => Ok(Link::Direct(stream)),
-        Offer::Refused(reason) => Err(Broken::Lost(reason)),
-        Offer::Declined => Ok(Link::Grpc(credentials.open_channel(address).await?)),
+        OfferOutcome::Accepted(stream) => Ok(Link::Direct(stream)),
+        OfferOutcome::Refused(reason) => Err(ConnectionError::Lost(reason)),
+        OfferOutcome::Declined => Ok(Link::Grpc(credentials.open_channel(address).await?)),
     }
 }
 
@@ -188,25 +196,27 @@ impl BackOff {
 }
 
 /// Notifies the shards of a failure. Only the first failure of a series is logged at `info`.
-fn report(transport: &Transport, store: StoreId, broken: &Broken, is_news: bool) {
+fn report_failure(transport: &Transport, store: StoreId, broken: &ConnectionError, is_news: bool) {
     match broken {
-        Broken::Unknown if is_news => tracing::info!(%store, "the address of a peer is not known"),
-        Broken::Gone(error) if is_news => tracing::info!(%store, error, "a peer is gone"),
-        Broken::Lost(error) if is_news => {
+        ConnectionError::Unknown if is_news => {
+            tracing::info!(%store, "the address of a peer is not known")
+        }
+        ConnectionError::Gone(error) if is_news => tracing::info!(%store, error, "a peer is gone"),
+        ConnectionError::Lost(error) if is_news => {
             tracing::info!(%store, error, "the connection to a peer is lost");
         }
         _ => tracing::debug!(%store, ?broken, "a peer is still out of reach"),
     }
-    if matches!(broken, Broken::Gone(_)) {
-        transport.shared.sink.dead(store);
+    if matches!(broken, ConnectionError::Gone(_)) {
+        transport.shared.sink.on_store_dead(store);
     }
-    transport.lose(store);
+    transport.on_connection_lost(store);
 }
 
 /// Opens a channel to a store, and returns it with the hello to send.
 pub(super) async fn open(shared: &Shared, store: StoreId) -> Result<(Channel, Hello), String> {
     let destination = shared.resolver.resolve(store).await;
-    let destination = destination.ok_or_else(|| Broken::Unknown.to_string())?;
+    let destination = destination.ok_or_else(|| ConnectionError::Unknown.to_string())?;
     let credentials = shared.resolver.credentials().for_long_calls();
     let channel = credentials.open_channel(&destination.address).await;
     let channel = channel.map_err(|error| error.to_string())?;
@@ -214,12 +224,12 @@ pub(super) async fn open(shared: &Shared, store: StoreId) -> Result<(Channel, He
 }
 
 /// Sends frames until the stream breaks, and returns the reason.
-async fn stream(
+async fn stream_frames(
     shared: &Shared,
     queue: &PeerQueue,
     channel: Channel,
     destination: &Destination,
-) -> Broken {
+) -> ConnectionError {
     let (frames, receiver) = mpsc::channel(FRAMES_IN_FLIGHT);
     let hello = Kind::Hello(hello(shared, queue.store(), destination));
     let mut client = client(channel);
@@ -233,21 +243,23 @@ async fn stream(
                     return std::future::pending().await;
                 }
             }
-            let Load {
+            let SendBatch {
                 heartbeats,
                 messages,
             } = queue.take().await;
             next = heartbeats.into_iter().map(Kind::Heartbeat).collect();
             if !messages.is_empty() {
-                next.push(Kind::Frame(seal(codec::encode_messages(&messages))));
+                next.push(Kind::Frame(frame_payload(codec::encode_messages(
+                    &messages,
+                ))));
             }
         }
     };
     let call = client.deliver(ReceiverStream::new(receiver));
     tokio::select! {
-        answer = call => Broken::Lost(match answer {
+        answer = call => ConnectionError::Lost(match answer {
             Ok(_) => "the other side ended the stream".to_owned(),
-            Err(status) => chain(&status),
+            Err(status) => format_error_chain(&status),
         }),
         never = feed => never,
     }
@@ -274,7 +286,7 @@ fn hello(shared: &Shared, to: StoreId, destination: &Destination) -> Hello {
 }
 
 /// Wraps a payload in a frame with its checksum.
-pub fn seal(payload: bytes::Bytes) -> Frame {
+pub fn frame_payload(payload: bytes::Bytes) -> Frame {
     Frame {
         crc32c: crc32c::crc32c(&payload),
         payload,
@@ -283,7 +295,7 @@ pub fn seal(payload: bytes::Bytes) -> Frame {
 
 /// Formats an error with its chain of sources, because tonic's own message is only "transport
 /// error".
-fn chain(error: &dyn Error) -> String {
+fn format_error_chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(error) = source {

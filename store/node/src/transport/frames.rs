@@ -14,7 +14,7 @@ use prost::Message;
 use tinykv_proto::peer::{Heartbeat, Hello};
 use tinykv_replica::FormatError;
 
-use super::{GRPC_BYTES_MAX, Refused, codec};
+use super::{GRPC_BYTES_MAX, Rejection, codec};
 
 /// Size of a frame's length and checksum.
 pub(super) const HEADER_BYTES: usize = 8;
@@ -71,21 +71,21 @@ pub(super) fn put_frame(out: &mut BytesMut, write: impl FnOnce(&mut BytesMut)) {
 
 /// Returns the size of the frame at the start of `input` with its header, or `None` if the header is
 /// incomplete.
-pub(super) fn frame_len(input: &[u8]) -> Result<Option<usize>, Refused> {
+pub(super) fn frame_len(input: &[u8]) -> Result<Option<usize>, Rejection> {
     let Some(&[a, b, c, d, ..]) = input.first_chunk::<HEADER_BYTES>() else {
         return Ok(None);
     };
     match u32::from_le_bytes([a, b, c, d]) as usize {
-        len if len > GRPC_BYTES_MAX => Err(Refused::TooLarge),
+        len if len > GRPC_BYTES_MAX => Err(Rejection::TooLarge),
         len => Ok(Some(HEADER_BYTES + len)),
     }
 }
 
 /// Checks and decodes one whole frame, of the size that [`frame_len`] returned.
-pub(super) fn open(frame: &[u8]) -> Result<Payload<'_>, Refused> {
+pub(super) fn decode_frame(frame: &[u8]) -> Result<Payload<'_>, Rejection> {
     let (header, payload) = frame.split_at(HEADER_BYTES);
     if header[4..] != crc32c::crc32c(payload).to_le_bytes() {
-        return Err(Refused::Checksum {
+        return Err(Rejection::Checksum {
             bytes: payload.len(),
         });
     }
@@ -98,7 +98,7 @@ pub(super) fn open(frame: &[u8]) -> Result<Payload<'_>, Refused> {
             .map(|hello| Payload::Hello { lane: *lane, hello }),
         _ => None,
     };
-    decoded.ok_or(Refused::Malformed(FormatError {
+    decoded.ok_or(Rejection::Malformed(FormatError {
         what: "frame",
         at: 0,
         problem: "unknown kind, or invalid content",
@@ -106,7 +106,7 @@ pub(super) fn open(frame: &[u8]) -> Result<Payload<'_>, Refused> {
 }
 
 /// Returns the bytes with which a receiver ends a connection.
-pub(super) fn refusal(refused: &Refused) -> Vec<u8> {
+pub(super) fn encode_refusal(refused: &Rejection) -> Vec<u8> {
     [&[REFUSED], refused.to_string().as_bytes()].concat()
 }
 
@@ -124,7 +124,7 @@ mod tests {
         let mut frame = BytesMut::new();
         put_hello(&mut frame, 3, &hello);
         assert_eq!(frame_len(&frame), Ok(Some(frame.len())));
-        assert_eq!(open(&frame), Ok(Payload::Hello { lane: 3, hello }));
+        assert_eq!(decode_frame(&frame), Ok(Payload::Hello { lane: 3, hello }));
         for bit in 0..frame.len() * 8 {
             let mut damaged = frame.to_vec();
             damaged[bit / 8] ^= 1 << (bit % 8);
@@ -132,7 +132,10 @@ mod tests {
                 .ok()
                 .flatten()
                 .and_then(|len| damaged.get(..len));
-            assert!(whole.is_none_or(|it| open(it).is_err()), "bit {bit}");
+            assert!(
+                whole.is_none_or(|it| decode_frame(it).is_err()),
+                "bit {bit}"
+            );
         }
     }
 }

@@ -9,7 +9,7 @@ use tinykv_replica::PeerMessage;
 
 use super::frames::{self, ALIVE, PONG, Payload};
 use super::socket::Socket;
-use super::{CONTROL_LANE, Guest, Refused, Transport};
+use super::{AdmittedStore, CONTROL_LANE, Rejection, Transport};
 
 /// The token of the waker. Connections have higher ones.
 const WAKER: Token = Token(0);
@@ -24,12 +24,12 @@ const TURN_BYTES_MAX: usize = 4 << 20;
 const ALIVE_INTERVAL: Duration = Duration::from_millis(600);
 
 /// Silence after which a connection is closed. A live sender pings every second.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A direct connection whose hello was admitted.
-pub(crate) struct Incoming {
+pub(crate) struct IncomingConnection {
     socket: Socket,
-    guest: Guest,
+    sender: AdmittedStore,
     lane: u8,
     /// Whether a ping awaits its pong.
     is_pinged: bool,
@@ -46,22 +46,22 @@ pub(crate) struct Incoming {
 }
 
 /// The reason a connection ends.
-enum End {
+enum CloseReason {
     Closed,
-    Refused(Refused),
+    Refused(Rejection),
 }
 
-impl From<Refused> for End {
-    fn from(refused: Refused) -> End {
-        End::Refused(refused)
+impl From<Rejection> for CloseReason {
+    fn from(refused: Rejection) -> CloseReason {
+        CloseReason::Refused(refused)
     }
 }
 
 /// The incoming connections of one thread. That thread sleeps here.
-pub(crate) struct Listening {
+pub(crate) struct IncomingConnections {
     poll: Poll,
     events: Events,
-    connections: BTreeMap<Token, Incoming>,
+    connections: BTreeMap<Token, IncomingConnection>,
     last_token: Token,
     /// The connections that may have more to read.
     readable: Vec<Token>,
@@ -69,12 +69,12 @@ pub(crate) struct Listening {
     messages: Vec<PeerMessage>,
 }
 
-impl Listening {
-    /// Returns an empty set, and a function that interrupts its [`Listening::wait`].
-    pub(crate) fn new() -> io::Result<(Listening, impl Fn() + Send + Sync + 'static)> {
+impl IncomingConnections {
+    /// Returns an empty set, and a function that interrupts its [`IncomingConnections::wait`].
+    pub(crate) fn new() -> io::Result<(IncomingConnections, impl Fn() + Send + Sync + 'static)> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), WAKER)?;
-        let listening = Listening {
+        let listening = IncomingConnections {
             poll,
             events: Events::with_capacity(256),
             connections: BTreeMap::new(),
@@ -87,7 +87,7 @@ impl Listening {
         }))
     }
 
-    pub(crate) fn add(&mut self, mut incoming: Incoming) {
+    pub(crate) fn add(&mut self, mut incoming: IncomingConnection) {
         self.last_token.0 += 1;
         let registry = self.poll.registry();
         match registry.register(
@@ -133,9 +133,9 @@ impl Listening {
             let Err(end) = incoming.read(transport, &mut self.messages) else {
                 return incoming.is_readable;
             };
-            if let End::Refused(refused) = end {
+            if let CloseReason::Refused(refused) = end {
                 // The sender also notices the end without its reason.
-                let _unheard = incoming.socket.write(&frames::refusal(&refused));
+                let _unheard = incoming.socket.write(&frames::encode_refusal(&refused));
                 transport.shared.refuse(refused);
             }
             self.connections.remove(token);
@@ -146,20 +146,20 @@ impl Listening {
     /// Closes the connections of senders that have vanished.
     pub(crate) fn close_silent(&mut self, now: Duration) {
         self.connections
-            .retain(|_, it| now < it.answered_at + SILENCE_MAX);
+            .retain(|_, it| now < it.answered_at + IDLE_TIMEOUT);
     }
 }
 
-impl Incoming {
+impl IncomingConnection {
     pub(super) fn new(
         socket: Socket,
-        (lane, guest): (u8, Guest),
+        (lane, guest): (u8, AdmittedStore),
         slot: Box<dyn Send>,
         now: Duration,
-    ) -> Incoming {
-        Incoming {
+    ) -> IncomingConnection {
+        IncomingConnection {
             socket,
-            guest,
+            sender: guest,
             lane,
             is_pinged: false,
             buffer: vec![0; BUFFER_BYTES],
@@ -171,12 +171,16 @@ impl Incoming {
         }
     }
 
-    fn read(&mut self, transport: &Transport, messages: &mut Vec<PeerMessage>) -> Result<(), End> {
+    fn read(
+        &mut self,
+        transport: &Transport,
+        messages: &mut Vec<PeerMessage>,
+    ) -> Result<(), CloseReason> {
         let mut bytes = 0;
         while self.is_readable && bytes < TURN_BYTES_MAX {
             let room = &mut self.buffer[self.filled..];
             match self.socket.read(room) {
-                Ok(0) => return Err(End::Closed),
+                Ok(0) => return Err(CloseReason::Closed),
                 Ok(count) => {
                     self.is_readable = count == room.len()
                         || self.is_closing
@@ -187,7 +191,7 @@ impl Incoming {
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.is_readable = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => return Err(End::Closed),
+                Err(_) => return Err(CloseReason::Closed),
             }
         }
         let now = transport.shared.env.now();
@@ -198,7 +202,9 @@ impl Incoming {
         };
         if sign == PONG || (bytes > 0 && now >= self.answered_at + ALIVE_INTERVAL) {
             self.answered_at = now;
-            self.socket.write(&[sign]).map_err(|_| End::Closed)?;
+            self.socket
+                .write(&[sign])
+                .map_err(|_| CloseReason::Closed)?;
         }
         Ok(())
     }
@@ -208,17 +214,17 @@ impl Incoming {
         &mut self,
         transport: &Transport,
         messages: &mut Vec<PeerMessage>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), Rejection> {
         let mut start = 0;
         while let Some(len) = frames::frame_len(&self.buffer[start..self.filled])?
             && start + len <= self.filled
         {
-            match frames::open(&self.buffer[start..start + len])? {
-                Payload::Messages(payload) => transport.receive(&self.guest, payload, messages)?,
-                Payload::Heartbeat(heartbeat) => transport.hear(&self.guest, heartbeat)?,
+            match frames::decode_frame(&self.buffer[start..start + len])? {
+                Payload::Messages(payload) => transport.receive(&self.sender, payload, messages)?,
+                Payload::Heartbeat(heartbeat) => transport.on_heartbeat(&self.sender, heartbeat)?,
                 Payload::Ping => self.is_pinged = self.lane == CONTROL_LANE,
                 Payload::Hello { .. } => {
-                    return Err(Refused::OutOfOrder {
+                    return Err(Rejection::OutOfOrder {
                         expected: "a frame",
                     });
                 }

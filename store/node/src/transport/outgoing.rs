@@ -29,7 +29,7 @@ const REASON_BYTES_MAX: usize = 1 << 10;
 const BUFFER_BYTES_KEPT: usize = 256 << 10;
 
 /// The result of offering a direct connection.
-pub(super) enum Offer {
+pub(super) enum OfferOutcome {
     Accepted(Stream),
     /// The receiver rejected the hello, for this reason.
     Refused(String),
@@ -38,7 +38,7 @@ pub(super) enum Offer {
 }
 
 /// An open direct connection, with the frames that the socket has not taken yet.
-pub(super) struct Outgoing {
+pub(super) struct OutgoingConnection {
     stream: Stream,
     buffer: BytesMut,
     /// The number of bytes of `buffer` that are written.
@@ -54,7 +54,7 @@ pub(super) struct Outgoing {
 }
 
 /// Sends the hello on a new connection, and waits for the answer.
-pub(super) async fn offer(mut stream: Stream, lane: u8, hello: &Hello) -> Offer {
+pub(super) async fn offer_direct(mut stream: Stream, lane: u8, hello: &Hello) -> OfferOutcome {
     let mut greeting = BytesMut::new();
     greeting.put_u8(DIRECT_MARK);
     frames::put_hello(&mut greeting, lane, hello);
@@ -64,7 +64,7 @@ pub(super) async fn offer(mut stream: Stream, lane: u8, hello: &Hello) -> Offer 
         stream.read_u8().await
     };
     match answer.await {
-        Ok(ACCEPTED) => Offer::Accepted(stream),
+        Ok(ACCEPTED) => OfferOutcome::Accepted(stream),
         Ok(REFUSED) => {
             let mut reason = Vec::new();
             // The part that has arrived is still worth reporting.
@@ -72,16 +72,20 @@ pub(super) async fn offer(mut stream: Stream, lane: u8, hello: &Hello) -> Offer 
                 .take(REASON_BYTES_MAX as u64)
                 .read_to_end(&mut reason)
                 .await;
-            Offer::Refused(String::from_utf8_lossy(&reason).into_owned())
+            OfferOutcome::Refused(String::from_utf8_lossy(&reason).into_owned())
         }
-        Ok(_) | Err(_) => Offer::Declined,
+        Ok(_) | Err(_) => OfferOutcome::Declined,
     }
 }
 
 /// Keeps a direct connection in its queue until it breaks, and returns the reason.
-pub(super) async fn keep(queue: &PeerQueue, stream: Stream, ping_timeout: Duration) -> String {
+pub(super) async fn run_until_broken(
+    queue: &PeerQueue,
+    stream: Stream,
+    ping_timeout: Duration,
+) -> String {
     let waker = Waker::noop().clone();
-    *queue.outgoing() = Some(Outgoing {
+    *queue.outgoing() = Some(OutgoingConnection {
         stream,
         buffer: BytesMut::new(),
         written: 0,
@@ -121,7 +125,7 @@ pub(super) async fn keep(queue: &PeerQueue, stream: Stream, ping_timeout: Durati
     .await
 }
 
-impl Outgoing {
+impl OutgoingConnection {
     /// Returns the round-trip time, unless a pong is overdue.
     pub(super) fn round_trip(&self) -> Option<Duration> {
         let is_current = self.pinged_at.is_none_or(|at| at.elapsed() < PING_INTERVAL);

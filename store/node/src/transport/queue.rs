@@ -13,8 +13,8 @@ use tinykv_replica::{PeerBody, PeerMessage, StoreId};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::backlog::{Backlog, overtake};
-use super::outgoing::Outgoing;
+use super::backlog::{Backlog, split_for_control_lane};
+use super::outgoing::OutgoingConnection;
 use super::{CONTROL_LANE, codec, frames};
 
 /// Maximum number of bytes queued for one store. Further messages are dropped.
@@ -29,8 +29,8 @@ pub(super) struct PeerQueue {
     env: Arc<dyn Env>,
     /// The direct connection, if one is open. Lock order: this first, then `waiting`. The lock is
     /// held across writes, which never block; passing them to a task would cost a wakeup each.
-    outgoing: Mutex<Option<Outgoing>>,
-    waiting: Mutex<Waiting>,
+    outgoing: Mutex<Option<OutgoingConnection>>,
+    waiting: Mutex<QueueState>,
     wake: Notify,
     pushed: AtomicU64,
     dropped: AtomicU64,
@@ -46,24 +46,28 @@ struct Connection {
 }
 
 #[derive(Default)]
-struct Waiting {
+struct QueueState {
     messages: VecDeque<PeerMessage>,
     bytes: usize,
     /// The newest heartbeat call and the newest answer. Each supersedes earlier ones of its kind.
-    call: Option<Heartbeat>,
-    answer: Option<Heartbeat>,
+    heartbeat_request: Option<Heartbeat>,
+    heartbeat_reply: Option<Heartbeat>,
     backlog: Backlog,
     /// Whether to connect even without anything to send.
     is_requested: bool,
 }
 
-impl Waiting {
+impl QueueState {
     fn is_empty(&self) -> bool {
-        self.messages.is_empty() && self.call.is_none() && self.answer.is_none()
+        self.messages.is_empty()
+            && self.heartbeat_request.is_none()
+            && self.heartbeat_reply.is_none()
     }
 
     fn take_heartbeats(&mut self) -> impl Iterator<Item = Heartbeat> + use<> {
-        [self.call.take(), self.answer.take()].into_iter().flatten()
+        [self.heartbeat_request.take(), self.heartbeat_reply.take()]
+            .into_iter()
+            .flatten()
     }
 
     /// Removes the messages for one frame.
@@ -72,7 +76,7 @@ impl Waiting {
         while bytes < FRAME_BYTES
             && let Some(message) = self.messages.get(count)
         {
-            bytes += codec::size(message);
+            bytes += codec::accounted_bytes(message);
             count += 1;
         }
         self.bytes -= bytes;
@@ -82,7 +86,7 @@ impl Waiting {
 
 /// The next batch to send.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Load {
+pub(super) struct SendBatch {
     /// Heartbeats of this process.
     pub(super) heartbeats: Vec<Heartbeat>,
     /// The messages for one frame, possibly none.
@@ -136,7 +140,7 @@ impl PeerQueue {
     }
 
     /// Closes the current stream if it is connected to an address other than `address`.
-    pub(super) fn follow(&self, address: &str) {
+    pub(super) fn update_address(&self, address: &str) {
         if let Some(connection) = &*self.connection.lock()
             && connection.address != address
         {
@@ -152,7 +156,7 @@ impl PeerQueue {
         self.lane
     }
 
-    pub(super) fn outgoing(&self) -> MutexGuard<'_, Option<Outgoing>> {
+    pub(super) fn outgoing(&self) -> MutexGuard<'_, Option<OutgoingConnection>> {
         self.outgoing.lock()
     }
 
@@ -185,8 +189,8 @@ impl PeerQueue {
     pub(super) fn push_heartbeat(&self, heartbeat: Heartbeat) {
         let mut waiting = self.waiting.lock();
         match heartbeat.is_call {
-            true => waiting.call = Some(heartbeat),
-            false => waiting.answer = Some(heartbeat),
+            true => waiting.heartbeat_request = Some(heartbeat),
+            false => waiting.heartbeat_reply = Some(heartbeat),
         }
     }
 
@@ -200,20 +204,20 @@ impl PeerQueue {
     /// Queues a message. During a backlog, returns the part of it that belongs on the control lane.
     pub(super) fn push(&self, message: PeerMessage) -> Option<PeerMessage> {
         let mut waiting = self.waiting.lock();
-        if !waiting.backlog.exists(|| self.env.now()) {
+        if !waiting.backlog.is_backlogged(|| self.env.now()) {
             self.append(&mut waiting, message);
             return None;
         }
-        let (overtaking, in_order) = overtake(message);
+        let (overtaking, in_order) = split_for_control_lane(message);
         if let Some(message) = in_order {
             self.append(&mut waiting, message);
         }
         Some(overtaking)
     }
 
-    fn append(&self, waiting: &mut Waiting, message: PeerMessage) {
+    fn append(&self, waiting: &mut QueueState, message: PeerMessage) {
         self.pushed.fetch_add(1, Ordering::Relaxed);
-        let size = codec::size(&message);
+        let size = codec::accounted_bytes(&message);
         if waiting.bytes + size > QUEUE_BYTES_MAX {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
@@ -229,10 +233,10 @@ impl PeerQueue {
     }
 
     /// Waits for the next non-empty batch and returns it.
-    pub(super) async fn take(&self) -> Load {
+    pub(super) async fn take(&self) -> SendBatch {
         loop {
             let load = self.try_take();
-            if load != Load::default() {
+            if load != SendBatch::default() {
                 return load;
             }
             self.wake.notified().await;
@@ -240,7 +244,7 @@ impl PeerQueue {
     }
 
     /// Waits until there is something to send, or a connection is requested.
-    pub(super) async fn filled(&self) {
+    pub(super) async fn wait_for_work(&self) {
         while self.is_empty() && !self.waiting.lock().is_requested {
             self.wake.notified().await;
         }
@@ -253,7 +257,7 @@ impl PeerQueue {
 
     /// Discards the queue's contents, which are too stale to be worth sending.
     pub(super) fn clear(&self) {
-        *self.waiting.lock() = Waiting::default();
+        *self.waiting.lock() = QueueState::default();
     }
 
     /// Discards the appends that were queued while the store was unreachable. Their old commit indexes
@@ -264,21 +268,21 @@ impl PeerQueue {
             PeerBody::Raft(raft) => !matches!(raft.body, MessageBody::Append(_)),
             _ => true,
         });
-        waiting.bytes = waiting.messages.iter().map(codec::size).sum();
+        waiting.bytes = waiting.messages.iter().map(codec::accounted_bytes).sum();
     }
 
-    pub(super) fn dropped(&self) -> u64 {
+    pub(super) fn dropped_count(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
     /// Returns the number of messages pushed, including dropped ones.
-    pub(super) fn pushed(&self) -> u64 {
+    pub(super) fn pushed_count(&self) -> u64 {
         self.pushed.load(Ordering::Relaxed)
     }
 
-    fn try_take(&self) -> Load {
+    fn try_take(&self) -> SendBatch {
         let mut waiting = self.waiting.lock();
-        Load {
+        SendBatch {
             heartbeats: waiting.take_heartbeats().collect(),
             messages: waiting.take_messages().collect(),
         }

@@ -13,11 +13,11 @@ use super::{GRPC_BYTES_MAX, WIRE_VERSION};
 
 /// The reason a stream, frame or message was rejected.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum Refused {
+pub enum Rejection {
     /// A hello with a different protocol version.
     #[error(
-        "store {from} speaks version {version} of the peer protocol, this one {WIRE_VERSION}; both \
-         have to run the same release"
+        "store {from} speaks version {version} of the peer protocol, this store version \
+         {WIRE_VERSION}; both have to run the same release"
     )]
     Version {
         /// The sending store.
@@ -37,7 +37,7 @@ pub enum Refused {
     },
     /// A hello addressed to another store or incarnation.
     #[error(
-        "store {from} wants to speak to store {to} (incarnation {to_incarnation:x}), this is store \
+        "store {from} tried to reach store {to} (incarnation {to_incarnation:x}), this is store \
          {here} (incarnation {incarnation:x})"
     )]
     OtherStore {
@@ -60,7 +60,7 @@ pub enum Refused {
     },
     /// A hello from a wiped, swapped or copied directory (D9).
     #[error(
-        "store {from} speaks from an outdated or foreign data directory (incarnation \
+        "store {from} runs with an outdated or foreign data directory (incarnation \
          {incarnation:x}, start {start_number})"
     )]
     Outdated {
@@ -96,7 +96,7 @@ pub enum Refused {
     #[error("an element of a stream is larger than the {GRPC_BYTES_MAX} bytes that are allowed")]
     TooLarge,
     /// A message whose source peer is on a store other than the one that sent it.
-    #[error("store {guest} speaks for a peer of group {group} on store {from}")]
+    #[error("store {guest} sent a message on behalf of a peer of group {group} on store {from}")]
     ForeignPeer {
         /// The store that opened the stream.
         guest: StoreId,
@@ -124,42 +124,42 @@ pub enum Refused {
     },
 }
 
-impl Refused {
+impl Rejection {
     /// Returns the reason as a metric label.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
-            Refused::Version { .. } => "version",
-            Refused::OtherCluster { .. } => "other_cluster",
-            Refused::OtherStore { .. } => "other_store",
-            Refused::Impostor { .. } => "impostor",
-            Refused::Outdated { .. } => "outdated",
-            Refused::Superseded { .. } => "superseded",
-            Refused::OutOfOrder { .. } => "out_of_order",
-            Refused::Checksum { .. } => "checksum",
-            Refused::Malformed(_) => "malformed",
-            Refused::TooLarge => "too_large",
-            Refused::ForeignPeer { .. } => "foreign_peer",
-            Refused::Misaddressed { .. } => "misaddressed",
-            Refused::SnapshotWithoutData { .. } => "snapshot_without_data",
+            Rejection::Version { .. } => "version",
+            Rejection::OtherCluster { .. } => "other_cluster",
+            Rejection::OtherStore { .. } => "other_store",
+            Rejection::Impostor { .. } => "impostor",
+            Rejection::Outdated { .. } => "outdated",
+            Rejection::Superseded { .. } => "superseded",
+            Rejection::OutOfOrder { .. } => "out_of_order",
+            Rejection::Checksum { .. } => "checksum",
+            Rejection::Malformed(_) => "malformed",
+            Rejection::TooLarge => "too_large",
+            Rejection::ForeignPeer { .. } => "foreign_peer",
+            Rejection::Misaddressed { .. } => "misaddressed",
+            Rejection::SnapshotWithoutData { .. } => "snapshot_without_data",
         }
     }
 
     /// Returns the gRPC status for the sender.
     pub(super) fn status(&self) -> Status {
         let code = match self {
-            Refused::Checksum { .. } => Code::DataLoss,
-            Refused::TooLarge => Code::OutOfRange,
-            Refused::OutOfOrder { .. }
-            | Refused::Malformed(_)
-            | Refused::ForeignPeer { .. }
-            | Refused::Misaddressed { .. }
-            | Refused::SnapshotWithoutData { .. } => Code::InvalidArgument,
-            Refused::Version { .. }
-            | Refused::OtherCluster { .. }
-            | Refused::OtherStore { .. }
-            | Refused::Impostor { .. }
-            | Refused::Outdated { .. }
-            | Refused::Superseded { .. } => Code::FailedPrecondition,
+            Rejection::Checksum { .. } => Code::DataLoss,
+            Rejection::TooLarge => Code::OutOfRange,
+            Rejection::OutOfOrder { .. }
+            | Rejection::Malformed(_)
+            | Rejection::ForeignPeer { .. }
+            | Rejection::Misaddressed { .. }
+            | Rejection::SnapshotWithoutData { .. } => Code::InvalidArgument,
+            Rejection::Version { .. }
+            | Rejection::OtherCluster { .. }
+            | Rejection::OtherStore { .. }
+            | Rejection::Impostor { .. }
+            | Rejection::Outdated { .. }
+            | Rejection::Superseded { .. } => Code::FailedPrecondition,
         };
         Status::new(code, self.to_string())
     }

@@ -5,53 +5,53 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tinykv_process::identity::{Identity, Start, Starts};
+use tinykv_process::identity::{Identity, Start, StartHistory};
 use tinykv_proto::peer::Hello;
 use tinykv_replica::StoreId;
 
-use super::refusal::Refused;
+use super::refusal::Rejection;
 use super::{Destination, WIRE_VERSION};
 
 /// The stores that have connected to this process, each with its newest known start.
 #[derive(Debug, Default)]
-pub struct Roster {
-    seen: Mutex<BTreeMap<StoreId, Seen>>,
+pub struct StoreRegistry {
+    stores: Mutex<BTreeMap<StoreId, KnownStore>>,
 }
 
 #[derive(Debug)]
-struct Seen {
+struct KnownStore {
     incarnation: u64,
     start: Start,
     /// The number of earlier starts seen for this store.
-    turn: Arc<AtomicU64>,
+    generation: Arc<AtomicU64>,
 }
 
 /// A store that passed the hello checks. It may send until another start of it is admitted.
 #[derive(Clone, Debug)]
-pub struct Guest {
+pub struct AdmittedStore {
     /// The store's id.
     pub store: StoreId,
-    turn: u64,
+    generation: u64,
     newest: Arc<AtomicU64>,
 }
 
 /// The result of an accepted hello.
 #[derive(Debug)]
-pub enum Admitted {
+pub enum HelloOutcome {
     /// The store connected for the first time, or reconnected without restarting.
-    Known(Guest),
+    Known(AdmittedStore),
     /// The store has restarted since its last hello.
-    Restarted(Guest),
+    Restarted(AdmittedStore),
 }
 
-impl Guest {
+impl AdmittedStore {
     /// Returns whether this is still the most recently admitted start of the store.
     pub fn is_current(&self) -> bool {
-        self.newest.load(Ordering::Acquire) == self.turn
+        self.newest.load(Ordering::Acquire) == self.generation
     }
 }
 
-impl Roster {
+impl StoreRegistry {
     /// Checks a hello against this process's identity, the sender's registration, and the sender's
     /// earlier hellos.
     ///
@@ -62,14 +62,14 @@ impl Roster {
         here: &Identity,
         hello: &Hello,
         registered: Option<&Destination>,
-    ) -> Result<Admitted, Refused> {
+    ) -> Result<HelloOutcome, Rejection> {
         let from = StoreId(hello.from);
         if hello.version != WIRE_VERSION {
             let version = hello.version;
-            return Err(Refused::Version { from, version });
+            return Err(Rejection::Version { from, version });
         }
         if hello.cluster_id != here.cluster_id {
-            return Err(Refused::OtherCluster {
+            return Err(Rejection::OtherCluster {
                 from,
                 cluster: hello.cluster_id,
                 here: here.cluster_id,
@@ -78,7 +78,7 @@ impl Roster {
         if hello.to != here.member_id
             || (hello.to_incarnation != 0 && hello.to_incarnation != here.incarnation)
         {
-            return Err(Refused::OtherStore {
+            return Err(Rejection::OtherStore {
                 from,
                 to: StoreId(hello.to),
                 to_incarnation: hello.to_incarnation,
@@ -87,9 +87,9 @@ impl Roster {
             });
         }
         if hello.from == here.member_id {
-            return Err(Refused::Impostor { here: from });
+            return Err(Rejection::Impostor { here: from });
         }
-        let starts = Starts::from_proto(&hello.from_starts);
+        let starts = StartHistory::from_proto(&hello.from_starts);
         let start = Start {
             number: hello.from_start_number,
             process: starts.last().process,
@@ -108,26 +108,26 @@ impl Roster {
             }
             is_registered = known.process != 0 && known == start;
         }
-        self.remember(hello, start, &starts, is_registered)
+        self.record_start(hello, start, &starts, is_registered)
     }
 
     /// Records a sender's start. Of two copies of a directory, the first to connect is accepted
     /// until the registered one connects. They cannot be distinguished while placement is
     /// unavailable.
-    fn remember(
+    fn record_start(
         &self,
         hello: &Hello,
         start: Start,
-        starts: &Starts,
+        starts: &StartHistory,
         is_registered: bool,
-    ) -> Result<Admitted, Refused> {
+    ) -> Result<HelloOutcome, Rejection> {
         let store = StoreId(hello.from);
-        let mut seen = self.seen.lock();
+        let mut seen = self.stores.lock();
         let mut restarted = false;
-        let known = seen.entry(store).or_insert_with(|| Seen {
+        let known = seen.entry(store).or_insert_with(|| KnownStore {
             incarnation: hello.from_incarnation,
             start,
-            turn: Arc::default(),
+            generation: Arc::default(),
         });
         if known.incarnation != hello.from_incarnation {
             return Err(outdated_directory(hello));
@@ -139,16 +139,16 @@ impl Roster {
             }
             restarted = true;
             known.start = start;
-            known.turn.fetch_add(1, Ordering::Release);
+            known.generation.fetch_add(1, Ordering::Release);
         }
-        let guest = Guest {
+        let guest = AdmittedStore {
             store,
-            turn: known.turn.load(Ordering::Acquire),
-            newest: Arc::clone(&known.turn),
+            generation: known.generation.load(Ordering::Acquire),
+            newest: Arc::clone(&known.generation),
         };
         Ok(match restarted {
-            true => Admitted::Restarted(guest),
-            false => Admitted::Known(guest),
+            true => HelloOutcome::Restarted(guest),
+            false => HelloOutcome::Known(guest),
         })
     }
 }
@@ -162,12 +162,12 @@ pub fn destination_of(hello: &Hello, registered: Option<&Destination>) -> Option
         address: hello.from_address.clone(),
         incarnation: Some(hello.from_incarnation),
         start_number: Some(hello.from_start_number),
-        process: Starts::from_proto(&hello.from_starts).last().process,
+        process: StartHistory::from_proto(&hello.from_starts).last().process,
     })
 }
 
-fn outdated_directory(hello: &Hello) -> Refused {
-    Refused::Outdated {
+fn outdated_directory(hello: &Hello) -> Rejection {
+    Rejection::Outdated {
         from: StoreId(hello.from),
         incarnation: hello.from_incarnation,
         start_number: hello.from_start_number,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_process::connections::{Direct, DirectHandler};
+use tinykv_process::connections::{DirectConnection, DirectHandler};
 use tinykv_proto::peer::deliver_request::Kind;
 use tinykv_proto::peer::peer_server::{Peer, PeerServer};
 use tinykv_proto::peer::{
@@ -18,9 +18,9 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::frames::{self, Payload};
-use super::incoming::Incoming;
-use super::refusal::Refused;
-use super::roster::{Admitted, Guest, destination_of};
+use super::incoming::IncomingConnection;
+use super::refusal::Rejection;
+use super::roster::{AdmittedStore, HelloOutcome, destination_of};
 use super::snapshot::SnapshotReceiver;
 use super::socket::Socket;
 use super::{GRPC_BYTES_MAX, Transport, codec};
@@ -73,7 +73,7 @@ impl PeerService {
 
     /// Connects another process to one of this process's peers. It must have accepted a hello at that
     /// address, so no caller reaches anything outside the cluster.
-    async fn relay(&self, direct: Direct) -> std::io::Result<()> {
+    async fn relay(&self, direct: DirectConnection) -> std::io::Result<()> {
         let shared = &self.transport.shared;
         let is_peer = |address: &str| {
             let is_peer = shared
@@ -95,9 +95,9 @@ impl PeerService {
     /// Answers the hello of a direct connection, and passes the connection to the shard of its lane.
     async fn accept(
         &self,
-        Direct {
+        DirectConnection {
             mut stream, slot, ..
-        }: Direct,
+        }: DirectConnection,
     ) -> std::io::Result<()> {
         let shared = &self.transport.shared;
         let admitted = match read_hello(&mut stream).await? {
@@ -110,12 +110,17 @@ impl PeerService {
                 stream.flush().await?;
                 shared.sink.listen(
                     lane,
-                    Incoming::new(Socket::new(stream)?, (lane, guest), slot, shared.env.now()),
+                    IncomingConnection::new(
+                        Socket::new(stream)?,
+                        (lane, guest),
+                        slot,
+                        shared.env.now(),
+                    ),
                 );
                 Ok(())
             }
             Err(refused) => {
-                let answer = frames::refusal(&refused);
+                let answer = frames::encode_refusal(&refused);
                 shared.refuse(refused);
                 stream.write_all(&answer).await?;
                 stream.shutdown().await
@@ -123,13 +128,13 @@ impl PeerService {
         }
     }
 
-    async fn admit(&self, hello: &Hello) -> Result<Guest, Status> {
+    async fn admit(&self, hello: &Hello) -> Result<AdmittedStore, Status> {
         self.check_hello(hello)
             .await
             .map_err(|refused| self.transport.shared.refuse(refused))
     }
 
-    async fn check_hello(&self, hello: &Hello) -> Result<Guest, Refused> {
+    async fn check_hello(&self, hello: &Hello) -> Result<AdmittedStore, Rejection> {
         let store = StoreId(hello.from);
         let registered = self.transport.shared.resolver.resolve(store).await;
         let shared = &self.transport.shared;
@@ -138,15 +143,17 @@ impl PeerService {
             .admit(&shared.identity, hello, registered.as_ref())?;
         let announced = destination_of(hello, registered.as_ref());
         if let Some(destination) = &announced {
-            shared.resolver.introduced(store, destination.clone());
+            shared
+                .resolver
+                .on_address_announced(store, destination.clone());
         }
         if let Some(destination) = announced.or(registered) {
-            self.transport.follow(store, &destination.address);
+            self.transport.update_address(store, &destination.address);
         }
         Ok(match admitted {
-            Admitted::Known(guest) => guest,
-            Admitted::Restarted(guest) => {
-                shared.sink.dead(store);
+            HelloOutcome::Known(guest) => guest,
+            HelloOutcome::Restarted(guest) => {
+                shared.sink.on_store_dead(store);
                 guest
             }
         })
@@ -156,8 +163,8 @@ impl PeerService {
         &self,
         mut stream: Streaming<DeliverRequest>,
     ) -> Result<Response<DeliverReply>, Status> {
-        let refuse = |refused: Refused| self.transport.shared.refuse(refused);
-        let out_of_order = |expected| refuse(Refused::OutOfOrder { expected });
+        let refuse = |refused: Rejection| self.transport.shared.refuse(refused);
+        let out_of_order = |expected| refuse(Rejection::OutOfOrder { expected });
         let first = self.transport.shared.next(&mut stream).await?;
         let Some(Kind::Hello(hello)) = first.and_then(|first| first.kind) else {
             return Err(out_of_order("a hello"));
@@ -170,7 +177,7 @@ impl PeerService {
                     self.transport
                         .receive(&guest, &frame.payload, &mut messages)
                 }),
-                Some(Kind::Heartbeat(heartbeat)) => self.transport.hear(&guest, heartbeat),
+                Some(Kind::Heartbeat(heartbeat)) => self.transport.on_heartbeat(&guest, heartbeat),
                 Some(Kind::Hello(_)) | None => return Err(out_of_order("a frame")),
             };
             received.map_err(refuse)?;
@@ -184,15 +191,15 @@ impl Transport {
     /// buffer.
     pub(super) fn receive(
         &self,
-        guest: &Guest,
+        guest: &AdmittedStore,
         payload: &[u8],
         messages: &mut Vec<PeerMessage>,
-    ) -> Result<(), Refused> {
-        is_current(guest)?;
+    ) -> Result<(), Rejection> {
+        check_current(guest)?;
         codec::decode_into(payload, messages)?;
         let here = StoreId(self.shared.identity.member_id);
         messages.retain(|message| {
-            may_come(here, guest, message)
+            check_stream_message(here, guest, message)
                 .map_err(|it| self.shared.refuse(it))
                 .is_ok()
         });
@@ -202,8 +209,8 @@ impl Transport {
 }
 
 /// Reads the first frame of a direct connection, and returns its lane and hello.
-async fn read_hello(stream: &mut Stream) -> std::io::Result<Result<(u8, Hello), Refused>> {
-    let not_a_hello = Refused::OutOfOrder {
+async fn read_hello(stream: &mut Stream) -> std::io::Result<Result<(u8, Hello), Rejection>> {
+    let not_a_hello = Rejection::OutOfOrder {
         expected: "a hello",
     };
     let mut frame = vec![0; frames::HEADER_BYTES];
@@ -215,10 +222,12 @@ async fn read_hello(stream: &mut Stream) -> std::io::Result<Result<(u8, Hello), 
     stream
         .read_exact(&mut frame[frames::HEADER_BYTES..])
         .await?;
-    Ok(frames::open(&frame).and_then(|payload| match payload {
-        Payload::Hello { lane, hello } => Ok((lane, hello)),
-        _ => Err(not_a_hello),
-    }))
+    Ok(
+        frames::decode_frame(&frame).and_then(|payload| match payload {
+            Payload::Hello { lane, hello } => Ok((lane, hello)),
+            _ => Err(not_a_hello),
+        }),
+    )
 }
 
 #[tonic::async_trait]
@@ -229,7 +238,7 @@ impl Peer for PeerService {
     ) -> Result<Response<DeliverReply>, Status> {
         tokio::select! {
             outcome = self.read_frames(request.into_inner()) => outcome,
-            () = self.transport.shared.stop.cancelled() => Err(stopping()),
+            () = self.transport.shared.stop.cancelled() => Err(shutdown_status()),
         }
     }
 
@@ -246,7 +255,7 @@ impl Peer for PeerService {
                 return Err(self
                     .transport
                     .shared
-                    .refuse(Refused::OutOfOrder { expected }));
+                    .refuse(Rejection::OutOfOrder { expected }));
             };
             let guest = self.admit(&hello).await?;
             self.snapshots
@@ -255,7 +264,7 @@ impl Peer for PeerService {
         };
         tokio::select! {
             outcome = receive => outcome.map(|()| Response::new(SnapshotReply {})),
-            () = self.transport.shared.stop.cancelled() => Err(stopping()),
+            () = self.transport.shared.stop.cancelled() => Err(shutdown_status()),
         }
     }
 }
@@ -265,38 +274,42 @@ impl Peer for PeerService {
 ///
 /// # Errors
 /// The reason for dropping the message.
-pub fn may_come(here: StoreId, guest: &Guest, message: &PeerMessage) -> Result<(), Refused> {
-    may_speak(here, guest, message)?;
+pub fn check_stream_message(
+    here: StoreId,
+    guest: &AdmittedStore,
+    message: &PeerMessage,
+) -> Result<(), Rejection> {
+    check_endpoints(here, guest, message)?;
     match &message.body {
         PeerBody::Raft(raft) if matches!(raft.body, MessageBody::Snapshot(_)) => {
             let group = message.group;
-            Err(Refused::SnapshotWithoutData { group })
+            Err(Rejection::SnapshotWithoutData { group })
         }
         _ => Ok(()),
     }
 }
 
 /// Checks that a message is from a peer on the sending store and to a peer on this store.
-pub(super) fn may_speak(
+pub(super) fn check_endpoints(
     here: StoreId,
-    guest: &Guest,
+    guest: &AdmittedStore,
     message: &PeerMessage,
-) -> Result<(), Refused> {
+) -> Result<(), Rejection> {
     let (group, from, to) = (message.group, message.from.store, message.to.store);
     if from != guest.store {
         let guest = guest.store;
-        return Err(Refused::ForeignPeer { guest, group, from });
+        return Err(Rejection::ForeignPeer { guest, group, from });
     }
     match to == here {
         true => Ok(()),
-        false => Err(Refused::Misaddressed { group, to, here }),
+        false => Err(Rejection::Misaddressed { group, to, here }),
     }
 }
 
-pub(super) fn is_current(guest: &Guest) -> Result<(), Refused> {
+pub(super) fn check_current(guest: &AdmittedStore) -> Result<(), Rejection> {
     match guest.is_current() {
         true => Ok(()),
-        false => Err(Refused::Superseded { from: guest.store }),
+        false => Err(Rejection::Superseded { from: guest.store }),
     }
 }
 
@@ -304,15 +317,15 @@ pub(super) fn is_current(guest: &Guest) -> Result<(), Refused> {
 ///
 /// # Errors
 /// The reason for closing the stream.
-pub fn check(guest: &Guest, frame: &Frame) -> Result<(), Refused> {
-    is_current(guest)?;
+pub fn check(guest: &AdmittedStore, frame: &Frame) -> Result<(), Rejection> {
+    check_current(guest)?;
     if crc32c::crc32c(&frame.payload) != frame.crc32c {
         let bytes = frame.payload.len();
-        return Err(Refused::Checksum { bytes });
+        return Err(Rejection::Checksum { bytes });
     }
     Ok(())
 }
 
-fn stopping() -> Status {
+fn shutdown_status() -> Status {
     Status::unavailable("the process is stopping")
 }

@@ -8,11 +8,11 @@
 
 mod chunk;
 mod files;
-mod pace;
+mod rate_limiter;
 mod receive;
 mod send;
 
 pub(crate) use files::SnapshotFiles;
-pub(crate) use pace::Pace;
+pub(crate) use rate_limiter::RateLimiter;
 pub(crate) use receive::SnapshotReceiver;
 pub(crate) use send::SnapshotSender;

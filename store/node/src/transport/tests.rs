@@ -17,7 +17,7 @@ use tinykv_lsm::{Changes, LsmOptions};
 use tinykv_process::identity::Role;
 use tinykv_process::process::Stop;
 use tinykv_process::server::Listener;
-use tinykv_process::spawn::{Fatal, Threads};
+use tinykv_process::spawn::{FatalHandler, Threads};
 use tinykv_raft::{GroupId, LogIndex, PeerId};
 use tinykv_replica::{Peer, PeerBody, RegionEpoch};
 use tokio::runtime::Handle;
@@ -44,7 +44,7 @@ struct Received {
 struct Heard {
     received: watch::Sender<Received>,
     /// Direct connections that the reading thread has yet to take over.
-    connections: Mutex<Vec<Incoming>>,
+    connections: Mutex<Vec<IncomingConnection>>,
 }
 
 impl Heard {
@@ -62,7 +62,7 @@ impl Heard {
 }
 
 impl Sink for Heard {
-    fn listen(&self, _lane: u8, incoming: Incoming) {
+    fn listen(&self, _lane: u8, incoming: IncomingConnection) {
         self.connections.lock().push(incoming);
     }
 
@@ -75,24 +75,24 @@ impl Sink for Heard {
             .send_modify(|received| received.groups.extend(groups));
     }
 
-    fn unreachable(&self, store: StoreId) {
+    fn on_store_unreachable(&self, store: StoreId) {
         self.received.send_modify(|received| {
             received.unreachable.insert(store);
         });
     }
 
-    fn dead(&self, store: StoreId) {
+    fn on_store_dead(&self, store: StoreId) {
         self.received.send_modify(|received| {
             received.dead.insert(store);
         });
     }
 
-    fn fresh(&self, store: StoreId) {
+    fn on_store_fresh(&self, store: StoreId) {
         self.received
             .send_modify(|received| received.fresh.push(store));
     }
 
-    fn lost(&self, store: StoreId) {
+    fn on_store_lost(&self, store: StoreId) {
         self.received
             .send_modify(|received| received.lost.push(store));
     }
@@ -146,12 +146,12 @@ impl End {
             incarnation: store,
             start_number,
         };
-        let fatal = Fatal::new(|failure| panic!("{failure}"));
+        let fatal = FatalHandler::new(|failure| panic!("{failure}"));
         let tasks = Tasks::new(Handle::current(), fatal.clone());
         let heard = Arc::new(Heard::default());
         let sink = Arc::<Heard>::clone(&heard);
         let transport = Transport::new(
-            (identity, Starts::default()),
+            (identity, StartHistory::default()),
             (Arc::new(at.clone()), Arc::new(())),
             (sink, 1),
             tasks.clone(),
@@ -222,7 +222,7 @@ impl End {
 
 /// Reads direct connections as a shard's thread does, until the transport stops.
 fn read(transport: &Transport, heard: &Heard) {
-    let (mut listening, _wake) = Listening::new().expect("a poll");
+    let (mut listening, _wake) = IncomingConnections::new().expect("a poll");
     while !transport.shared.stop.is_cancelled() {
         heard
             .connections
@@ -341,13 +341,13 @@ async fn a_full_queue_drops_messages() {
     for group in 0..fits + 10 {
         queue.push(message(1, 2, group as u64));
     }
-    assert_eq!(queue.dropped(), 10);
+    assert_eq!(queue.dropped_count(), 10);
     assert_eq!(
         queue.take().await.messages.len(),
         (1usize << 20).div_ceil(size)
     );
     queue.push(message(1, 2, 0));
-    assert_eq!(queue.dropped(), 10);
+    assert_eq!(queue.dropped_count(), 10);
 }
 
 /// Two stores exchange heartbeats as long as one of them wants to know, and a start of either is
@@ -357,10 +357,16 @@ async fn watched_stores_are_lost_on_exit_and_fresh_after_a_restart() {
     let addresses = Addresses::default();
     let one = End::start(1, 7, 1, &addresses).await;
     let two = End::start(2, 7, 1, &addresses).await;
-    one.transport.need(0, vec![StoreId(2)]);
+    one.transport.set_watched(0, vec![StoreId(2)]);
     let fresh = |received: &Received| received.fresh == [StoreId(2)] && received.lost.is_empty();
     one.heard.until("the neighbour is fresh", fresh).await;
-    let received = |end: &End| end.transport.shared.metrics.heartbeats("received").get();
+    let received = |end: &End| {
+        end.transport
+            .shared
+            .metrics
+            .heartbeat_counter("received")
+            .get()
+    };
     assert!(received(&one) > 0 && received(&two) > 0);
     assert!(two.heard.now().fresh.is_empty(), "it did not ask");
 
@@ -385,7 +391,7 @@ async fn watched_stores_are_lost_on_exit_and_fresh_after_a_restart() {
         two = events => two,
         () = ticks => unreachable!("ticks do not end"),
     };
-    one.transport.need(0, Vec::new());
+    one.transport.set_watched(0, Vec::new());
     assert_eq!(one.heard.now().lost, [StoreId(2), StoreId(2)], "unwatched");
     one.end().await;
     two.end().await;

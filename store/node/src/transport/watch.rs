@@ -10,18 +10,18 @@ use tinykv_proto::peer;
 use tinykv_raft::{EntryId, GroupId, LogIndex, SupportEpoch, Term};
 use tinykv_replica::{Heartbeat, StoreId, StoreLiveness, SupportPromise, SupportRequest};
 
-use super::service::is_current;
-use super::{CONTROL_LANE, Guest, Refused, Shared, Transport};
+use super::service::check_current;
+use super::{AdmittedStore, CONTROL_LANE, Rejection, Shared, Transport};
 
 impl Transport {
     /// Replaces the set of stores whose liveness a shard watches.
-    pub(crate) fn need(&self, shard: usize, stores: Vec<StoreId>) {
-        self.watch(|liveness, now| liveness.need(shard, stores, now));
+    pub(crate) fn set_watched(&self, shard: usize, stores: Vec<StoreId>) {
+        self.update_liveness(|liveness, now| liveness.set_watched(shard, stores, now));
     }
 
     /// Replaces the set of stores whose support a shard wants.
     pub(crate) fn want_support(&self, shard: usize, stores: Vec<StoreId>) {
-        self.watch(|liveness, _| liveness.want_support(shard, stores));
+        self.update_liveness(|liveness, _| liveness.want_support(shard, stores));
     }
 
     /// Lists committed entries in the next heartbeat to each store.
@@ -30,8 +30,8 @@ impl Transport {
     }
 
     /// Ends an epoch of this store's support.
-    pub(crate) fn withdraw(&self, epoch: SupportEpoch) {
-        self.watch(|liveness, now| liveness.withdraw(epoch, now));
+    pub(crate) fn withdraw_support(&self, epoch: SupportEpoch) {
+        self.update_liveness(|liveness, now| liveness.withdraw_support(epoch, now));
     }
 
     /// Returns whether no support is wanted or given, so that a tick every 200 ms is enough.
@@ -41,43 +41,53 @@ impl Transport {
 
     /// Advances the liveness timers. Must be called at every tick.
     pub(crate) fn tick(&self) {
-        self.watch(|_, _| ());
+        self.update_liveness(|_, _| ());
     }
 
     /// Handles an incoming heartbeat.
-    pub(super) fn hear(&self, guest: &Guest, heartbeat: peer::Heartbeat) -> Result<(), Refused> {
-        is_current(guest)?;
-        self.shared.metrics.heartbeats("received").inc();
+    pub(super) fn on_heartbeat(
+        &self,
+        guest: &AdmittedStore,
+        heartbeat: peer::Heartbeat,
+    ) -> Result<(), Rejection> {
+        check_current(guest)?;
+        self.shared.metrics.heartbeat_counter("received").inc();
         self.shared
             .hooks
-            .heard_time(heartbeat.time_ms, self.shared.env.now());
+            .on_peer_time(heartbeat.time_ms, self.shared.env.now());
         let heartbeat = heartbeat_from_proto(heartbeat);
-        self.watch(|liveness, now| liveness.on_heartbeat(guest.store, heartbeat, now));
+        self.update_liveness(|liveness, now| liveness.on_heartbeat(guest.store, heartbeat, now));
         Ok(())
     }
 
     /// Reports that the connection to a store broke or could not be established.
-    pub(super) fn lose(&self, store: StoreId) {
-        self.shared.sink.unreachable(store);
-        self.watch(|liveness, now| liveness.on_unreachable(store, now));
+    pub(super) fn on_connection_lost(&self, store: StoreId) {
+        self.shared.sink.on_store_unreachable(store);
+        self.update_liveness(|liveness, now| liveness.on_unreachable(store, now));
     }
 
-    fn watch(&self, change: impl FnOnce(&mut StoreLiveness, Duration)) {
+    fn update_liveness(&self, change: impl FnOnce(&mut StoreLiveness, Duration)) {
         let Shared { env, sink, .. } = &*self.shared;
         let mut liveness = self.shared.liveness.lock();
         let now = env.now();
         change(&mut liveness, now);
         let news = liveness.poll(now);
         // Notify under the lock, so that a later finding by another thread also arrives later.
-        news.renewals.into_iter().for_each(|it| sink.renew(it));
+        news.renewals
+            .into_iter()
+            .for_each(|it| sink.renew_support(it));
         for (store, change) in news.support {
-            sink.support(store, change);
+            sink.on_support_change(store, change);
         }
-        news.lost.into_iter().for_each(|store| sink.lost(store));
-        news.fresh.into_iter().for_each(|store| sink.fresh(store));
+        news.lost
+            .into_iter()
+            .for_each(|store| sink.on_store_lost(store));
+        news.fresh
+            .into_iter()
+            .for_each(|store| sink.on_store_fresh(store));
         drop(liveness);
         if !news.commits.is_empty() {
-            sink.committed(news.commits);
+            sink.on_committed(news.commits);
         }
         // Withhold heartbeats while a shard is stuck. The followers of supported and hibernating groups
         // then wake up and replace its leaders.
@@ -85,7 +95,7 @@ impl Transport {
             return;
         }
         for (store, heartbeat) in news.heartbeats {
-            self.shared.metrics.heartbeats("sent").inc();
+            self.shared.metrics.heartbeat_counter("sent").inc();
             let queue = self.queue(store, CONTROL_LANE);
             // One that waits for a connection would bring an outdated time.
             let time_ms = if queue.is_connected() {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use tinykv_lsm::WriteBatch;
-use tinykv_node::regions::checksum::Sum;
+use tinykv_node::regions::checksum::ReplicaChecksum;
 use tinykv_raft::GroupId;
 use tinykv_replica::testing::engine_key;
 use tinykv_replica::{AdminAction, AdminCommand, Answer, Outcome};
@@ -34,7 +34,7 @@ async fn order(cluster: &Cluster) -> u64 {
 }
 
 /// Returns each store's checksum of group 1 for a check.
-async fn sums_of(cluster: &Cluster, stores: &[u64], check: u64) -> BTreeMap<u64, Sum> {
+async fn sums_of(cluster: &Cluster, stores: &[u64], check: u64) -> BTreeMap<u64, ReplicaChecksum> {
     let mut sums = BTreeMap::new();
     for store in stores {
         let node = cluster.node(*store);
@@ -44,12 +44,12 @@ async fn sums_of(cluster: &Cluster, stores: &[u64], check: u64) -> BTreeMap<u64,
     sums
 }
 
-async fn sums(cluster: &Cluster) -> BTreeMap<u64, Sum> {
+async fn sums(cluster: &Cluster) -> BTreeMap<u64, ReplicaChecksum> {
     let check = order(cluster).await;
     sums_of(cluster, &[1, 2, 3], check).await
 }
 
-fn are_alike(sums: &BTreeMap<u64, Sum>) -> bool {
+fn are_alike(sums: &BTreeMap<u64, ReplicaChecksum>) -> bool {
     let first = sums.values().next();
     sums.values().all(|sum| Some(sum) == first)
 }

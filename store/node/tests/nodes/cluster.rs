@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tempfile::TempDir;
 use tinykv_engine::EngineOptions;
-use tinykv_node::handle::{NodeHandle, Target};
+use tinykv_node::handle::{NodeHandle, RequestTarget};
 use tinykv_node::hooks::Hooks;
 use tinykv_node::node::{Node, NodeParts};
 use tinykv_node::options::NodeOptions;
@@ -25,12 +25,12 @@ use tinykv_process::identity::{DataDir, Role};
 use tinykv_process::pages;
 use tinykv_process::process::Stop;
 use tinykv_process::server::Listener;
-use tinykv_process::spawn::{Fatal, Tasks};
+use tinykv_process::spawn::{FatalHandler, Tasks};
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::testing::{Map, engine_key};
+use tinykv_replica::testing::{MapMachine, engine_key};
 use tinykv_replica::{
-    AdminAction, Answer, Birth, Command, Observed, Outcome, Peer, PeerChange, Refusal, Region,
-    RegionChange, RegionEpoch, RegionState, ShardConfig, SplitIds, StoreId,
+    AdminAction, Answer, BirthParams, Command, ObservedEntry, Outcome, Peer, PeerChange, Refusal,
+    Region, RegionChange, RegionEpoch, RegionState, ShardConfig, SplitIds, StoreId,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -67,7 +67,7 @@ impl Resolver for Addresses {
 
 /// A node and its server.
 pub(crate) struct Running {
-    node: Node<Map>,
+    node: Node<MapMachine>,
     stop: Stop,
     tasks: Tasks,
 }
@@ -105,15 +105,15 @@ impl Hooks for Changes {
         self.1 == Mode::Support
     }
 
-    fn region_changed(&self, _change: &RegionChange) {
+    fn on_region_changed(&self, _change: &RegionChange) {
         self.0.send_replace(());
     }
 
-    fn observed(&self, _observed: &Observed) {
+    fn on_observed(&self, _observed: &ObservedEntry) {
         self.0.send_replace(());
     }
 
-    fn damaged(&self, _group: GroupId, _peer: PeerId) {
+    fn on_damaged(&self, _group: GroupId, _peer: PeerId) {
         self.0.send_replace(());
     }
 }
@@ -195,7 +195,7 @@ impl Cluster {
     pub(crate) async fn start_node(&mut self, store: u64) {
         let path = self.home.path().join(format!("store-{store}"));
         let (failures, changes) = (Arc::clone(&self.failures), self.changes.clone());
-        let fatal = Fatal::new(move |failure| {
+        let fatal = FatalHandler::new(move |failure| {
             failures.lock().entry(store).or_insert(failure);
             changes.0.send_replace(());
         });
@@ -219,7 +219,7 @@ impl Cluster {
                 hibernate_after_ticks: self.hibernate_after_ticks,
                 ..ShardConfig::new(StoreId(store), 0)
             },
-            factory: Arc::new(|_| Map),
+            factory: Arc::new(|_| MapMachine),
             resolver: Arc::new(self.addresses.clone()),
             hooks: Arc::new(self.changes.clone()),
             runtime: runtime.clone(),
@@ -298,7 +298,7 @@ impl Cluster {
     }
 
     /// A running node.
-    pub(crate) fn node(&self, store: u64) -> NodeHandle<Map> {
+    pub(crate) fn node(&self, store: u64) -> NodeHandle<MapMachine> {
         self.running[&store].node.handle()
     }
 
@@ -312,7 +312,7 @@ impl Cluster {
             peers: stores.iter().map(|store| voter(*store)).collect(),
         };
         for store in stores {
-            self.node(*store).create(Birth {
+            self.node(*store).create(BirthParams {
                 peer: voter(*store),
                 state: RegionState {
                     region: region.clone(),
@@ -327,7 +327,7 @@ impl Cluster {
     /// Waits until `groups` groups hibernate on each of the stores.
     pub(crate) async fn hibernating(&self, stores: &[u64], groups: usize) {
         for store in stores {
-            let mut hibernating = self.node(*store).hibernating();
+            let mut hibernating = self.node(*store).watch_hibernating_count();
             let sleep = hibernating.wait_for(|hibernating| *hibernating == groups);
             let in_time = tokio::time::timeout(PATIENCE, sleep).await.is_ok();
             assert!(in_time, "store {store}: {} sleep", *hibernating.borrow());
@@ -565,15 +565,15 @@ impl Cluster {
 }
 
 /// A region as a store shows it.
-fn region(node: &NodeHandle<Map>, group: u64) -> Option<Arc<RegionState>> {
+fn region(node: &NodeHandle<MapMachine>, group: u64) -> Option<Arc<RegionState>> {
     let entry = node.directory().group(GroupId(group))?;
     entry.view().state.clone()
 }
 
 /// A request to a group, with time enough.
-pub(crate) fn target(node: &NodeHandle<Map>, group: u64) -> Target {
+pub(crate) fn target(node: &NodeHandle<MapMachine>, group: u64) -> RequestTarget {
     let deadline = node.now() + PATIENCE;
-    Target {
+    RequestTarget {
         group: GroupId(group),
         peer: None,
         term: None,

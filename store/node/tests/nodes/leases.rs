@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::regions::lease::Lease;
 use tinykv_raft::GroupId;
-use tinykv_replica::testing::Map;
+use tinykv_replica::testing::MapMachine;
 use tinykv_replica::{Answer, Outcome};
 
 use crate::cluster::{Cluster, target};
@@ -50,6 +50,6 @@ async fn a_leader_gets_a_lease_if_lease_reads_are_enabled() {
 }
 
 /// The lease in which group 1 is read here.
-fn lease(node: &NodeHandle<Map>) -> Option<Arc<Lease>> {
+fn lease(node: &NodeHandle<MapMachine>) -> Option<Arc<Lease>> {
     node.directory().group(GroupId(1))?.lease().load()
 }

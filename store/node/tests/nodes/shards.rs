@@ -3,15 +3,15 @@
 use futures::future::join_all;
 use tinykv_node::handle::NodeHandle;
 use tinykv_raft::GroupId;
-use tinykv_replica::testing::Map;
+use tinykv_replica::testing::MapMachine;
 use tinykv_replica::{Outcome, home_shard};
 
 use crate::cluster::{Cluster, target};
 use crate::in_time;
 
 /// Returns the name of the thread that runs a group.
-async fn thread(node: &NodeHandle<Map>, group: u64) -> Option<String> {
-    let name = move |shard: &tinykv_replica::Shard<Map>| {
+async fn thread(node: &NodeHandle<MapMachine>, group: u64) -> Option<String> {
+    let name = move |shard: &tinykv_replica::Shard<MapMachine>| {
         shard.peer(GroupId(group))?;
         std::thread::current().name().map(str::to_owned)
     };

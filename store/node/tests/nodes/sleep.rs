@@ -38,7 +38,7 @@ async fn idle_groups_cost_nothing_until_a_request_wakes_them() {
         let cluster = sleepers().await;
         let (messages, heartbeats) = sent(&cluster).await;
         // Nothing is to happen in this time; should a group wake, the wait ends early.
-        let mut hibernating = cluster.node(1).hibernating();
+        let mut hibernating = cluster.node(1).watch_hibernating_count();
         let woken = hibernating.wait_for(|hibernating| *hibernating != GROUPS as usize);
         let woken = tokio::time::timeout(Duration::from_secs(2), woken).await;
         assert!(woken.is_err(), "a group woke by itself");

@@ -5,12 +5,12 @@ use std::sync::mpsc;
 use tinykv_node::handle::NodeHandle;
 use tinykv_raft::GroupId;
 use tinykv_replica::home_shard;
-use tinykv_replica::testing::Map;
+use tinykv_replica::testing::MapMachine;
 
 use crate::cluster::Cluster;
 use crate::in_time;
 
-fn has_lease(node: &NodeHandle<Map>, group: u64) -> bool {
+fn has_lease(node: &NodeHandle<MapMachine>, group: u64) -> bool {
     let lease = node
         .directory()
         .group(GroupId(group))

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Grant, Level, Policy, Scope, Secret, User};
+use crate::{Grant, Level, Policy, Scope, SecretHash, User};
 
 /// Maximum size of the encoded policy, which is sent as one message and stored as one row. Enough
 /// for several thousand users.
@@ -15,12 +15,12 @@ const GRANTS_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 64;
 /// The prefix of keyspaces' transactional keys, which share one key range with all other
 /// transactional keys.
-const KEYSPACES: &[u8] = b"x\0";
+const KEYSPACE_PREFIX: &[u8] = b"x\0";
 
 /// A user or a role, by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Holder {
+pub enum Grantee {
     /// The user with this name.
     User(String),
     /// The role with this name.
@@ -32,13 +32,13 @@ pub enum Holder {
 #[serde(rename_all = "snake_case")]
 pub enum Change {
     /// Adds a user or a role without grants.
-    Add(Holder),
+    Add(Grantee),
     /// Removes a user or a role. A removed role is unassigned from its users.
-    Remove(Holder),
+    Remove(Grantee),
     /// Adds a grant.
-    Grant(Holder, Grant),
+    Grant(Grantee, Grant),
     /// Removes a grant.
-    Revoke(Holder, Grant),
+    Revoke(Grantee, Grant),
     /// Assigns a role to a user.
     Assign {
         /// The user's name.
@@ -54,7 +54,7 @@ pub enum Change {
         role: String,
     },
     /// Adds a new secret to a user. The current secret remains valid.
-    AddSecret(String, Secret),
+    AddSecret(String, SecretHash),
     /// Removes all of a user's secrets except the newest.
     DropOldSecret(String),
     /// Starts enforcing grants.
@@ -72,23 +72,23 @@ pub enum Refusal {
     )]
     Name(String),
     #[error("{0} exists already: choose another name, or remove it first")]
-    Exists(Holder),
+    Exists(Grantee),
     #[error("{0} does not exist: add it first")]
-    Unknown(Holder),
+    Unknown(Grantee),
     #[error(
         "{holder} has {held}, which overlaps {wanted}: revoke that first, or leave it as it is"
     )]
     Overlap {
-        holder: Holder,
+        holder: Grantee,
         held: Grant,
         wanted: Grant,
     },
     #[error("{0} does not have {1}: name one exactly as `list` shows it")]
-    NotHeld(Holder, String),
+    NotHeld(Grantee, String),
     #[error("{0} would reach into keyspaces: give a longer prefix, --keyspace or --cluster")]
     Keyspaces(Grant),
     #[error("{0} has {GRANTS_MAX} grants, the most allowed: grant a shorter prefix instead")]
-    TooManyGrants(Holder),
+    TooManyGrants(Grantee),
     #[error(
         "users and roles would take more than {POLICY_BYTES_MAX} bytes: remove some, or share grants by roles"
     )]
@@ -113,7 +113,7 @@ impl Change {
 
     /// Returns the grant that `user` needs for this step, or `None` if the step only changes that
     /// user's own secret.
-    pub fn needs(&self, user: &str) -> Option<Grant> {
+    pub fn required_grant(&self, user: &str) -> Option<Grant> {
         match self {
             Change::AddSecret(name, _) | Change::DropOldSecret(name) if name == user => None,
             Change::Grant(_, grant) | Change::Revoke(_, grant) => Some(Grant {
@@ -130,7 +130,7 @@ impl Policy {
     ///
     /// # Errors
     /// Fails if a step is invalid, or if the resulting policy is.
-    pub fn with(&self, steps: &[Change]) -> Result<Policy, Refusal> {
+    pub fn with_changes(&self, steps: &[Change]) -> Result<Policy, Refusal> {
         let mut next = self.clone();
         next.revision += 1;
         steps.iter().try_for_each(|step| next.apply(step))?;
@@ -148,18 +148,20 @@ impl Policy {
             Change::Add(holder) if self.grants(holder).is_ok() => {
                 return Err(Refusal::Exists(holder.clone()));
             }
-            Change::Add(Holder::User(name) | Holder::Role(name)) if !Policy::is_name(name) => {
+            Change::Add(Grantee::User(name) | Grantee::Role(name))
+                if !Policy::is_valid_name(name) =>
+            {
                 return Err(Refusal::Name(name.clone()));
             }
-            Change::Add(Holder::User(name)) => {
+            Change::Add(Grantee::User(name)) => {
                 drop(self.users.insert(name.clone(), User::default()))
             }
-            Change::Add(Holder::Role(name)) => drop(self.roles.insert(name.clone(), Vec::new())),
+            Change::Add(Grantee::Role(name)) => drop(self.roles.insert(name.clone(), Vec::new())),
             Change::Remove(holder) if self.grants(holder).is_err() => {
                 return Err(Refusal::Unknown(holder.clone()));
             }
-            Change::Remove(Holder::User(name)) => drop(self.users.remove(name)),
-            Change::Remove(Holder::Role(name)) => {
+            Change::Remove(Grantee::User(name)) => drop(self.users.remove(name)),
+            Change::Remove(Grantee::Role(name)) => {
                 self.roles.remove(name);
                 for user in self.users.values_mut() {
                     user.roles.remove(name);
@@ -173,13 +175,13 @@ impl Policy {
                     .remove(at.ok_or_else(|| Refusal::NotHeld(holder.clone(), grant.to_string()))?);
             }
             Change::Assign { user, role } => {
-                self.grants(&Holder::Role(role.clone()))?;
+                self.grants(&Grantee::Role(role.clone()))?;
                 self.user(user)?.roles.insert(role.clone());
             }
             Change::Unassign { user, role } => {
                 if !self.user(user)?.roles.remove(role) {
                     return Err(Refusal::NotHeld(
-                        Holder::User(user.clone()),
+                        Grantee::User(user.clone()),
                         format!("role {role}"),
                     ));
                 }
@@ -187,7 +189,7 @@ impl Policy {
             Change::AddSecret(user, secret) => {
                 let secrets = &mut self.user(user)?.secrets;
                 secrets.insert(0, *secret);
-                secrets.truncate(Secret::PER_USER_MAX);
+                secrets.truncate(SecretHash::PER_USER_MAX);
             }
             Change::DropOldSecret(user) => self.user(user)?.secrets.truncate(1),
             Change::Enable => self.is_enabled = true,
@@ -197,7 +199,7 @@ impl Policy {
     }
 
     /// Returns whether `name` is a valid name for a user or a role.
-    pub fn is_name(name: &str) -> bool {
+    pub fn is_valid_name(name: &str) -> bool {
         (1..=NAME_BYTES_MAX).contains(&name.len())
             && name.trim() == name
             && name
@@ -208,9 +210,9 @@ impl Policy {
     /// Adds a grant. Rejects one that includes, or is included in, an existing grant, because
     /// revoking the narrower one would then have no effect. A higher level on part of a scope is
     /// allowed.
-    fn grant(&mut self, holder: &Holder, wanted: &Grant) -> Result<(), Refusal> {
+    fn grant(&mut self, holder: &Grantee, wanted: &Grant) -> Result<(), Refusal> {
         if let Scope::Prefix(prefix) = &wanted.scope
-            && (KEYSPACES.starts_with(prefix) || prefix.starts_with(KEYSPACES))
+            && (KEYSPACE_PREFIX.starts_with(prefix) || prefix.starts_with(KEYSPACE_PREFIX))
         {
             return Err(Refusal::Keyspaces(wanted.clone()));
         }
@@ -237,13 +239,13 @@ impl Policy {
     fn user(&mut self, name: &str) -> Result<&mut User, Refusal> {
         self.users
             .get_mut(name)
-            .ok_or_else(|| Refusal::Unknown(Holder::User(name.to_owned())))
+            .ok_or_else(|| Refusal::Unknown(Grantee::User(name.to_owned())))
     }
 
-    fn grants(&mut self, holder: &Holder) -> Result<&mut Vec<Grant>, Refusal> {
+    fn grants(&mut self, holder: &Grantee) -> Result<&mut Vec<Grant>, Refusal> {
         match holder {
-            Holder::User(name) => Ok(&mut self.user(name)?.grants),
-            Holder::Role(name) => self
+            Grantee::User(name) => Ok(&mut self.user(name)?.grants),
+            Grantee::Role(name) => self
                 .roles
                 .get_mut(name)
                 .ok_or_else(|| Refusal::Unknown(holder.clone())),
@@ -251,11 +253,11 @@ impl Policy {
     }
 }
 
-impl fmt::Display for Holder {
+impl fmt::Display for Grantee {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Holder::User(name) => write!(f, "user {name}"),
-            Holder::Role(name) => write!(f, "role {name}"),
+            Grantee::User(name) => write!(f, "user {name}"),
+            Grantee::Role(name) => write!(f, "role {name}"),
         }
     }
 }

@@ -9,7 +9,7 @@
 //!   (P1).
 //! * While authentication is enabled, at least one user is a cluster administrator (P2).
 //! * Grants on prefixes and grants on keyspaces never cover each other's keys.
-//! * A password is stored only as its Argon2id hash ([`Secret`]).
+//! * A password is stored only as its Argon2id hash ([`SecretHash`]).
 
 mod change;
 mod grant;
@@ -17,9 +17,9 @@ mod login;
 mod policy;
 mod throttle;
 
-pub use change::{Change, Holder, Refusal};
+pub use change::{Change, Grantee, Refusal};
 pub use grant::{Family, Grant, Level, Scope};
-pub use login::{Login, SECRET_BYTES_MAX, Secret};
+pub use login::{Login, SECRET_BYTES_MAX, SecretHash};
 pub use policy::{Policy, Rights, User};
 pub use throttle::Throttle;
 

@@ -28,7 +28,7 @@ pub struct Login {
 /// The hash of a password or token: Argon2id with 19 MiB and two passes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Secret {
+pub struct SecretHash {
     salt: [u8; 16],
     argon2id: [u8; 32],
 }
@@ -39,7 +39,7 @@ impl Login {
     pub fn new(user: &[u8], secret: &[u8]) -> Option<Login> {
         let user = str::from_utf8(user)
             .ok()
-            .filter(|user| Policy::is_name(user))?;
+            .filter(|user| Policy::is_valid_name(user))?;
         (secret.len() <= SECRET_BYTES_MAX).then(|| Login {
             user: user.to_owned(),
             secret: secret.to_vec(),
@@ -74,29 +74,29 @@ impl Login {
 
     /// Returns the secret that this login matches, if any. A failure takes the same time regardless
     /// of the number of secrets, so it does not reveal whether the user exists.
-    pub fn verify(&self, secrets: &[Secret]) -> Option<Secret> {
-        (0..Secret::PER_USER_MAX).find_map(|at| {
+    pub fn verify(&self, secrets: &[SecretHash]) -> Option<SecretHash> {
+        (0..SecretHash::PER_USER_MAX).find_map(|at| {
             let secret = secrets.get(at).copied();
             let expected = secret.unwrap_or_default();
-            let hashed = black_box(Secret::new(&self.secret, expected.salt));
+            let hashed = black_box(SecretHash::new(&self.secret, expected.salt));
             secret.filter(|_| hashed.argon2id.ct_eq(&expected.argon2id).into())
         })
     }
 }
 
-impl Secret {
+impl SecretHash {
     /// Maximum number of secrets per user: the current one and, during a rotation, the previous
     /// one.
     pub(crate) const PER_USER_MAX: usize = 2;
 
     /// Hashes a password or token with a random salt. It takes tens of milliseconds.
-    pub fn new(secret: &[u8], salt: [u8; 16]) -> Secret {
+    pub fn new(secret: &[u8], salt: [u8; 16]) -> SecretHash {
         let cost = Params::new(19 << 10, 2, 1, None).expect("within Argon2's limits");
         let mut argon2id = [0; 32];
         Argon2::new(Algorithm::Argon2id, Version::V0x13, cost)
             .hash_password_into(secret, &salt, &mut argon2id)
             .expect("all lengths are within Argon2's limits");
-        Secret { salt, argon2id }
+        SecretHash { salt, argon2id }
     }
 }
 
@@ -111,8 +111,8 @@ impl fmt::Debug for Login {
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for SecretHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
+        f.write_str("SecretHash")
     }
 }

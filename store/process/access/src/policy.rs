@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Family, Grant, Level, Secret};
+use crate::{Family, Grant, Level, SecretHash};
 
 /// All users and roles of a cluster, stored and sent as JSON. A release refuses to decode a policy
 /// with an unknown field, because that field might restrict access.
@@ -28,7 +28,7 @@ pub struct Policy {
 pub struct User {
     /// The current password or token, followed by the previous one while it is still valid. Empty
     /// if the user authenticates only by certificate.
-    pub secrets: Vec<Secret>,
+    pub secrets: Vec<SecretHash>,
     /// The user's own grants.
     pub grants: Vec<Grant>,
     /// The roles whose grants the user also has.
@@ -73,13 +73,13 @@ impl<'a> Rights<'a> {
     }
 
     /// Returns whether the user has access to `key` at `level`.
-    pub fn has_key(self, level: Level, family: Family, key: &[u8]) -> bool {
+    pub fn allows_key(self, level: Level, family: Family, key: &[u8]) -> bool {
         self.prefix_of(level, family, key).is_some()
     }
 
     /// Returns whether the user has access at `level` to all keys in `lower..upper`. An empty
     /// `upper` means unbounded.
-    pub fn has_range(self, level: Level, family: Family, lower: &[u8], upper: &[u8]) -> bool {
+    pub fn allows_range(self, level: Level, family: Family, lower: &[u8], upper: &[u8]) -> bool {
         let mut next = lower.to_vec();
         while let Some(prefix) = self.prefix_of(level, family, &next) {
             let Some(last) = prefix.iter().rposition(|byte| *byte != u8::MAX) else {

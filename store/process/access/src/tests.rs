@@ -7,8 +7,8 @@ use proptest::sample::select;
 
 use super::*;
 
-fn ada() -> Holder {
-    Holder::User("ada".to_owned())
+fn ada() -> Grantee {
+    Grantee::User("ada".to_owned())
 }
 
 fn on_prefix(level: Level, prefix: &[u8]) -> Change {
@@ -22,7 +22,9 @@ fn on_prefix(level: Level, prefix: &[u8]) -> Change {
 }
 
 fn with_ada(steps: &[Change]) -> Result<Policy, Refusal> {
-    Policy::default().with(&[Change::Add(ada())])?.with(steps)
+    Policy::default()
+        .with_changes(&[Change::Add(ada())])?
+        .with_changes(steps)
 }
 
 fn key(len_min: usize) -> impl Strategy<Value = Vec<u8>> {
@@ -32,7 +34,7 @@ fn key(len_min: usize) -> impl Strategy<Value = Vec<u8>> {
 fn step() -> impl Strategy<Value = Change> {
     let mut steps = vec![Change::Enable, Change::Disable];
     let (user, role) = ("ada".to_owned(), "staff".to_owned());
-    for holder in [ada(), Holder::Role(role.clone())] {
+    for holder in [ada(), Grantee::Role(role.clone())] {
         steps.push(Change::Grant(holder.clone(), Grant::EVERYTHING));
         steps.push(Change::Revoke(holder.clone(), Grant::EVERYTHING));
         steps.extend([Change::Add(holder.clone()), Change::Remove(holder)]);
@@ -53,23 +55,23 @@ proptest! {
         prop_assume!(upper.is_empty() || lower < upper);
         let mut policy = with_ada(&[]).expect("a user");
         for prefix in &prefixes {
-            policy = policy.with(&[on_prefix(Level::Read, prefix)]).unwrap_or(policy);
+            policy = policy.with_changes(&[on_prefix(Level::Read, prefix)]).unwrap_or(policy);
         }
         let rights = policy.rights("ada").expect("added");
         let bytes = [0, 1, 2, 3, 255];
         let pairs = bytes.iter().flat_map(|first| bytes.map(|second| vec![*first, second]));
         let keys = pairs.chain(bytes.map(|it| vec![it])).chain([vec![]]);
         let mut inside = keys.filter(|key| *key >= lower && (upper.is_empty() || *key < upper));
-        let expected = inside.all(|key| rights.has_key(Level::Read, Family::Raw, &key));
-        prop_assert_eq!(rights.has_range(Level::Read, Family::Raw, &lower, &upper), expected);
-        prop_assert!(!rights.has_range(Level::Write, Family::Raw, &lower, &upper));
+        let expected = inside.all(|key| rights.allows_key(Level::Read, Family::Raw, &key));
+        prop_assert_eq!(rights.allows_range(Level::Read, Family::Raw, &lower, &upper), expected);
+        prop_assert!(!rights.allows_range(Level::Write, Family::Raw, &lower, &upper));
     }
 
     #[test]
     fn no_order_of_changes_removes_the_last_administrator(steps in vec(step(), 60)) {
         let mut policy = Policy::default();
         for step in steps {
-            policy = policy.with(&[step]).unwrap_or(policy);
+            policy = policy.with_changes(&[step]).unwrap_or(policy);
             prop_assert!(!policy.is_enabled || policy.is_administrator("ada"));
             prop_assert_eq!(Policy::decode(&policy.encode()), Some(policy.clone()));
         }
@@ -95,10 +97,10 @@ fn prefix_grants_and_keyspace_grants_never_overlap() {
     );
     let policy = with_ada(&[on_prefix(Level::Read, b"r"), in_keyspace]).expect("two grants");
     let rights = policy.rights("ada").expect("added");
-    assert!(rights.has_key(Level::Write, Family::KeyspaceRaw, b"r\0\0\0a"));
-    assert!(rights.has_key(Level::Write, Family::Transactional, b"x\0\0\0a"));
-    assert!(!rights.has_key(Level::Read, Family::KeyspaceRaw, b"r\0\0\0b"));
-    assert!(!rights.has_key(Level::Write, Family::Raw, b"r\0\0\0a"));
+    assert!(rights.allows_key(Level::Write, Family::KeyspaceRaw, b"r\0\0\0a"));
+    assert!(rights.allows_key(Level::Write, Family::Transactional, b"x\0\0\0a"));
+    assert!(!rights.allows_key(Level::Read, Family::KeyspaceRaw, b"r\0\0\0b"));
+    assert!(!rights.allows_key(Level::Write, Family::Raw, b"r\0\0\0a"));
 }
 
 #[test]
@@ -124,8 +126,8 @@ fn the_stored_policy_format_stays_readable() {
 fn a_password_and_a_token_match_only_their_own_secret() {
     let token = Login::token("Zoë.b", &[7; 32]);
     let secrets = [
-        Secret::new(token.as_bytes(), [1; 16]),
-        Secret::new(b"a:b", [2; 16]),
+        SecretHash::new(token.as_bytes(), [1; 16]),
+        SecretHash::new(b"a:b", [2; 16]),
     ];
     let bearer = Login::from_header(format!("Bearer {token}").as_bytes()).expect("a token");
     assert_eq!(
@@ -144,9 +146,9 @@ fn failed_logins_throttle_the_user_and_address_except_for_known_clients() {
     let (mut throttle, now, second) = (Throttle::default(), Duration::ZERO, Duration::from_secs(1));
     throttle.on_success("ada", home);
     (0..40).for_each(|_| throttle.on_failure("ada", guesser, now));
-    assert_eq!(throttle.wait("ada", other, now), second);
-    assert_eq!(throttle.wait("bo", guesser, now), second);
-    assert!(throttle.wait("ada", home, now).is_zero());
-    assert!(throttle.wait("bo", other, now).is_zero());
-    assert!(throttle.wait("ada", guesser, second).is_zero());
+    assert_eq!(throttle.delay("ada", other, now), second);
+    assert_eq!(throttle.delay("bo", guesser, now), second);
+    assert!(throttle.delay("ada", home, now).is_zero());
+    assert!(throttle.delay("bo", other, now).is_zero());
+    assert!(throttle.delay("ada", guesser, second).is_zero());
 }

@@ -10,10 +10,10 @@ const FAILURES_FREE: u32 = 3;
 const WAIT_MIN: Duration = Duration::from_millis(125);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Time without a new failure after which earlier failures are forgotten.
-const MEMORY: Duration = Duration::from_secs(60);
+const FAILURE_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of remembered (user, address) pairs with a successful login. At the limit, the
 /// set is cleared.
-const KNOWN_MAX: usize = 16_384;
+const KNOWN_LOGINS_MAX: usize = 16_384;
 
 /// A record of recent login failures. Its size is bounded because each failure costs a slow hash,
 /// which allows at most a few thousand per minute.
@@ -34,7 +34,7 @@ enum Source {
 
 impl Throttle {
     /// Returns the time that a login attempt must wait before it is verified.
-    pub fn wait(&self, user: &str, address: IpAddr, now: Duration) -> Duration {
+    pub fn delay(&self, user: &str, address: IpAddr, now: Duration) -> Duration {
         let wait = |source| {
             let (count, last) = self.failures.get(&source)?;
             let doublings = count.checked_sub(FAILURES_FREE + 1)?.min(16);
@@ -49,7 +49,8 @@ impl Throttle {
 
     /// Records a failed login.
     pub fn on_failure(&mut self, user: &str, address: IpAddr, now: Duration) {
-        self.failures.retain(|_, (_, last)| *last + MEMORY > now);
+        self.failures
+            .retain(|_, (_, last)| *last + FAILURE_TTL > now);
         for source in [Source::User(user.to_owned()), Source::Address(address)] {
             let failures = self.failures.entry(source).or_default();
             *failures = (failures.0.saturating_add(1), now);
@@ -58,7 +59,7 @@ impl Throttle {
 
     /// Records a successful login.
     pub fn on_success(&mut self, user: &str, address: IpAddr) {
-        if self.known.len() >= KNOWN_MAX {
+        if self.known.len() >= KNOWN_LOGINS_MAX {
             self.known.clear();
         }
         self.known.insert((user.to_owned(), address));

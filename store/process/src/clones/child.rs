@@ -28,10 +28,10 @@ impl Flags {
         parent: &Parent,
         request: &ManageRequest,
     ) -> Result<(Flags, Vec<TcpListener>), Failure> {
-        let grpc = bind_beside(parent.addr, request.port_offset)?;
+        let grpc = bind_at_offset(parent.addr, request.port_offset)?;
         let resp = parent
             .resp_addr
-            .map(|it| bind_beside(it, request.port_offset))
+            .map(|it| bind_at_offset(it, request.port_offset))
             .transpose()?;
         let (host, _) = parent.advertised.rsplit_once(':').unwrap_or_default();
         let flags = [
@@ -138,7 +138,7 @@ pub(super) fn remove(dir: &Path) -> io::Result<()> {
         .map_or(Ok(()), Err)
 }
 
-fn bind_beside(address: SocketAddr, offset: u32) -> Result<(SocketAddr, TcpListener), Failure> {
+fn bind_at_offset(address: SocketAddr, offset: u32) -> Result<(SocketAddr, TcpListener), Failure> {
     let port = if offset == 0 {
         0
     } else {

@@ -17,36 +17,38 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use super::{Direct, Occupied, Place};
-use crate::security::{Accepted, Denial, Guard, STRANGER_BYTES_MAX, STRANGER_TIME_MAX, Session};
+use super::{DirectConnection, Slot, SlotGuard};
+use crate::security::{
+    AUTH_TIMEOUT, AcceptedConnection, Denial, Guard, Session, UNAUTHENTICATED_BYTES_MAX,
+};
 
 /// A connection that holds a slot.
 pub(crate) struct Connection {
-    accepted: Accepted,
+    accepted: AcceptedConnection,
     origin: Arc<Origin>,
-    occupied: Occupied,
+    slot_guard: SlotGuard,
     /// Resolves when another connection needs the slot; `None` once this connection is not silent.
     closed: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
-    standing: Standing,
+    auth_state: AuthState,
     /// The byte that [`Connection::peek`] has read, until it is read again.
     peeked: Option<u8>,
 }
 
-enum Standing {
+enum AuthState {
     /// The caller has not authenticated yet. `verdict` resolves to whether it did so in time.
-    Stranger {
+    Pending {
         bytes_read: usize,
         verdict: BoxFuture<'static, bool>,
     },
     /// The caller has authenticated, or does not need to.
-    Known,
+    Authenticated,
     Expired,
 }
 
 /// The connection on which a request arrived.
 pub(crate) struct Origin {
     pub(super) addresses: TcpConnectInfo,
-    pub(super) place: Arc<Place>,
+    pub(super) slot: Arc<Slot>,
     /// The caller, as identified by its certificate.
     pub(super) session: Session,
     pub(super) login: Mutex<Option<LastLogin>>,
@@ -69,17 +71,17 @@ impl Connection {
     pub(super) async fn accept(
         guard: Arc<Guard>,
         tcp: TcpStream,
-        occupied: Occupied,
+        occupied: SlotGuard,
         closed: CancellationToken,
     ) -> Option<Connection> {
         let addresses = tcp.connect_info();
         let accepted = closed.run_until_cancelled(guard.accept(tcp)).await??;
         let (session, identified) = (accepted.session.clone(), CancellationToken::new());
-        let standing = match session.check_known() {
-            Ok(()) => Standing::Known,
+        let standing = match session.check_authenticated() {
+            Ok(()) => AuthState::Authenticated,
             Err(_) => {
-                let verdict = timeout(STRANGER_TIME_MAX, identified.clone().cancelled_owned());
-                Standing::Stranger {
+                let verdict = timeout(AUTH_TIMEOUT, identified.clone().cancelled_owned());
+                AuthState::Pending {
                     bytes_read: 0,
                     verdict: verdict.map(|it| it.is_ok()).boxed(),
                 }
@@ -90,16 +92,16 @@ impl Connection {
             accepted,
             origin: Arc::new(Origin {
                 addresses,
-                place,
+                slot: place,
                 session,
                 login: Mutex::default(),
                 misdirected: CancellationToken::new(),
                 health_calls: AtomicUsize::new(0),
                 identified,
             }),
-            occupied,
+            slot_guard: occupied,
             closed: Some(Box::pin(closed.cancelled_owned())),
-            standing,
+            auth_state: standing,
             peeked: None,
         })
     }
@@ -114,31 +116,33 @@ impl Connection {
         Arc::clone(&self.origin)
     }
 
-    pub(super) fn into_direct(self) -> Direct {
+    pub(super) fn into_direct(self) -> DirectConnection {
         let (stream, counted) = self.accepted.into_parts();
-        Direct {
+        DirectConnection {
             is_relay: self.peeked == Some(tinykv_tls::RELAY_MARK),
             stream,
-            slot: Box::new((counted, self.occupied)),
+            slot: Box::new((counted, self.slot_guard)),
         }
     }
 
     /// Returns an error once the authentication deadline has passed. Writes check this too, because
     /// an unauthenticated client may stop reading.
-    fn check_standing(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        if let Standing::Stranger { verdict, .. } = &mut self.standing {
+    fn check_auth_deadline(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        if let AuthState::Pending { verdict, .. } = &mut self.auth_state {
             match verdict.as_mut().poll(context) {
                 Poll::Pending => {}
-                Poll::Ready(true) => self.standing = Standing::Known,
+                Poll::Ready(true) => self.auth_state = AuthState::Authenticated,
                 Poll::Ready(false) => {
-                    self.origin.session.refused("connect", Denial::Stranger);
-                    self.standing = Standing::Expired;
+                    self.origin
+                        .session
+                        .record_denial("connect", Denial::AuthTimeout);
+                    self.auth_state = AuthState::Expired;
                 }
             }
         }
-        match self.standing {
-            Standing::Expired => Err(io::ErrorKind::ConnectionAborted.into()),
-            Standing::Stranger { .. } | Standing::Known => Ok(()),
+        match self.auth_state {
+            AuthState::Expired => Err(io::ErrorKind::ConnectionAborted.into()),
+            AuthState::Pending { .. } | AuthState::Authenticated => Ok(()),
         }
     }
 }
@@ -155,25 +159,29 @@ impl AsyncRead for Connection {
         }
         if let Some(closed) = &mut self.closed {
             let is_closed = closed.as_mut().poll(context).is_ready();
-            if !self.origin.place.is_silent() {
+            if !self.origin.slot.is_silent() {
                 self.closed = None;
             } else if is_closed {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
         }
-        self.check_standing(context)?;
+        self.check_auth_deadline(context)?;
         let Connection {
-            accepted, standing, ..
+            accepted,
+            auth_state: standing,
+            ..
         } = &mut *self;
         let stream = Pin::new(&mut accepted.stream);
-        let Standing::Stranger { bytes_read, .. } = standing else {
+        let AuthState::Pending { bytes_read, .. } = standing else {
             return stream.poll_read(context, buffer);
         };
-        if *bytes_read >= STRANGER_BYTES_MAX {
+        if *bytes_read >= UNAUTHENTICATED_BYTES_MAX {
             // The task is woken when `verdict` resolves.
             return Poll::Pending;
         }
-        let room = buffer.remaining().min(STRANGER_BYTES_MAX - *bytes_read);
+        let room = buffer
+            .remaining()
+            .min(UNAUTHENTICATED_BYTES_MAX - *bytes_read);
         let mut part = ReadBuf::new(buffer.initialize_unfilled_to(room));
         ready!(stream.poll_read(context, &mut part))?;
         let count = part.filled().len();
@@ -189,17 +197,17 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.check_standing(context)?;
+        self.check_auth_deadline(context)?;
         Pin::new(&mut self.accepted.stream).poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.check_standing(context)?;
+        self.check_auth_deadline(context)?;
         Pin::new(&mut self.accepted.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.check_standing(context)?;
+        self.check_auth_deadline(context)?;
         Pin::new(&mut self.accepted.stream).poll_shutdown(context)
     }
 
@@ -208,7 +216,7 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.check_standing(context)?;
+        self.check_auth_deadline(context)?;
         Pin::new(&mut self.accepted.stream).poll_write_vectored(context, buffers)
     }
 

@@ -20,7 +20,7 @@ pub const DIRECT_MARK: u8 = 0xf7;
 const METHOD: &str = "/tinykv.peer.Peer/Deliver";
 
 /// An admitted direct connection, positioned after its first byte.
-pub struct Direct {
+pub struct DirectConnection {
     /// Whether the caller asks for a relay.
     pub is_relay: bool,
     /// The connection's byte stream.
@@ -31,7 +31,7 @@ pub struct Direct {
 
 /// The receiver of direct connections. It must not block.
 #[derive(Clone)]
-pub struct DirectHandler(pub Arc<dyn Fn(Direct) + Send + Sync>);
+pub struct DirectHandler(pub Arc<dyn Fn(DirectConnection) + Send + Sync>);
 
 impl fmt::Debug for DirectHandler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -40,7 +40,7 @@ impl fmt::Debug for DirectHandler {
 }
 
 /// Waits for a connection's first byte. Returns the connection if it is for the HTTP server.
-pub(super) async fn divert(
+pub(super) async fn divert_if_direct(
     mut connection: Connection,
     handler: impl Future<Output = Option<DirectHandler>>,
 ) -> Option<Connection> {

@@ -22,11 +22,11 @@ use tower_service::Service;
 
 use super::connection::{LastLogin, Origin};
 use super::direct::DirectHandler;
-use super::places::Purpose;
+use super::slots::Purpose;
 use crate::grpc_timeout;
-use crate::memory::Memory;
+use crate::memory::MemoryMonitor;
 use crate::probes::Health;
-use crate::security::rules::Need;
+use crate::security::rules::RequiredAccess;
 use crate::security::{Denial, Session};
 
 /// Maximum time that a request waits unread while memory is low.
@@ -52,7 +52,7 @@ pub(crate) struct Handlers {
 pub(crate) struct Gate {
     /// Set once the process has started.
     pub(crate) handlers: Arc<SetOnce<Handlers>>,
-    pub(crate) memory: Option<Memory>,
+    pub(crate) memory: Option<MemoryMonitor>,
 }
 
 impl Gate {
@@ -64,7 +64,7 @@ impl Gate {
         origin: Arc<Origin>,
         request: Request<Body>,
     ) -> impl Future<Output = Result<Response, Infallible>> {
-        let limit = grpc_timeout::of(request.headers());
+        let limit = grpc_timeout::from_headers(request.headers());
         let response = Box::pin(self.route(origin, request)).flatten();
         let expired = |_| Ok(Status::cancelled(TimeoutExpired(()).to_string()).into_http());
         match limit {
@@ -99,18 +99,18 @@ impl Gate {
         let session = match origin.authorize(path, headers).await {
             Ok(Some(session)) => session,
             Ok(None) => return refuse(unknown_path(headers)),
-            Err(denial) => return refuse(denied(denial, headers)),
+            Err(denial) => return refuse(denial_response(denial, headers)),
         };
         // An unauthenticated connection stays silent, so it is the first to lose its slot.
-        if session.check_known().is_ok() && !origin.place.allows(path) {
-            origin.place.connections.refused.inc();
+        if session.check_authenticated().is_ok() && !origin.slot.allows(path) {
+            origin.slot.connections.refused.inc();
             return refuse(Status::unavailable(tinykv_proto::TOO_MANY_CONNECTIONS).into_http());
         }
         if let Some(memory) = &self.memory
-            && memory.is_short()
-            && Purpose::of(path) == Purpose::Client
+            && memory.is_low()
+            && Purpose::from_path(path) == Purpose::Client
         {
-            Box::pin(memory.settled(UNREAD_TIME_MAX)).await;
+            Box::pin(memory.wait_while_low(UNREAD_TIME_MAX)).await;
         }
         // tonic reads the caller's address from this extension.
         request.extensions_mut().insert(origin.addresses.clone());
@@ -124,7 +124,7 @@ impl Origin {
     /// Returns whether the connection itself, without a login, is authorised and has a slot for `path`.
     pub(super) async fn admits(&self, path: &str) -> bool {
         matches!(self.authorize(path, &HeaderMap::new()).await, Ok(Some(_)))
-            && self.place.allows(path)
+            && self.slot.allows(path)
     }
 
     /// Authorises a request and returns its caller, or `None` if the path has no rule.
@@ -132,24 +132,26 @@ impl Origin {
         if !self.session.guard().has_tls() && self.session.guard().is_open() {
             return Ok(Some(self.session.clone()));
         }
-        let need = Need::of(path);
+        let need = RequiredAccess::for_path(path);
         let session = match headers.get(header::AUTHORIZATION) {
-            Some(value) if need != Some(Need::Nothing) => Box::pin(self.log_in(value)).await?,
+            Some(value) if need != Some(RequiredAccess::Nothing) => {
+                Box::pin(self.log_in(value)).await?
+            }
             _ => self.session.clone(),
         };
-        match session.check_known() {
+        match session.check_authenticated() {
             Ok(()) => self.identified.cancel(),
             Err(denial)
-                if need == Some(Need::Nothing)
+                if need == Some(RequiredAccess::Nothing)
                     && is_grpc(headers)
                     && self.health_calls.fetch_add(1, Ordering::Relaxed) >= HEALTH_CALLS_MAX =>
             {
-                return Err(session.refused(path, denial));
+                return Err(session.record_denial(path, denial));
             }
             Err(_) => {}
         }
-        let checked = need.unwrap_or(Need::User).check(&session);
-        checked.map_err(|denial| session.refused(path, denial))?;
+        let checked = need.unwrap_or(RequiredAccess::User).check(&session);
+        checked.map_err(|denial| session.record_denial(path, denial))?;
         Ok(need.map(|_| session))
     }
 
@@ -160,10 +162,12 @@ impl Origin {
             .as_ref()
             .filter(|it| it.header.as_bytes().ct_eq(value.as_bytes()).into());
         match same.map(|it| (&it.verdict, it.revision == revision)) {
-            Some((Ok(session), _)) if session.check_known().is_ok() => return Ok(session.clone()),
+            Some((Ok(session), _)) if session.check_authenticated().is_ok() => {
+                return Ok(session.clone());
+            }
             // Repeating the same wrong secret does not count as a new guess.
             Some((Err(Denial::WrongSecret), true)) => {
-                return Err(self.session.refused("login", Denial::WrongSecret));
+                return Err(self.session.record_denial("login", Denial::WrongSecret));
             }
             _ => {}
         }
@@ -189,11 +193,11 @@ pub(crate) fn unknown_path(headers: &HeaderMap) -> Response {
     }
 }
 
-fn denied(denial: Denial, headers: &HeaderMap) -> Response {
+fn denial_response(denial: Denial, headers: &HeaderMap) -> Response {
     let sentence = format!("{denial}\n");
     if is_grpc(headers) {
         Status::from(denial).into_http()
-    } else if denial.is_about_rights() || denial == Denial::Unencrypted {
+    } else if denial.is_permission_denied() || denial == Denial::Unencrypted {
         // A browser must not ask for a password that it would send in the clear.
         (StatusCode::FORBIDDEN, sentence).into_response()
     } else {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tinykv_env::Env;
 
-use super::starts::Starts;
+use super::starts::StartHistory;
 use super::{Identity, write};
 use crate::version::{CLUSTER_VERSION_MIN, Versions};
 
@@ -15,7 +15,7 @@ use crate::version::{CLUSTER_VERSION_MIN, Versions};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Content {
     pub(super) versions: Versions,
-    pub(super) starts: Starts,
+    pub(super) starts: StartHistory,
 }
 
 /// The mutable part of the file `IDENTITY`. Its getters return only durable values.
@@ -48,7 +48,7 @@ impl IdentityRecord {
     }
 
     /// Returns the directory's start history, which ends with the current start.
-    pub fn starts(&self) -> Starts {
+    pub fn starts(&self) -> StartHistory {
         self.written.lock().1.starts.clone()
     }
 
@@ -80,19 +80,19 @@ impl IdentityRecord {
     ///
     /// # Errors
     /// The file cannot be written; nothing is changed.
-    pub fn require(&self, version: u32) -> io::Result<()> {
-        self.raise(CLUSTER_VERSION_MIN, version)
+    pub fn require_version(&self, version: u32) -> io::Result<()> {
+        self.raise_versions(CLUSTER_VERSION_MIN, version)
     }
 
     /// Records `version` as the active cluster version. Blocks on disk I/O.
     ///
     /// # Errors
     /// The file cannot be written; nothing is changed.
-    pub fn adopt(&self, version: u32) -> io::Result<()> {
-        self.raise(version, version)
+    pub fn adopt_version(&self, version: u32) -> io::Result<()> {
+        self.raise_versions(version, version)
     }
 
-    fn raise(&self, in_force: u32, required: u32) -> io::Result<()> {
+    fn raise_versions(&self, in_force: u32, required: u32) -> io::Result<()> {
         self.change(|content| {
             let versions = &mut content.versions;
             versions.in_force = versions.in_force.max(in_force);
@@ -115,7 +115,7 @@ impl IdentityRecord {
     }
 
     /// Persists a new start under this identity.
-    pub(super) fn begin(&self, identity: Identity) -> io::Result<()> {
+    pub(super) fn record_start(&self, identity: Identity) -> io::Result<()> {
         let mut written = self.written.lock();
         let mut content = written.1.clone();
         let process = self.env.random_u64().max(1);
@@ -146,8 +146,8 @@ mod tests {
         let steps = [(1, 2, (1, 2)), (2, 2, (2, 2)), (1, 1, (2, 2))];
         for (in_force, required, expected) in steps {
             let record = dir.record();
-            record.require(required).expect("written");
-            record.adopt(in_force).expect("written");
+            record.require_version(required).expect("written");
+            record.adopt_version(in_force).expect("written");
             drop(dir);
             dir = open(temp.path());
             let found = dir.record().versions();
@@ -162,7 +162,7 @@ mod tests {
     fn a_version_adopted_before_the_identity_exists_is_persisted() {
         let temp = tempfile::tempdir().expect("temp dir");
         let mut dir = open(temp.path());
-        dir.record().adopt(2).expect("noted");
+        dir.record().adopt_version(2).expect("noted");
         dir.establish(7, 11).expect("established");
         drop(dir);
         assert_eq!(open(temp.path()).record().versions().in_force, 2);

@@ -5,7 +5,7 @@
 //! copy increments its own. Each process therefore generates a random number and persists it with
 //! the start number before contacting any other process. Placement stores both numbers of the last
 //! start that it admitted. It admits the next start only if that directory's history contains the
-//! stored start: [`Starts::follows`]. A copy made before that start never contains it.
+//! stored start: [`StartHistory::follows`]. A copy made before that start never contains it.
 //!
 //! * A start on the legitimate directory is never rejected, whenever its process is killed and
 //!   whichever response is lost. Each start is persisted before placement can learn of it, and is
@@ -37,9 +37,9 @@ pub struct Start {
 /// are ordered oldest first, without gaps. The list is empty if the process reports no history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Starts(Vec<Start>);
+pub struct StartHistory(Vec<Start>);
 
-impl Starts {
+impl StartHistory {
     /// Returns the most recent start, which is that of the reporting process.
     pub fn last(&self) -> Start {
         self.0.last().copied().unwrap_or_default()
@@ -88,15 +88,15 @@ impl Starts {
     }
 
     /// Converts a history from its protobuf form, keeping only the latest starts if it is too long.
-    pub fn from_proto(told: &[metapb::ProcessStart]) -> Starts {
+    pub fn from_proto(told: &[metapb::ProcessStart]) -> StartHistory {
         let latest = &told[told.len().saturating_sub(STARTS_MAX)..];
         latest.iter().map(Start::from).collect()
     }
 }
 
-impl FromIterator<Start> for Starts {
-    fn from_iter<I: IntoIterator<Item = Start>>(starts: I) -> Starts {
-        Starts(starts.into_iter().collect())
+impl FromIterator<Start> for StartHistory {
+    fn from_iter<I: IntoIterator<Item = Start>>(starts: I) -> StartHistory {
+        StartHistory(starts.into_iter().collect())
     }
 }
 

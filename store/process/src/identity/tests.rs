@@ -138,7 +138,7 @@ fn a_file_or_a_read_only_directory_is_refused_with_the_reason() {
         assert!(refusal.contains("is, or lies below, a file"), "{refusal}");
     }
     // Root may write everywhere, so the error is made up.
-    let denied = unusable(&file, &io::ErrorKind::PermissionDenied.into());
+    let denied = unusable_directory(&file, &io::ErrorKind::PermissionDenied.into());
     let sentence = "cannot be written by this process (permission denied)";
     assert!(denied.to_string().ends_with(sentence), "{denied}");
 }

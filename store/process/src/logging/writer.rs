@@ -60,18 +60,18 @@ enum Job {
 
 /// A queue that accepts log lines from any thread. Clones share the queue.
 #[derive(Clone, Debug)]
-pub(super) struct Lines {
+pub(super) struct LogQueue {
     jobs: SyncSender<Job>,
     waiting_bytes: Arc<AtomicUsize>,
     lost: Arc<AtomicU64>,
     is_file: bool,
 }
 
-impl Lines {
+impl LogQueue {
     /// Starts the writer thread for `target`.
-    pub(super) fn to(target: Target) -> io::Result<Lines> {
+    pub(super) fn start(target: Target) -> io::Result<LogQueue> {
         let (jobs, queue) = sync_channel(LINES_MAX);
-        let lines = Lines {
+        let lines = LogQueue {
             jobs,
             waiting_bytes: Arc::default(),
             lost: Arc::default(),
@@ -96,7 +96,7 @@ impl Lines {
     }
 
     /// Returns the number of dropped lines.
-    pub(super) fn lost(&self) -> u64 {
+    pub(super) fn lost_lines(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
     }
 
@@ -126,7 +126,7 @@ impl Lines {
 }
 
 /// Each event arrives as one `write` call.
-impl Write for Lines {
+impl Write for LogQueue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.push(line);
         Ok(line.len())
@@ -137,10 +137,10 @@ impl Write for Lines {
     }
 }
 
-impl<'a> MakeWriter<'a> for Lines {
-    type Writer = Lines;
+impl<'a> MakeWriter<'a> for LogQueue {
+    type Writer = LogQueue;
 
-    fn make_writer(&'a self) -> Lines {
+    fn make_writer(&'a self) -> LogQueue {
         self.clone()
     }
 }
@@ -159,7 +159,7 @@ impl Writer {
         while let Ok(job) = queue.recv() {
             match job {
                 Job::Line(line) => {
-                    if self.line(&line).is_err() {
+                    if self.write_line(&line).is_err() {
                         self.lost.fetch_add(1, Ordering::Relaxed);
                     }
                     self.waiting_bytes.fetch_sub(line.len(), Ordering::Relaxed);
@@ -177,15 +177,15 @@ impl Writer {
         }
     }
 
-    fn line(&mut self, line: &[u8]) -> io::Result<()> {
+    fn write_line(&mut self, line: &[u8]) -> io::Result<()> {
         if self.is_torn {
-            self.bytes(b"\n")?;
+            self.write_bytes(b"\n")?;
             self.is_torn = false;
         }
-        self.bytes(line)
+        self.write_bytes(line)
     }
 
-    fn bytes(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    fn write_bytes(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         let length = bytes.len();
         while !bytes.is_empty() {
             match self.target.write(bytes) {
@@ -210,13 +210,13 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(10);
 
-    fn log(lines: &Lines, text: &str) {
+    fn log(lines: &LogQueue, text: &str) {
         let mut writer = lines.make_writer();
         writer.write_all(text.as_bytes()).expect("never fails");
     }
 
-    fn file(path: &Path) -> Lines {
-        Lines::to(Target::open(path.to_owned()).expect("opens")).expect("a thread")
+    fn file(path: &Path) -> LogQueue {
+        LogQueue::start(Target::open(path.to_owned()).expect("opens")).expect("a thread")
     }
 
     #[test]
@@ -235,7 +235,7 @@ mod tests {
         let read = |path: &Path| std::fs::read_to_string(path).expect("reads");
         assert_eq!(read(&old), "before\none\ntwo\n");
         assert_eq!(read(&path), "three\n");
-        assert_eq!(lines.lost(), 0);
+        assert_eq!(lines.lost_lines(), 0);
     }
 
     #[test]
@@ -245,7 +245,7 @@ mod tests {
             log(&lines, "no space\n");
         }
         lines.flush(PATIENCE);
-        assert_eq!(lines.lost(), 3);
+        assert_eq!(lines.lost_lines(), 3);
     }
 
     #[test]
@@ -262,7 +262,11 @@ mod tests {
         for _ in 0..2 * LINES_MAX {
             log(&lines, &line);
         }
-        assert!(lines.lost() >= LINES_MAX as u64, "{}", lines.lost());
+        assert!(
+            lines.lost_lines() >= LINES_MAX as u64,
+            "{}",
+            lines.lost_lines()
+        );
         assert!(lines.waiting_bytes.load(Ordering::Relaxed) <= BYTES_MAX);
         lines.flush(Duration::from_millis(1));
     }

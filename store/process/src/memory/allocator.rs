@@ -45,19 +45,19 @@ struct CountingAllocator;
 // neither allocates nor panics.
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        PENDING.with(count);
+        PENDING.with(count_allocation);
         // SAFETY: the caller upholds the same contract.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        PENDING.with(count);
+        PENDING.with(count_allocation);
         // SAFETY: the caller upholds the same contract.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        PENDING.with(count);
+        PENDING.with(count_allocation);
         // SAFETY: the caller upholds the same contract, and `block` came from mimalloc.
         unsafe { MiMalloc.realloc(block, layout, size) }
     }
@@ -81,7 +81,7 @@ impl Collector for AllocationCollector {
 }
 
 /// Sets the purge delay so that freed memory returns to the system soon enough for `budget`.
-pub(super) fn fit_to(budget: u64) {
+pub(super) fn tune_purge_delay(budget: u64) {
     let delay = (budget / BYTES_PER_MILLISECOND).min(1000);
     let delay = c_long::try_from(delay).expect("at most 1000");
     // SAFETY: only sets an integer option, which is allowed at any time.
@@ -89,7 +89,7 @@ pub(super) fn fit_to(budget: u64) {
 }
 
 /// Counts one allocation of the current thread.
-fn count(pending: &Cell<u64>) {
+fn count_allocation(pending: &Cell<u64>) {
     let count = (pending.get() + 1) % ALLOCATIONS_PER_UPDATE;
     pending.set(count);
     if count == 0 {
@@ -136,7 +136,7 @@ mod tests {
         // SAFETY: only reads an option.
         let delay = || unsafe { mi_option_get(PURGE_DELAY) };
         assert_eq!(delay(), 1000, "the default of mimalloc 3");
-        fit_to(128 << 20);
+        tune_purge_delay(128 << 20);
         assert_eq!(delay(), 10);
     }
 }

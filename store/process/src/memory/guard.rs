@@ -22,8 +22,8 @@ use crate::spawn::Tasks;
 use super::{Shares, allocator};
 
 /// Minimum and maximum interval between two samples of resident memory.
-const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(20);
-const LOOK_INTERVAL_MAX: Duration = Duration::from_millis(500);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// The fastest growth that the interval allows for, in bytes per millisecond.
 const GROWTH_MAX: u64 = 4 << 20;
@@ -36,60 +36,60 @@ const STATM: &str = "/proc/self/statm";
 const HEADROOM_MIN: u64 = 32 << 20;
 
 /// The unit in which requests are counted while memory is low, in bytes.
-const UNIT: usize = 16 << 10;
+const UNIT_BYTES: usize = 16 << 10;
 /// Maximum number of units served concurrently while memory is low.
-const UNITS_WHILE_SHORT: u32 = 64;
+const UNITS_WHILE_LOW: u32 = 64;
 
 /// A monitor of the process's memory usage against its budget. Clones share the same state.
 #[derive(Clone, Debug)]
-pub struct Memory {
+pub struct MemoryMonitor {
     budget: u64,
     /// The resident size at which memory counts as low, in bytes.
-    short_from: u64,
+    pressure_threshold: u64,
     resident: Arc<AtomicU64>,
-    is_short: Arc<watch::Sender<bool>>,
+    is_low: Arc<watch::Sender<bool>>,
     /// Permits held by the requests that are served while memory is low.
-    few: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     waits: Counter,
 }
 
 /// A permit to process a request. It must be held until the request is answered.
 #[derive(Debug)]
-pub struct Room {
-    _few: Option<OwnedSemaphorePermit>,
+pub struct MemoryPermit {
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Memory {
-    /// Creates a monitor that assumes enough memory until [`Memory::watch`] measures otherwise.
-    pub fn new(shares: &Shares) -> Memory {
-        Memory {
+impl MemoryMonitor {
+    /// Creates a monitor that assumes enough memory until [`MemoryMonitor::watch`] measures otherwise.
+    pub fn new(shares: &Shares) -> MemoryMonitor {
+        MemoryMonitor {
             budget: shares.budget,
-            short_from: shares.budget - (shares.budget / 8).max(HEADROOM_MIN),
+            pressure_threshold: shares.budget - (shares.budget / 8).max(HEADROOM_MIN),
             resident: Arc::default(),
-            is_short: Arc::new(watch::Sender::new(false)),
-            few: Arc::new(Semaphore::new(UNITS_WHILE_SHORT as usize)),
+            is_low: Arc::new(watch::Sender::new(false)),
+            permits: Arc::new(Semaphore::new(UNITS_WHILE_LOW as usize)),
             waits: Counter::default(),
         }
     }
 
     /// Returns the resident size at which requests start to wait, in bytes.
-    pub fn short_from(&self) -> u64 {
-        self.short_from
+    pub fn pressure_threshold(&self) -> u64 {
+        self.pressure_threshold
     }
 
     /// Spawns a task that samples the process's memory usage until `stop` is requested.
     pub fn watch(&self, tasks: &Tasks, stop: Stop) {
-        allocator::fit_to(self.budget);
+        allocator::tune_purge_delay(self.budget);
         let memory = self.clone();
-        tasks.spawn_lasting("memory", async move {
+        tasks.spawn_long_running("memory", async move {
             let mut statm = None;
             while !stop.is_requested() {
                 statm = statm.or_else(|| File::open(STATM).ok());
                 if let Some(resident) = statm.as_ref().and_then(read_resident) {
-                    memory.note(resident);
+                    memory.record_resident(resident);
                 }
                 tokio::select! {
-                    () = tokio::time::sleep(memory.look_interval()) => {}
+                    () = tokio::time::sleep(memory.poll_interval()) => {}
                     () = stop.requested() => {}
                 }
             }
@@ -118,49 +118,49 @@ impl Memory {
 
     /// Waits until a request of size `bytes` may proceed. An unknown size counts as the largest.
     /// Returns `None` if `patience` elapses first.
-    pub async fn room(&self, bytes: Option<usize>, patience: Duration) -> Option<Room> {
-        if !self.is_short() {
-            return Some(Room { _few: None });
+    pub async fn acquire(&self, bytes: Option<usize>, patience: Duration) -> Option<MemoryPermit> {
+        if !self.is_low() {
+            return Some(MemoryPermit { _permit: None });
         }
         self.waits.inc();
-        let units = bytes.and_then(|bytes| u32::try_from(bytes / UNIT + 1).ok());
-        let units = units.map_or(UNITS_WHILE_SHORT, |units| units.min(UNITS_WHILE_SHORT));
+        let units = bytes.and_then(|bytes| u32::try_from(bytes / UNIT_BYTES + 1).ok());
+        let units = units.map_or(UNITS_WHILE_LOW, |units| units.min(UNITS_WHILE_LOW));
         tokio::select! {
-            () = self.enough() => Some(Room { _few: None }),
-            few = Arc::clone(&self.few).acquire_many_owned(units) => Some(Room { _few: few.ok() }),
+            () = self.wait_until_available() => Some(MemoryPermit { _permit: None }),
+            few = Arc::clone(&self.permits).acquire_many_owned(units) => Some(MemoryPermit { _permit: few.ok() }),
             () = tokio::time::sleep(patience) => None,
         }
     }
 
     /// Returns whether the process uses nearly all of its budget.
-    pub fn is_short(&self) -> bool {
-        self.resident() >= self.short_from
+    pub fn is_low(&self) -> bool {
+        self.resident() >= self.pressure_threshold
     }
 
     /// Waits up to `patience` while memory is low.
-    pub async fn settled(&self, patience: Duration) {
-        if self.is_short() {
+    pub async fn wait_while_low(&self, patience: Duration) {
+        if self.is_low() {
             // The caller continues even after a timeout.
-            let _ = tokio::time::timeout(patience, self.enough()).await;
+            let _ = tokio::time::timeout(patience, self.wait_until_available()).await;
         }
     }
 
-    async fn enough(&self) {
-        let mut changes = self.is_short.subscribe();
+    async fn wait_until_available(&self) {
+        let mut changes = self.is_low.subscribe();
         // The sender lives as long as `self`.
         let _ = changes.wait_for(|is_short| !is_short).await;
     }
 
     /// Returns the time before which memory cannot become low.
-    fn look_interval(&self) -> Duration {
-        let room = self.short_from.saturating_sub(self.resident());
-        Duration::from_millis(room / GROWTH_MAX).clamp(LOOK_INTERVAL_MIN, LOOK_INTERVAL_MAX)
+    fn poll_interval(&self) -> Duration {
+        let room = self.pressure_threshold.saturating_sub(self.resident());
+        Duration::from_millis(room / GROWTH_MAX).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
     }
 
-    fn note(&self, resident: u64) {
+    fn record_resident(&self, resident: u64) {
         self.resident.store(resident, Ordering::Relaxed);
-        let is_short = self.is_short();
-        self.is_short
+        let is_short = self.is_low();
+        self.is_low
             .send_if_modified(|was| std::mem::replace(was, is_short) != is_short);
     }
 }
@@ -188,10 +188,10 @@ mod tests {
 
     #[tokio::test]
     async fn large_requests_run_one_at_a_time_while_memory_is_low() {
-        let memory = Memory::new(&Shares::of(128 << 20));
-        let room = |bytes| memory.room(bytes, Duration::from_millis(20));
+        let memory = MemoryMonitor::new(&Shares::from_budget(128 << 20));
+        let room = |bytes| memory.acquire(bytes, Duration::from_millis(20));
         let first = room(None).await.expect("enough");
-        memory.note(120 << 20);
+        memory.record_resident(120 << 20);
         let one = room(None).await.expect("the only one");
         assert!(room(Some(100)).await.is_none(), "it waited in vain");
         drop(first);
@@ -199,7 +199,7 @@ mod tests {
         drop(one);
         let one = room(Some(9 << 20)).await.expect("its turn");
         let (waiting, ()) = tokio::join!(room(None), async {
-            memory.note(50 << 20);
+            memory.record_resident(50 << 20);
         });
         assert!(waiting.is_some(), "there is enough again");
         drop(one);
@@ -208,11 +208,11 @@ mod tests {
 
     #[tokio::test]
     async fn small_requests_run_concurrently_while_memory_is_low() {
-        let memory = Memory::new(&Shares::of(128 << 20));
-        memory.note(120 << 20);
-        let room = |bytes| memory.room(Some(bytes), Duration::from_millis(20));
+        let memory = MemoryMonitor::new(&Shares::from_budget(128 << 20));
+        memory.record_resident(120 << 20);
+        let room = |bytes| memory.acquire(Some(bytes), Duration::from_millis(20));
         let mut small = Vec::new();
-        for _ in 0..UNITS_WHILE_SHORT {
+        for _ in 0..UNITS_WHILE_LOW {
             small.push(room(100).await.expect("it is small"));
         }
         assert!(room(100).await.is_none(), "they are many");

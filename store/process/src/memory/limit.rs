@@ -3,10 +3,10 @@
 use std::path::Path;
 
 /// The mount point of the cgroup file system.
-const MOUNT: &str = "/sys/fs/cgroup";
+const CGROUP_MOUNT: &str = "/sys/fs/cgroup";
 
 /// The memory size assumed if the machine does not report one.
-const UNKNOWN: u64 = 2 << 30;
+const FALLBACK_BYTES: u64 = 2 << 30;
 
 /// Returns the default memory budget, in bytes. In a container it is seven eighths of the limit,
 /// because the system needs the rest for sockets and files. Otherwise it is half of the machine's
@@ -16,14 +16,14 @@ pub fn system_budget() -> u64 {
 }
 
 fn budget_from(read: &dyn Fn(&Path) -> Option<String>) -> u64 {
-    let machine = machine(read).unwrap_or(UNKNOWN);
-    match container(read) {
+    let machine = machine_memory(read).unwrap_or(FALLBACK_BYTES);
+    match cgroup_limit(read) {
         Some(limit) if limit < machine => limit / 8 * 7,
         _ => machine / 2,
     }
 }
 
-fn machine(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+fn machine_memory(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let text = read(Path::new("/proc/meminfo"))?;
     let total = text
         .lines()
@@ -33,13 +33,13 @@ fn machine(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
 }
 
 /// Returns the lowest memory limit among the process's cgroup and its ancestors.
-fn container(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+fn cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup"))?;
     let limits = groups.lines().flat_map(|line| {
         // Hierarchy, controllers, path: `4:memory:/a/b`, or `0::/a/b` in version 2.
         let mut fields = line.splitn(3, ':');
         let (_, controllers, path) = (fields.next(), fields.next(), fields.next());
-        let mount = Path::new(MOUNT);
+        let mount = Path::new(CGROUP_MOUNT);
         let (mount, files): (_, &[&str]) = match controllers {
             Some("") => (mount.to_owned(), &["memory.max", "memory.high"]),
             Some(names) if names.split(',').any(|name| name == "memory") => {

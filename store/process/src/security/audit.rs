@@ -68,7 +68,7 @@ impl Audit {
         registry.register("tinykv_audit_lines_lost", help, self.lost.clone());
     }
 
-    pub(super) fn refusal(
+    pub(super) fn record_refusal(
         &self,
         address: SocketAddr,
         user: Option<&str>,
@@ -83,7 +83,7 @@ impl Audit {
 
     /// Records an administrative change. It also goes to the ordinary log, where denials cannot
     /// displace it.
-    pub(super) fn change(
+    pub(super) fn record_change(
         &self,
         address: SocketAddr,
         user: Option<&str>,
@@ -93,7 +93,7 @@ impl Audit {
         if self.lines.is_some() {
             tracing::info!(
                 user,
-                action = shortened(action),
+                action = truncate_action(action),
                 error,
                 "administrative change"
             );
@@ -118,14 +118,14 @@ impl Audit {
         let Some(lines) = &self.lines else { return };
         line["time"] = json!(humantime::format_rfc3339_millis(SystemTime::now()).to_string());
         (line["address"], line["user"]) = (json!(address), json!(user));
-        line["action"] = json!(shortened(action));
+        line["action"] = json!(truncate_action(action));
         if lines.capacity() <= reserve || lines.try_send(format!("{line}\n")).is_err() {
             self.lost.inc();
         }
     }
 }
 
-fn shortened(action: &str) -> &str {
+fn truncate_action(action: &str) -> &str {
     &action[..action.floor_char_boundary(ACTION_BYTES_MAX)]
 }
 

@@ -11,7 +11,7 @@ pub enum Denial {
     #[error("the TLS handshake failed: {0}")]
     Handshake(String),
     #[error("the connection showed no identity in time")]
-    Stranger,
+    AuthTimeout,
     #[error("TLS is required: connect with the cluster's authority (--tls-ca) and an identity")]
     Unencrypted,
     #[error("an identity is required: give a certificate, a user and its password, or a token")]
@@ -29,7 +29,7 @@ pub enum Denial {
     #[error(
         "only stores and placement members make this call, with a certificate issued with --host"
     )]
-    NoProcess,
+    NotClusterProcess,
     #[error("user {user} lacks {lacks}: an administrator can give it with `tinykv-ctl user grant`")]
     NoGrant { user: String, lacks: String },
 }
@@ -40,26 +40,26 @@ impl Denial {
         match self {
             Denial::TooManyConnections(_) => "too_many_connections",
             Denial::Handshake(_) => "handshake",
-            Denial::Stranger => "no_identity_in_time",
+            Denial::AuthTimeout => "no_identity_in_time",
             Denial::Unencrypted => "unencrypted",
             Denial::NoIdentity => "no_identity",
             Denial::WrongSecret => "wrong_secret",
             Denial::TooManyAttempts => "too_many_attempts",
             Denial::UnknownUser(_) => "unknown_user",
-            Denial::NoProcess => "no_process",
+            Denial::NotClusterProcess => "no_process",
             Denial::NoGrant { .. } => "no_grant",
         }
     }
 
     /// Returns whether the caller is authenticated but lacks a permission.
-    pub fn is_about_rights(&self) -> bool {
-        matches!(self, Denial::NoProcess | Denial::NoGrant { .. })
+    pub fn is_permission_denied(&self) -> bool {
+        matches!(self, Denial::NotClusterProcess | Denial::NoGrant { .. })
     }
 }
 
 impl From<Denial> for Status {
     fn from(denial: Denial) -> Status {
-        match denial.is_about_rights() {
+        match denial.is_permission_denied() {
             true => Status::permission_denied(denial.to_string()),
             false => Status::unauthenticated(denial.to_string()),
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ring::hmac;
 use ring::rand::SystemRandom;
-use tinykv_access::{Login, Secret, Throttle};
+use tinykv_access::{Login, SecretHash, Throttle};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,7 +18,7 @@ use super::Denial;
 /// Maximum time that a login waits for its turn.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 /// Maximum number of cached verified secrets. At the limit, the cache is cleared.
-const PROVED_MAX: usize = 16_384;
+const VERIFIED_MAX: usize = 16_384;
 
 pub(super) struct Logins {
     began: Instant,
@@ -29,7 +29,7 @@ pub(super) struct Logins {
 struct State {
     throttle: Throttle,
     /// A fast hash of each verified password, so that a connection pool pays for Argon2 only once.
-    proved: BTreeMap<Secret, hmac::Tag>,
+    verified: BTreeMap<SecretHash, hmac::Tag>,
     /// The key for those hashes, known only to this process.
     key: hmac::Key,
 }
@@ -39,7 +39,7 @@ impl Default for Logins {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
         let state = State {
             throttle: Throttle::default(),
-            proved: BTreeMap::new(),
+            verified: BTreeMap::new(),
             key: key.expect("the system gives random bytes"),
         };
         Logins {
@@ -55,14 +55,14 @@ impl Logins {
     pub(super) async fn verify(
         &self,
         login: Login,
-        secrets: Vec<Secret>,
+        secrets: Vec<SecretHash>,
         address: IpAddr,
-    ) -> Result<Secret, Denial> {
+    ) -> Result<SecretHash, Denial> {
         let began = self.began;
         let turn = async {
             loop {
                 let state = Arc::clone(&self.state).lock_owned().await;
-                let wait = state.throttle.wait(&login.user, address, began.elapsed());
+                let wait = state.throttle.delay(&login.user, address, began.elapsed());
                 if wait.is_zero() {
                     return state;
                 }
@@ -75,7 +75,7 @@ impl Logins {
             .map_err(|_| Denial::TooManyAttempts)?;
         // The task completes even if the client disconnects, so every guess is counted.
         let verified = tokio::task::spawn_blocking(move || {
-            let proved = state.prove(&login, &secrets);
+            let proved = state.verify_cached(&login, &secrets);
             match proved {
                 Some(_) => state.throttle.on_success(&login.user, address),
                 None => state
@@ -89,19 +89,19 @@ impl Logins {
 }
 
 impl State {
-    fn prove(&mut self, login: &Login, secrets: &[Secret]) -> Option<Secret> {
+    fn verify_cached(&mut self, login: &Login, secrets: &[SecretHash]) -> Option<SecretHash> {
         let fits = |tag: &hmac::Tag| hmac::verify(&self.key, &login.secret, tag.as_ref()).is_ok();
         if let Some(secret) = secrets
             .iter()
-            .find(|it| self.proved.get(it).is_some_and(fits))
+            .find(|it| self.verified.get(it).is_some_and(fits))
         {
             return Some(*secret);
         }
         let secret = login.verify(secrets)?;
-        if self.proved.len() >= PROVED_MAX {
-            self.proved.clear();
+        if self.verified.len() >= VERIFIED_MAX {
+            self.verified.clear();
         }
-        self.proved
+        self.verified
             .insert(secret, hmac::sign(&self.key, &login.secret));
         Some(secret)
     }

@@ -20,7 +20,7 @@ impl Guard {
     pub(crate) fn register(&self, registry: &mut Registry) {
         self.audit.register(registry);
         if let Some(tls) = &self.tls {
-            registry.register_collector(Box::new(Expiries(tls.clone())));
+            registry.register_collector(Box::new(ExpiryCollector(tls.clone())));
         }
     }
 
@@ -62,9 +62,9 @@ impl Protection for Guard {
 }
 
 #[derive(Debug)]
-struct Expiries(Tls);
+struct ExpiryCollector(Tls);
 
-impl Collector for Expiries {
+impl Collector for ExpiryCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut ends = BTreeMap::new();
         for certificate in self.0.certificates() {

@@ -7,7 +7,7 @@ use super::{Denial, Session};
 
 /// The minimum access level that a caller must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum RequiredAccess {
     Nothing,
     /// Any user. The service checks the keys or the changes in the request.
     User,
@@ -15,11 +15,11 @@ pub(crate) enum Need {
     Process,
 }
 
-impl Need {
-    pub(crate) fn of(path: &str) -> Option<Need> {
+impl RequiredAccess {
+    pub(crate) fn for_path(path: &str) -> Option<RequiredAccess> {
         Some(match path.rsplit_once('/')? {
             ("", "health" | "livez" | "readyz") | ("/grpc.health.v1.Health", "Check" | "Watch") => {
-                Need::Nothing
+                RequiredAccess::Nothing
             }
 
             ("/tinykv.peer.Peer" | "/tinykv.placement.Members" | "/tinykv.store.Bus", _)
@@ -31,10 +31,10 @@ impl Need {
                 "/pdpb.PD",
                 "Bootstrap" | "AllocID" | "PutStore" | "StoreHeartbeat" | "RegionHeartbeat"
                 | "AskBatchSplit" | "ReportBatchSplit",
-            ) => Need::Process,
+            ) => RequiredAccess::Process,
 
             ("/tinykv.placement.Placement", "Overview" | "ListOperators" | "Explain")
-            | ("/tinykv.explain.Activity", "OldLocks") => Need::User,
+            | ("/tinykv.explain.Activity", "OldLocks") => RequiredAccess::User,
 
             (
                 "/tinykv.placement.Placement" | "/tinykv.backup.Backup" | "/tinykv.backup.Clones",
@@ -45,7 +45,7 @@ impl Need {
             | ("/tinykv.explain.Process" | "/dashboard", _)
             | ("", "dashboard")
             | ("/pdpb.PD", "UpdateGCSafePoint" | "UpdateServiceGCSafePoint" | "PutClusterConfig") => {
-                Need::Administrator
+                RequiredAccess::Administrator
             }
 
             ("/tikvpb.Tikv" | "/tinykv.store.Store" | "/tinykv.store.Changes", _)
@@ -61,7 +61,7 @@ impl Need {
                 | "GetRegionByID" | "ScanRegions" | "BatchScanRegions" | "QueryRegion" | "GetStore"
                 | "GetAllStores" | "IsBootstrapped" | "GetGCSafePoint" | "GetClusterConfig"
                 | "GetOperator",
-            ) => Need::User,
+            ) => RequiredAccess::User,
 
             _ => return None,
         })
@@ -69,10 +69,10 @@ impl Need {
 
     pub(crate) fn check(self, session: &Session) -> Result<(), Denial> {
         match self {
-            Need::Nothing => Ok(()),
-            Need::User => session.check_known(),
-            Need::Administrator => session.check_grant(&Grant::EVERYTHING),
-            Need::Process => session.check_process(),
+            RequiredAccess::Nothing => Ok(()),
+            RequiredAccess::User => session.check_authenticated(),
+            RequiredAccess::Administrator => session.check_grant(&Grant::EVERYTHING),
+            RequiredAccess::Process => session.check_process(),
         }
     }
 }

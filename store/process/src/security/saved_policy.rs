@@ -64,7 +64,7 @@ impl SavedPolicy {
 fn read(env: &dyn Env, dir: &Path) -> Result<Option<Policy>, Failure> {
     let unknown = || {
         Failure::storage(format!(
-            "{} is of a later release",
+            "{} was written by a newer release",
             dir.join(FILE).display()
         ))
     };

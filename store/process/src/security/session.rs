@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_access::{Family, Grant, Level, Login, Policy, Rights, Secret};
+use tinykv_access::{Family, Grant, Level, Login, Policy, Rights, SecretHash};
 
 use super::{Denial, Guard};
 
@@ -30,7 +30,7 @@ pub(super) enum Caller {
     /// A caller identified by the name in its certificate.
     Certified(Arc<str>),
     /// A user who logged in. The login is valid as long as the user has this secret.
-    LoggedIn(Arc<str>, Secret),
+    LoggedIn(Arc<str>, SecretHash),
 }
 
 impl Session {
@@ -90,12 +90,12 @@ impl Session {
             .inspect_err(|denial| {
                 self.guard
                     .audit
-                    .refusal(self.address, name, "login", denial)
+                    .record_refusal(self.address, name, "login", denial)
             })
     }
 
     /// Rejects a caller that must authenticate and has not.
-    pub fn check_known(&self) -> Result<(), Denial> {
+    pub fn check_authenticated(&self) -> Result<(), Denial> {
         self.rights(&self.guard.policy.load()).map(drop)
     }
 
@@ -103,7 +103,9 @@ impl Session {
     pub fn check_process(&self) -> Result<(), Denial> {
         match self.is_process() || self.guard.is_open() {
             true => Ok(()),
-            false => self.check_known().and(Err(Denial::NoProcess)),
+            false => self
+                .check_authenticated()
+                .and(Err(Denial::NotClusterProcess)),
         }
     }
 
@@ -122,8 +124,11 @@ impl Session {
         self.check(|rights| {
             let key = keys
                 .into_iter()
-                .find(|key| !rights.has_key(level, family, key.as_ref()))?;
-            Some(format!("{level} on key {}", shown(key.as_ref(), "``")))
+                .find(|key| !rights.allows_key(level, family, key.as_ref()))?;
+            Some(format!(
+                "{level} on key {}",
+                display_key(key.as_ref(), "``")
+            ))
         })
     }
 
@@ -137,8 +142,11 @@ impl Session {
         upper: &[u8],
     ) -> Result<(), Denial> {
         self.check(|rights| {
-            (!rights.has_range(level, family, lower, upper)).then(|| {
-                let (lower, upper) = (shown(lower, "the first key"), shown(upper, "the last"));
+            (!rights.allows_range(level, family, lower, upper)).then(|| {
+                let (lower, upper) = (
+                    display_key(lower, "the first key"),
+                    display_key(upper, "the last"),
+                );
                 format!("{level} on the whole range from {lower} to {upper}")
             })
         })
@@ -158,18 +166,18 @@ impl Session {
     }
 
     /// Counts a denial and writes it to the audit log.
-    pub fn refused(&self, action: &str, denial: Denial) -> Denial {
+    pub fn record_denial(&self, action: &str, denial: Denial) -> Denial {
         self.guard
             .audit
-            .refusal(self.address, self.name(), action, &denial);
+            .record_refusal(self.address, self.name(), action, &denial);
         denial
     }
 
     /// Writes an administrative change to the audit log, with its error if it failed.
-    pub fn changed(&self, action: &str, error: Option<&str>) {
+    pub fn record_change(&self, action: &str, error: Option<&str>) {
         self.guard
             .audit
-            .change(self.address, self.name(), action, error);
+            .record_change(self.address, self.name(), action, error);
     }
 
     fn check(&self, lacks: impl FnOnce(Rights<'_>) -> Option<String>) -> Result<(), Denial> {
@@ -205,7 +213,7 @@ impl Session {
     }
 }
 
-fn shown(key: &[u8], if_empty: &str) -> String {
+fn display_key(key: &[u8], if_empty: &str) -> String {
     match key.len() {
         0 => if_empty.to_owned(),
         1..=KEY_BYTES_SHOWN => format!("`{}`", key.escape_ascii()),

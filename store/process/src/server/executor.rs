@@ -19,7 +19,7 @@ use hyper_util::rt::TokioExecutor;
 /// Maximum number of consecutive polls before a task yields to the runtime.
 const POLLS_MAX: usize = 2;
 
-/// The bits of [`Relay::state`].
+/// The bits of [`RelayWaker::state`].
 const POLLING: u8 = 1;
 const WOKEN: u8 = 2;
 
@@ -49,12 +49,12 @@ pub async fn yield_stream() {
 
 /// A waker that records the wakeups during a poll, and passes all others to the runtime.
 #[derive(Default)]
-struct Relay {
+struct RelayWaker {
     state: AtomicU8,
     runtime: AtomicWaker,
 }
 
-impl Wake for Relay {
+impl Wake for RelayWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -67,7 +67,7 @@ impl Wake for Relay {
 }
 
 fn absorb_wakeups(mut task: BoxFuture<'_, ()>) -> impl Future<Output = ()> {
-    let relay = Arc::new(Relay::default());
+    let relay = Arc::new(RelayWaker::default());
     let waker = Waker::from(Arc::clone(&relay));
     poll_fn(move |context| {
         relay.runtime.register(context.waker());

@@ -14,7 +14,7 @@ use super::*;
 use crate::pages;
 use crate::probes::{Health, Probes};
 use crate::process::Stop;
-use crate::spawn::Fatal;
+use crate::spawn::FatalHandler;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -23,7 +23,7 @@ fn loopback() -> SocketAddr {
 }
 
 fn probes(role: fn() -> Health) -> axum::Router {
-    Probes::new(Fatal::exit_process(), Stop::new(), role).router()
+    Probes::new(FatalHandler::exit_process(), Stop::new(), role).router()
 }
 
 async fn ask(address: SocketAddr, path: &str, content_type: &str) -> String {
@@ -149,7 +149,7 @@ async fn excess_clients_are_refused_but_status_queries_are_served() {
     let listener = Listener::bind(loopback())
         .await
         .expect("bind")
-        .within(shares)
+        .with_connection_limits(shares)
         .start();
     let address = listener.address();
     let mut registry = Registry::default();
@@ -206,7 +206,9 @@ async fn health_checks_are_answered_from_startup_to_shutdown() {
     assert_eq!(codes().await, ["200", "503", "503"]);
     let call = ask_with(address, "/a.Service/Call", "tinykv-recipient: store 7").await;
     assert!(call.contains("is%20starting"), "{call}");
-    let probes = Probes::new(Fatal::exit_process(), stop.clone(), || Health::good("fine"));
+    let probes = Probes::new(FatalHandler::exit_process(), stop.clone(), || {
+        Health::healthy("fine")
+    });
     let asking = async {
         assert_eq!(codes().await, ["200"; 3]);
         stop.request();
@@ -220,7 +222,8 @@ async fn health_checks_are_answered_from_startup_to_shutdown() {
 #[tokio::test]
 async fn a_request_for_another_recipient_is_refused_and_its_connection_closed() {
     let server = Listener::bind(loopback()).await.expect("bind").start();
-    let server = server.answering_to(Arc::new(|it| it == tinykv_tls::Recipient::store(7, 1)));
+    let server =
+        server.with_recipient_check(Arc::new(|it| it == tinykv_tls::Recipient::store(7, 1)));
     let address = server.address();
     let asking = async {
         let reply = ask_with(address, "/livez", "tinykv-recipient: store 7 1").await;
@@ -234,6 +237,10 @@ async fn a_request_for_another_recipient_is_refused_and_its_connection_closed() 
             assert!(reply.contains("another%20process"), "{reply}");
         }
     };
-    let server = server.serve(Routes::default(), probes(|| Health::good("fine")), asking);
+    let server = server.serve(
+        Routes::default(),
+        probes(|| Health::healthy("fine")),
+        asking,
+    );
     tokio::time::timeout(LIMIT, server).await.expect("in time");
 }

@@ -31,7 +31,7 @@ fn load_trial(
     arguments: &[&str],
     environment: &[(&str, &str)],
     file: &str,
-) -> Result<Loaded<Trial>, String> {
+) -> Result<LoadOutcome<Trial>, String> {
     let environment: BTreeMap<&str, &str> = environment.iter().copied().collect();
     load_from(&Sources {
         arguments: std::iter::once("trial")
@@ -55,7 +55,7 @@ fn load_trial(
 
 fn settings(arguments: &[&str], environment: &[(&str, &str)], file: &str) -> Trial {
     match load_trial(arguments, environment, file) {
-        Ok(Loaded::Settings(trial)) => trial,
+        Ok(LoadOutcome::Settings(trial)) => trial,
         other => panic!("no settings: {other:?}"),
     }
 }
@@ -174,11 +174,11 @@ fn the_refusal_of_an_invalid_setting_names_it() {
 
 #[test]
 fn version_and_help_are_printed_despite_invalid_settings() {
-    let Ok(Loaded::Print(version)) = load_trial(&["--version"], &[], "") else {
+    let Ok(LoadOutcome::Print(version)) = load_trial(&["--version"], &[], "") else {
         panic!("--version prints");
     };
     assert_eq!(version.trim(), format!("trial {VERSION}"));
-    let Ok(Loaded::Print(help)) = load_trial(&["--help"], &[("TINYKV_ADDR", "x")], "") else {
+    let Ok(LoadOutcome::Print(help)) = load_trial(&["--help"], &[("TINYKV_ADDR", "x")], "") else {
         panic!("--help prints");
     };
     assert!(help.contains("TINYKV_SOME_FLAG"), "{help}");

@@ -62,7 +62,7 @@ fn last_of_term_finds_where_logs_may_agree() {
 fn last_of_term_stops_at_the_compaction_point() {
     let mut log = log(&[1, 1, 3, 3, 3, 7]);
     log.raise_commit(LogIndex(4));
-    log.set_handed(LogIndex(4));
+    log.set_applying(LogIndex(4));
     log.set_applied(LogIndex(4));
     log.compact(LogIndex(4));
     assert_eq!(log.last_of_term(LogIndex(6), Term(3)), entry(5, 3).id);
@@ -88,7 +88,7 @@ fn compaction_keeps_the_term_runs_consistent() {
     for cut in 0..=6 {
         let mut log = log(&[1, 1, 3, 3, 3, 7]);
         log.raise_commit(LogIndex(6));
-        log.set_handed(LogIndex(6));
+        log.set_applying(LogIndex(6));
         log.set_applied(LogIndex(6));
         let before: Vec<_> = (cut..=6).map(|index| log.term(LogIndex(index))).collect();
         log.compact(LogIndex(cut));

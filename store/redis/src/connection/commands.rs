@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tinykv_process::security::{Denial, STRANGER_BYTES_MAX, Session};
+use tinykv_process::security::{Denial, Session, UNAUTHENTICATED_BYTES_MAX};
 use tinykv_types::reply::Reply;
 
 use super::Connection;
@@ -34,8 +34,8 @@ impl Connection<'_> {
         let before = self.unauthenticated_bytes;
         self.unauthenticated_bytes = before.map(|bytes| bytes + input.len());
         match before {
-            Some(STRANGER_BYTES_MAX..) => {
-                let denial = self.caller.refused("connect", Denial::Stranger);
+            Some(UNAUTHENTICATED_BYTES_MAX..) => {
+                let denial = self.caller.record_denial("connect", Denial::AuthTimeout);
                 self.close_with_reply(access::denial_reply(&denial));
             }
             _ => self.parse_input(input),
@@ -133,7 +133,7 @@ impl Connection<'_> {
     }
 
     fn on_command(&mut self, words: &[Bytes]) {
-        if let Err(denial) = self.caller.check_known()
+        if let Err(denial) = self.caller.check_authenticated()
             && !ALLOWED_BEFORE_AUTH.contains(&plan::name(words))
         {
             self.session.abort_transaction();
@@ -218,7 +218,7 @@ impl Connection<'_> {
     }
 
     pub(super) fn refuse(&mut self, command: &str, denial: Denial) {
-        let denial = self.caller.refused(command, denial);
+        let denial = self.caller.record_denial(command, denial);
         self.pipeline
             .push_answer(access::denial_reply(&denial), None);
     }

@@ -84,7 +84,7 @@ impl Connection<'_> {
         match checked {
             Ok(grants) => self.checked_grants = grants,
             Err(denial) => {
-                self.caller.refused("subscribe", denial);
+                self.caller.record_denial("subscribe", denial);
                 self.is_revoked = true;
             }
         }

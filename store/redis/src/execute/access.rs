@@ -159,7 +159,7 @@ pub(crate) fn denial_reply(denial: &Denial) -> Reply {
             "WRONGPASS invalid username-password pair or user is disabled.".to_owned()
         }
         Denial::NoIdentity => "NOAUTH Authentication required.".to_owned(),
-        denial if denial.is_about_rights() => format!("NOPERM {denial}"),
+        denial if denial.is_permission_denied() => format!("NOPERM {denial}"),
         denial => format!("NOAUTH {denial}"),
     })
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tinykv_client::{Error, RawClient, Scan};
 use tinykv_keys::Database;
-use tinykv_process::memory::Memory;
+use tinykv_process::memory::MemoryMonitor;
 use tinykv_process::security::Session;
 use tinykv_types::reply::Reply;
 use tokio::time::{Instant, timeout};
@@ -22,7 +22,7 @@ pub(super) struct ProcessInfo {
     pub(super) cluster: u64,
     pub(super) port: u16,
     pub(super) started: Instant,
-    pub(super) memory: Memory,
+    pub(super) memory: MemoryMonitor,
     /// See [`ServerInfo::memory_peak_bytes`].
     pub(super) memory_peak: AtomicU64,
 }

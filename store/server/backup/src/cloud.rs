@@ -15,11 +15,11 @@ use crate::Error;
 
 /// The environment variable that names a file of `NAME=VALUE` lines. The file is read on each use,
 /// so that keys can be rotated.
-const FILE: &str = "TINYKV_BACKUP_CREDENTIALS";
+const CREDENTIALS_FILE_VAR: &str = "TINYKV_BACKUP_CREDENTIALS";
 
 /// The environment variable that allows a process without keys to use the role of its machine or
 /// container.
-const MACHINE_ROLE: &str = "TINYKV_BACKUP_MACHINE_ROLE";
+const MACHINE_ROLE_VAR: &str = "TINYKV_BACKUP_MACHINE_ROLE";
 
 pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, Error> {
     #[expect(
@@ -42,13 +42,13 @@ pub(crate) fn open(scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, E
     // A macro is needed because the builders have the same methods but no common trait.
     macro_rules! build {
         ($builder:ident, $prefix:literal, $keys:expr) => {{
-            variables.require(&url, &$keys)?;
+            variables.require_credentials(&url, &$keys)?;
             let build = |client: ClientOptions| {
                 let builder = $builder::new()
                     .with_url(&url)
                     .with_client_options(client)
                     .with_retry(retry.clone());
-                let settings = variables.of($prefix);
+                let settings = variables.with_prefix($prefix);
                 settings
                     .fold(builder, |it, (key, value)| it.with_config(key, value))
                     .build()
@@ -99,9 +99,12 @@ impl Variables {
         let texts = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let mut all: BTreeMap<String, String> = texts.collect();
-        if let Some(path) = all.get(FILE).cloned() {
-            let refuse =
-                |problem: String| Error::Refused(format!("{path}, named by {FILE}: {problem}"));
+        if let Some(path) = all.get(CREDENTIALS_FILE_VAR).cloned() {
+            let refuse = |problem: String| {
+                Error::Refused(format!(
+                    "{path}, named by {CREDENTIALS_FILE_VAR}: {problem}"
+                ))
+            };
             let text = std::fs::read_to_string(&path).map_err(|error| refuse(error.to_string()))?;
             let lines = text
                 .trim_start_matches('\u{feff}')
@@ -161,19 +164,19 @@ impl Variables {
 
     /// Fails if the library would fall back to the machine's role without the explicit opt-in. Any
     /// one entry of `keys` suffices. An entry names one variable, or several joined by " and ".
-    fn require(&self, url: &str, keys: &[&str]) -> Result<(), Error> {
-        let has_role = self.0.get(MACHINE_ROLE).is_some_and(|it| it == "true");
+    fn require_credentials(&self, url: &str, keys: &[&str]) -> Result<(), Error> {
+        let has_role = self.0.get(MACHINE_ROLE_VAR).is_some_and(|it| it == "true");
         let is_set = |key: &&str| key.split(" and ").all(|name| self.0.contains_key(name));
         if has_role || keys.iter().any(is_set) {
             return Ok(());
         }
         Err(Error::Refused(format!(
-            "no credentials for {url}: set {} or {MACHINE_ROLE}=true, in the environment or in the file that {FILE} names",
+            "no credentials for {url}: set {} or {MACHINE_ROLE_VAR}=true, in the environment or in the file that {CREDENTIALS_FILE_VAR} names",
             keys.join(", ")
         )))
     }
 
-    fn of<K: FromStr>(&self, prefix: &str) -> impl Iterator<Item = (K, &String)> {
+    fn with_prefix<K: FromStr>(&self, prefix: &str) -> impl Iterator<Item = (K, &String)> {
         let own = self
             .0
             .iter()

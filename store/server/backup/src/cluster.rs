@@ -19,7 +19,7 @@ use tinykv_tls::{Channel, Recipient};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Request, Response, Status};
 
-use crate::error::{Error, cause};
+use crate::error::{Error, root_cause};
 
 /// Timeout for processing one region or file. A dead store is detected sooner, through its
 /// connection.
@@ -64,12 +64,12 @@ impl Region {
     }
 
     /// Returns the leader's response, or the reason it did not serve the call.
-    pub(crate) fn verdict<A: Ask>(
+    pub(crate) fn check_response<A: Ask>(
         &self,
         answer: Result<Response<A::Response>, Status>,
     ) -> Result<A::Response, Error> {
         let store = self.leader.store_id;
-        verdict::<A>(answer_of(store, answer)?).map_err(|failure| match failure {
+        verdict::<A>(into_message(store, answer)?).map_err(|failure| match failure {
             Failure::Refused { message } => Error::Refused(format!("store {store}: {message}")),
             failure => Error::Unavailable(format!(
                 "region {} on store {store}: {failure}",
@@ -98,7 +98,7 @@ impl Cluster {
     /// that store's id and the initial progress.
     pub async fn start(&self, request: &StartRequest) -> Result<(u64, Progress), Error> {
         self.refresh().await?;
-        patiently(|| self.start_once(request)).await
+        with_retries(|| self.start_once(request)).await
     }
 
     /// Like `start`, but without retries.
@@ -106,12 +106,12 @@ impl Cluster {
         let regions = self.refresh().await?;
         let store = regions.first().map_or(0, |it| it.leader.store_id);
         let answer = self.store(store)?.start(request.clone()).await;
-        Ok((store, answer_of(store, answer)?))
+        Ok((store, into_message(store, answer)?))
     }
 
     /// Returns the progress of the last backup that `store` started.
     pub async fn progress(&self, store: u64) -> Result<Progress, Error> {
-        answer_of(store, self.store(store)?.watch(WatchRequest {}).await)
+        into_message(store, self.store(store)?.watch(WatchRequest {}).await)
     }
 
     /// Returns the regions as of the last refresh, in key order.
@@ -136,7 +136,7 @@ impl Cluster {
             page.stores
                 .into_iter()
                 .filter_map(|it| it.store)
-                .for_each(|store| self.learn(store));
+                .for_each(|store| self.update_store(store));
             let found = page.regions.into_iter().map(|it| Region {
                 meta: it.region.unwrap_or_default(),
                 leader: it.leader.unwrap_or_default(),
@@ -165,7 +165,7 @@ impl Cluster {
         client.ok_or_else(no_leader)
     }
 
-    fn learn(&self, store: metapb::Store) {
+    fn update_store(&self, store: metapb::Store) {
         let mut stores = self.stores.lock();
         if stores
             .get(&store.id)
@@ -184,11 +184,11 @@ impl Cluster {
 
 /// A retry policy that delays each retry and gives up after a long run of failures.
 #[derive(Debug, Default)]
-pub(crate) struct Patience {
+pub(crate) struct RetryPolicy {
     since: Option<Instant>,
 }
 
-impl Patience {
+impl RetryPolicy {
     pub(crate) async fn wait(&mut self, error: Error) -> Result<(), Error> {
         let (Error::Unavailable(reason) | Error::Outage(reason)) = error else {
             return Err(error);
@@ -205,11 +205,11 @@ impl Patience {
 }
 
 /// Retries `attempt` while it fails with a temporary error.
-pub(crate) async fn patiently<T, F>(attempt: impl Fn() -> F) -> Result<T, Error>
+pub(crate) async fn with_retries<T, F>(attempt: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let mut patience = Patience::default();
+    let mut patience = RetryPolicy::default();
     loop {
         match attempt().await {
             Err(error) => patience.wait(error).await?,
@@ -223,16 +223,16 @@ pub(crate) fn no_leader() -> Error {
 }
 
 /// Wraps `message` in a request with a long timeout.
-pub(crate) fn lengthy<T>(message: T) -> Request<T> {
+pub(crate) fn with_long_timeout<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(CALL_TIME_MAX);
     request
 }
 
-pub(crate) fn answer_of<T>(store: u64, answer: Result<Response<T>, Status>) -> Result<T, Error> {
+pub(crate) fn into_message<T>(store: u64, answer: Result<Response<T>, Status>) -> Result<T, Error> {
     answer.map(Response::into_inner).map_err(|status| {
-        let reason =
-            std::error::Error::source(&status).map_or_else(|| status.message().to_owned(), cause);
+        let reason = std::error::Error::source(&status)
+            .map_or_else(|| status.message().to_owned(), root_cause);
         match status.code() {
             Code::Unimplemented => {
                 Error::Refused(format!("store {store} is too old for this: upgrade it"))

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use object_store::ObjectMeta;
 use tinykv_proto::backup::File;
 
-use crate::{Error, Place};
+use crate::{Error, Location};
 
-impl Place {
+impl Location {
     /// Returns the error for a file whose contents do not match the hash in its name.
-    pub fn damaged(&self, file: &File) -> Error {
+    pub fn damage_error(&self, file: &File) -> Error {
         Error::Refused(format!(
             "{}/data/{} is damaged: use another backup, and make a new one",
             self.url(),
@@ -23,7 +23,7 @@ impl Place {
 
     /// Marks a file as damaged, and returns the error for it.
     pub async fn mark_damaged(&self, file: &File) -> Error {
-        let (error, name) = (self.damaged(file), format!("damaged/{}", file.sha256));
+        let (error, name) = (self.damage_error(file), format!("damaged/{}", file.sha256));
         match self.put(&name, Bytes::new()).await {
             Ok(()) => error,
             Err(unmarked) => Error::Refused(format!(
@@ -37,13 +37,16 @@ impl Place {
         let mut damaged = BTreeSet::new();
         for (name, mark) in self.list("damaged").await? {
             let file = self.head(&format!("data/{name}")).await?;
-            damaged.extend(file.is_some_and(|file| holds(&mark, &file)).then_some(name));
+            damaged.extend(
+                file.is_some_and(|file| is_mark_current(&mark, &file))
+                    .then_some(name),
+            );
         }
         Ok(damaged)
     }
 
     /// Returns the files that are not marked as damaged, keyed by name.
-    pub(crate) async fn sound_files(&self) -> Result<BTreeMap<String, ObjectMeta>, Error> {
+    pub(crate) async fn undamaged_files(&self) -> Result<BTreeMap<String, ObjectMeta>, Error> {
         let (mut files, damaged) = (self.list("data").await?, self.damaged_files().await?);
         files.retain(|name, _| !damaged.contains(name));
         Ok(files)
@@ -58,7 +61,7 @@ impl Place {
             return self.put(&name, contents).await.map(|()| file.size);
         };
         let mark = self.head(&mark_name).await?;
-        if found.size == file.size && mark.is_none_or(|mark| !holds(&mark, &found)) {
+        if found.size == file.size && mark.is_none_or(|mark| !is_mark_current(&mark, &found)) {
             return Ok(0);
         }
         self.put(&name, contents).await?;
@@ -67,6 +70,6 @@ impl Place {
     }
 }
 
-fn holds(mark: &ObjectMeta, file: &ObjectMeta) -> bool {
+fn is_mark_current(mark: &ObjectMeta, file: &ObjectMeta) -> bool {
     mark.last_modified >= file.last_modified
 }

@@ -29,7 +29,7 @@ impl From<CallError> for Error {
 }
 
 /// Returns the innermost cause of an error as a single line.
-pub(crate) fn cause(error: &(dyn std::error::Error + 'static)) -> String {
+pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let innermost = std::iter::successors(Some(error), |it| it.source()).last();
     let text = innermost.unwrap_or(error).to_string();
     // Object stores return errors as XML.

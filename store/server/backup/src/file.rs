@@ -81,13 +81,13 @@ impl Writer {
 }
 
 /// Verifies a file and returns its compressed blocks, or `None` if it is damaged.
-pub fn blocks(file: &File, contents: Bytes) -> Option<Vec<Bytes>> {
+pub fn verified_blocks(file: &File, contents: Bytes) -> Option<Vec<Bytes>> {
     let is_whole = sha256(&contents) == file.sha256;
     Some(is_whole.then(|| Blocks::decode(contents))?.ok()?.blocks)
 }
 
 /// Decodes the pairs of a block. Returns `None` if it is damaged.
-pub fn pairs(block: &[u8]) -> Option<Vec<Pair>> {
+pub fn decode_pairs(block: &[u8]) -> Option<Vec<Pair>> {
     let size = usize::try_from(zstd::zstd_safe::get_frame_content_size(block).ok()??).ok()?;
     let block = zstd::bulk::decompress(block, size.min(BLOCK_BYTES_MAX)).ok()?;
     let pairs = Block::decode(Bytes::from(block)).ok()?.pairs;

@@ -14,9 +14,9 @@ use tinykv_keys::Bounds;
 use tinykv_proto::backup::{ExportRegionRequest, Manifest, Part, Progress, StartRequest, Step};
 use tinykv_proto::pdpb::{TsoRequest, UpdateServiceGcSafePointRequest};
 
-use crate::cluster::{Cluster, Patience, Region, lengthy, no_leader, patiently};
+use crate::cluster::{Cluster, Region, RetryPolicy, no_leader, with_long_timeout, with_retries};
 use crate::lock::Holder;
-use crate::{Error, Moment, Place, manifest};
+use crate::{ClusterSnapshot, Error, Location, manifest};
 
 const UNFINISHED: &str = "unfinished";
 
@@ -26,19 +26,19 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Time to live of the garbage collection hold, in seconds. It limits how long a dead coordinator
 /// blocks collection.
-const HOLD_S: i64 = 300;
+const HOLD_TTL_S: i64 = 300;
 
 /// A request to export one range of a region.
 type Task = (Region, ExportRegionRequest);
 
 /// The parts of earlier backups whose files still exist, keyed by their bounds.
-type Reusable = BTreeMap<(Bytes, Bytes), Part>;
+type ReusableParts = BTreeMap<(Bytes, Bytes), Part>;
 
 /// The coordinator of one backup.
 #[derive(Debug)]
 pub struct Job {
     cluster: Arc<Cluster>,
-    place: Place,
+    place: Location,
     timestamp: u64,
     manifest: Mutex<Manifest>,
     progress: Mutex<Progress>,
@@ -47,7 +47,7 @@ pub struct Job {
 impl Job {
     /// Claims the backup location and allocates the backup's timestamp.
     pub async fn new(cluster: Arc<Cluster>, request: &StartRequest) -> Result<Job, Error> {
-        let place = Place::open(&request.url)?;
+        let place = Location::open(&request.url)?;
         let drawn = cluster
             .link
             .call_until_answered(TsoRequest {
@@ -92,8 +92,8 @@ impl Job {
     }
 
     /// Checks that the backup location is writable.
-    pub async fn check(&self) -> Result<(), Error> {
-        match self.place.locked(Holder::Backup, async { Ok(()) }).await {
+    pub async fn check_writable(&self) -> Result<(), Error> {
+        match self.place.with_lock(Holder::Backup, async { Ok(()) }).await {
             Err(Error::InUse(_)) => Ok(()),
             checked => checked,
         }
@@ -102,18 +102,18 @@ impl Job {
     /// Runs the backup. After an error the backup does not exist, but the next one reuses the files
     /// already written.
     pub async fn run(&self) -> Result<(), Error> {
-        self.hold(HOLD_S).await;
+        self.set_gc_hold(HOLD_TTL_S).await;
         let outcome = self.place.while_writing(Box::pin(self.write())).await;
-        self.hold(0).await;
+        self.set_gc_hold(0).await;
         outcome
     }
 
     async fn write(&self) -> Result<(), Error> {
-        let reusable = patiently(|| self.reusable()).await?;
+        let reusable = with_retries(|| self.reusable_parts()).await?;
         let is_one_moment = self.manifest.lock().is_one_moment;
         let moment = match is_one_moment {
-            true => Moment::capture(&self.cluster, self.timestamp).await?,
-            false => Moment::default(),
+            true => ClusterSnapshot::capture(&self.cluster, self.timestamp).await?,
+            false => ClusterSnapshot::default(),
         };
         self.progress.lock().pause_us = moment.pause_us;
         let exported = tokio::select! {
@@ -125,7 +125,7 @@ impl Job {
             self.save().await;
             return exported;
         }
-        patiently(|| self.place.locked(Holder::Backup, self.finish())).await
+        with_retries(|| self.place.with_lock(Holder::Backup, self.finish())).await
     }
 
     /// Writes the manifest after checking that all its files are present and undamaged.
@@ -138,7 +138,7 @@ impl Job {
         self.place.check_files(&files).await?;
         let damaged = self.place.damaged_files().await?;
         if let Some(file) = files.iter().find(|it| damaged.contains(&it.sha256)) {
-            return Err(self.place.damaged(file));
+            return Err(self.place.damage_error(file));
         }
         self.place
             .put(
@@ -150,14 +150,14 @@ impl Job {
         Ok(())
     }
 
-    async fn reusable(&self) -> Result<Reusable, Error> {
+    async fn reusable_parts(&self) -> Result<ReusableParts, Error> {
         // Errors are ignored: without these manifests, the regions are simply exported again.
         let earlier = [
             self.place.manifest(None).await.ok(),
             self.place.read_manifest(UNFINISHED).await.ok().flatten(),
         ];
         let (found, cluster_id) = (
-            self.place.sound_files().await?,
+            self.place.undamaged_files().await?,
             self.cluster.link.cluster_id(),
         );
         let parts = earlier
@@ -177,15 +177,19 @@ impl Job {
             .collect())
     }
 
-    async fn export_all(&self, moment: &Moment, reusable: &Reusable) -> Result<(), Error> {
-        let mut patience = Patience::default();
+    async fn export_all(
+        &self,
+        moment: &ClusterSnapshot,
+        reusable: &ReusableParts,
+    ) -> Result<(), Error> {
+        let mut patience = RetryPolicy::default();
         loop {
             let done = self.progress().regions_done;
-            let Err(error) = self.round(moment, reusable).await else {
+            let Err(error) = self.export_round(moment, reusable).await else {
                 return Ok(());
             };
             if self.progress().regions_done > done {
-                patience = Patience::default();
+                patience = RetryPolicy::default();
             } else {
                 self.progress.lock().waits_for = error.to_string();
             }
@@ -194,7 +198,11 @@ impl Job {
     }
 
     /// Runs one round of exports. Succeeds if no range is missing afterwards.
-    async fn round(&self, moment: &Moment, reusable: &Reusable) -> Result<(), Error> {
+    async fn export_round(
+        &self,
+        moment: &ClusterSnapshot,
+        reusable: &ReusableParts,
+    ) -> Result<(), Error> {
         let tasks = match moment.id {
             0 => self.tasks(&self.cluster.refresh().await?, moment),
             _ => self.tasks(&moment.regions, moment),
@@ -221,7 +229,7 @@ impl Job {
     }
 
     /// Returns the missing ranges, grouped by the leader's store.
-    fn tasks(&self, regions: &[Region], moment: &Moment) -> BTreeMap<u64, Vec<Task>> {
+    fn tasks(&self, regions: &[Region], moment: &ClusterSnapshot) -> BTreeMap<u64, Vec<Task>> {
         let (manifest, mut progress) = (self.manifest.lock(), self.progress.lock());
         (progress.regions, progress.bytes) = (progress.regions_done, progress.bytes_done);
         let (gaps, mut tasks) = (gaps(&manifest), BTreeMap::<_, Vec<_>>::new());
@@ -253,16 +261,16 @@ impl Job {
         &self,
         region: &Region,
         mut request: ExportRegionRequest,
-        reusable: &Reusable,
+        reusable: &ReusableParts,
     ) -> Result<(), Error> {
         let previous = reusable.get(&(request.start_key.clone(), request.end_key.clone()));
         request.previous = previous.and_then(|part| part.stamp);
         let answer = self
             .cluster
             .store(region.leader.store_id)?
-            .export_region(lengthy(request))
+            .export_region(with_long_timeout(request))
             .await;
-        let answer = region.verdict::<ExportRegionRequest>(answer)?;
+        let answer = region.check_response::<ExportRegionRequest>(answer)?;
         let (mut manifest, mut progress) = (self.manifest.lock(), self.progress.lock());
         progress.regions_unchanged += u64::from(answer.part.is_none());
         let part = answer
@@ -279,11 +287,11 @@ impl Job {
         Ok(())
     }
 
-    async fn keep_alive(&self, moment: &Moment) -> Infallible {
+    async fn keep_alive(&self, moment: &ClusterSnapshot) -> Infallible {
         loop {
             tokio::time::sleep(SAVE_INTERVAL).await;
             let _the_export_tells = moment.step(&self.cluster, Step::Keep).await;
-            tokio::join!(self.hold(HOLD_S), self.save());
+            tokio::join!(self.set_gc_hold(HOLD_TTL_S), self.save());
         }
     }
 
@@ -296,7 +304,7 @@ impl Job {
 
     /// Sets the hold on garbage collection to expire in `ttl` seconds. Losing the hold does not
     /// affect correctness, because a store rejects a timestamp below its safe point.
-    async fn hold(&self, ttl: i64) {
+    async fn set_gc_hold(&self, ttl: i64) {
         let service_id = format!("backup-{}", manifest::id(self.timestamp)).into();
         let request = UpdateServiceGcSafePointRequest {
             header: None,

@@ -1,6 +1,6 @@
 //! Backups: the file format, the storage location, and the coordination of backup and restore.
 //!
-//! Data moves only between the stores and the [`Place`]. A coordinator only assigns the next range
+//! Data moves only between the stores and the [`Location`]. A coordinator only assigns the next range
 //! or file to each leader. For a [`Job`] the coordinator is a store, and for a [`Restore`] it is
 //! `tinykv-ctl`. The store side is in `store/server/src/service/backup`.
 //!
@@ -37,25 +37,25 @@ pub mod manifest;
 #[cfg(feature = "cloud")]
 mod cloud;
 mod damage;
+mod location;
 mod lock;
-mod place;
 mod prune;
 
 mod cluster;
+mod cluster_snapshot;
 mod job;
-mod moment;
 mod restore;
 
 #[cfg(test)]
 mod tests;
 
 pub use cluster::Cluster;
+pub use cluster_snapshot::ClusterSnapshot;
 pub use error::Error;
 pub use job::Job;
-pub use moment::Moment;
-pub use place::Place;
-pub use prune::{Pruned, Removal};
-pub use restore::{Pass, Restore, add, contains};
+pub use location::Location;
+pub use prune::{Removal, RemovalPlan};
+pub use restore::{Pass, Restore, add_tally, contains};
 
 /// Returns a random, nonzero id that is unique across processes in practice.
 pub fn random_id() -> u64 {

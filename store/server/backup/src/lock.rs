@@ -14,8 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::cluster::patiently;
-use crate::{Error, Place, random_id};
+use crate::cluster::with_retries;
+use crate::{Error, Location, random_id};
 
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -43,7 +43,7 @@ impl Holder {
         }
     }
 
-    fn of(name: &str) -> Option<Holder> {
+    fn from_name(name: &str) -> Option<Holder> {
         let all = [Holder::Restore, Holder::Backup, Holder::Removal];
         all.into_iter().find(|it| name.starts_with(it.prefix()))
     }
@@ -53,9 +53,9 @@ impl Holder {
     }
 }
 
-impl Place {
+impl Location {
     /// Runs `work` under a lock, and aborts it if the lock is lost.
-    pub(crate) async fn locked<T>(
+    pub(crate) async fn with_lock<T>(
         &self,
         holder: Holder,
         work: impl Future<Output = Result<T, Error>>,
@@ -77,8 +77,8 @@ impl Place {
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let name = Holder::Backup.new_name();
-        patiently(|| self.put(&name, Bytes::new())).await?;
-        self.guarded(Holder::Backup, &name, work).await?
+        with_retries(|| self.put(&name, Bytes::new())).await?;
+        self.with_lock_renewal(Holder::Backup, &name, work).await?
     }
 
     /// Runs `work`, which reads a backup, while blocking removals. If the lock cannot be written,
@@ -90,7 +90,7 @@ impl Place {
     ) -> Result<T, Error> {
         let name = Holder::Restore.new_name();
         match self.put(&name, Bytes::new()).await {
-            Ok(()) => self.guarded(Holder::Restore, &name, work).await,
+            Ok(()) => self.with_lock_renewal(Holder::Restore, &name, work).await,
             Err(error) => {
                 unprotected(error);
                 Ok(work.await)
@@ -99,7 +99,7 @@ impl Place {
     }
 
     /// Runs `work` while renewing the lock file `name` whenever the storage is reachable.
-    async fn guarded<T>(
+    async fn with_lock_renewal<T>(
         &self,
         holder: Holder,
         name: &str,
@@ -111,7 +111,7 @@ impl Place {
             }
         };
         let checked = async {
-            patiently(|| self.check_free_for(holder)).await?;
+            with_retries(|| self.check_free_for(holder)).await?;
             Ok(work.await)
         };
         let outcome = tokio::select! {
@@ -134,7 +134,7 @@ impl Place {
         for (name, lock) in locks {
             if lock.last_modified + 2 * LEASE < now {
                 may_delete = may_delete && self.delete(&format!("locks/{name}")).await.is_ok();
-            } else if let Some(other) = Holder::of(&name)
+            } else if let Some(other) = Holder::from_name(&name)
                 && (other == Holder::Removal) != (holder == Holder::Removal)
             {
                 return Err(Error::InUse(format!(

@@ -16,11 +16,11 @@ const FORMAT: u32 = 2;
 
 /// Returns the id of the backup at `timestamp`, such as `20261225T083420.123Z`. Ids sort by time.
 pub fn id(timestamp: u64) -> String {
-    time(timestamp).replace(['-', ':'], "")
+    format_time(timestamp).replace(['-', ':'], "")
 }
 
 /// Formats a timestamp as an RFC 3339 time.
-pub fn time(timestamp: u64) -> String {
+pub fn format_time(timestamp: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(Timestamp(timestamp).unix_ms());
     humantime::format_rfc3339_millis(time).to_string()
 }

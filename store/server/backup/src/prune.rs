@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 
 use crate::lock::Holder;
-use crate::{Error, Place, manifest};
+use crate::{Error, Location, manifest};
 
 /// The backups to remove.
 #[derive(Clone, Debug)]
@@ -17,7 +17,7 @@ pub enum Removal {
 
 /// The backups and files that a removal deletes.
 #[derive(Clone, Debug)]
-pub struct Pruned {
+pub struct RemovalPlan {
     /// Ids of the backups.
     pub backups: Vec<String>,
     /// Names of the files.
@@ -26,16 +26,16 @@ pub struct Pruned {
     pub bytes: u64,
 }
 
-impl Place {
+impl Location {
     /// Computes the backups and files that a removal would delete.
-    pub async fn plan_removal(&self, removal: &Removal) -> Result<Pruned, Error> {
-        let ids = self.ids().await?;
+    pub async fn plan_removal(&self, removal: &Removal) -> Result<RemovalPlan, Error> {
+        let ids = self.backup_ids().await?;
         let backups = match removal {
             Removal::Named(named) => named.clone(),
             Removal::AllBut(count) => ids[..ids.len().saturating_sub(count.get())].to_vec(),
         };
         if let Some(unknown) = backups.iter().find(|id| !ids.contains(id)) {
-            return Err(self.unknown(unknown));
+            return Err(self.unknown_backup(unknown));
         }
         let mut files = self.list("data").await?;
         files.retain(|name, _| is_digest(name));
@@ -45,7 +45,7 @@ impl Place {
             }
         }
         let bytes = files.values().map(|file| file.size).sum();
-        Ok(Pruned {
+        Ok(RemovalPlan {
             backups,
             files: files.into_keys().collect(),
             bytes,
@@ -53,7 +53,7 @@ impl Place {
     }
 
     /// Executes a removal. If it is interrupted, the next removal completes it.
-    pub async fn remove(&self, removal: &Removal) -> Result<Pruned, Error> {
+    pub async fn remove(&self, removal: &Removal) -> Result<RemovalPlan, Error> {
         self.check_claimed().await?;
         let work = async {
             let pruned = self.plan_removal(removal).await?;
@@ -62,7 +62,7 @@ impl Place {
                 self.delete(&format!("backups/{id}")).await?;
             }
             if let Some(dir) = self.dir.clone() {
-                let tidied = tokio::task::spawn_blocking(move || tidy(&dir)).await;
+                let tidied = tokio::task::spawn_blocking(move || sync_and_clean_up(&dir)).await;
                 let tidied = tidied.unwrap_or_else(|error| Err(error.into()));
                 tidied.map_err(|error| Error::Refused(format!("{}: {error}", self.url())))?;
             }
@@ -77,12 +77,12 @@ impl Place {
             }
             Ok(pruned)
         };
-        self.locked(Holder::Removal, Box::pin(work)).await
+        self.with_lock(Holder::Removal, Box::pin(work)).await
     }
 }
 
 /// Makes the removal of manifests durable, and deletes partial files left by killed stores.
-fn tidy(dir: &Path) -> std::io::Result<()> {
+fn sync_and_clean_up(dir: &Path) -> std::io::Result<()> {
     if dir.join("backups").exists() {
         std::fs::File::open(dir.join("backups"))?.sync_all()?;
     }

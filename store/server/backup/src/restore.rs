@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
+use tinykv_keys::cluster_version::UNITS_FROM;
 use tinykv_keys::{Bounds, RoutingKey};
 use tinykv_proto::backup::{
     Cursor, Family, File, Manifest, RestoreFileRequest, RestoreFileResponse, Tally,
@@ -15,18 +16,15 @@ use tinykv_proto::placement::add_operator_request::Action;
 use tinykv_proto::placement::{AddOperatorRequest, OverviewRequest, SplitAtKeys};
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, Patience, lengthy, no_leader, patiently};
+use crate::cluster::{Cluster, RetryPolicy, no_leader, with_long_timeout, with_retries};
 use crate::file::{decode_cursor, encode_cursor};
-use crate::{Error, Place, manifest};
+use crate::{Error, Location, manifest};
 
 /// Regions are pre-split so that each receives about this many bytes of files.
 const REGION_BYTES: u64 = 32 << 20;
 
 /// Maximum number of keys per split request, as limited by the placement driver.
 const SPLIT_KEYS_MAX: usize = 64;
-
-/// The first cluster version with collections.
-const COLLECTIONS_FROM: u32 = 6;
 
 /// The action of one pass over all files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +43,7 @@ pub struct Restore<'a> {
     /// The target cluster.
     pub cluster: &'a Cluster,
     /// The backup's location.
-    pub place: &'a Place,
+    pub place: &'a Location,
     /// The backup's manifest.
     pub manifest: &'a Manifest,
     /// The prefix that selects keys in the backup.
@@ -68,7 +66,7 @@ impl Restore<'_> {
     /// number of keys so far.
     pub async fn run(&self, pass: Pass, advanced: impl Fn(u64, u64)) -> Result<Tally, Error> {
         let files = self.files();
-        patiently(|| self.place.check_files(&files)).await?;
+        with_retries(|| self.place.check_files(&files)).await?;
         self.cluster.refresh().await?;
         if files.iter().any(|it| it.family() == Family::Collections) {
             self.check_cluster_version().await?;
@@ -79,7 +77,7 @@ impl Restore<'_> {
         let total = Mutex::new(Tally::default());
         let on_step = |tally: Tally| {
             let mut total = total.lock();
-            add(&mut total, &tally);
+            add_tally(&mut total, &tally);
             advanced(tally.bytes, total.keys);
         };
         let share_a_key =
@@ -99,7 +97,7 @@ impl Restore<'_> {
         pass: Pass,
         on_step: &impl Fn(Tally),
     ) -> Result<(), Error> {
-        let (mut cursor, mut patience) = (Cursor::default(), Patience::default());
+        let (mut cursor, mut patience) = (Cursor::default(), RetryPolicy::default());
         for file in files {
             cursor.key = self.first_key(file);
             loop {
@@ -107,7 +105,7 @@ impl Restore<'_> {
                     Ok(answer) => {
                         on_step(answer.tally.unwrap_or_default());
                         cursor = decode_cursor(file.family(), answer.resume_key)?;
-                        patience = Patience::default();
+                        patience = RetryPolicy::default();
                         if cursor.key.is_empty() {
                             break;
                         }
@@ -129,10 +127,10 @@ impl Restore<'_> {
             .link
             .call_until_answered(OverviewRequest::default());
         match overview.await?.cluster_version {
-            COLLECTIONS_FROM.. => Ok(()),
+            UNITS_FROM.. => Ok(()),
             version => Err(Error::Refused(format!(
-                "the backup has Redis collections, which need cluster version {COLLECTIONS_FROM}, and this cluster \
-                 has {version}: upgrade it, then run `tinykv-ctl config set cluster_version {COLLECTIONS_FROM}`"
+                "the backup has Redis collections, which need cluster version {UNITS_FROM}, and this cluster \
+                 has {version}: upgrade it, then run `tinykv-ctl config set cluster_version {UNITS_FROM}`"
             ))),
         }
     }
@@ -162,9 +160,9 @@ impl Restore<'_> {
         let answer = self
             .cluster
             .store(region.leader.store_id)?
-            .restore_file(lengthy(request))
+            .restore_file(with_long_timeout(request))
             .await;
-        region.verdict::<RestoreFileRequest>(answer)
+        region.check_response::<RestoreFileRequest>(answer)
     }
 
     fn first_key(&self, file: &File) -> Bytes {
@@ -231,7 +229,7 @@ pub fn contains(bounds: &Bounds<'_>, family: Family, key: &[u8]) -> bool {
 }
 
 /// Adds one tally to another.
-pub fn add(total: &mut Tally, more: &Tally) {
+pub fn add_tally(total: &mut Tally, more: &Tally) {
     total.keys += more.keys;
     total.bytes += more.bytes;
     total.expired += more.expired;

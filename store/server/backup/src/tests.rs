@@ -7,7 +7,7 @@ use tinykv_keys::Bounds;
 use tinykv_proto::backup::{Family, Manifest, Pair, Part};
 
 use crate::lock::Holder;
-use crate::{Place, Removal, file, manifest};
+use crate::{Location, Removal, file, manifest};
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
@@ -23,15 +23,15 @@ proptest! {
         let mut writer = file::Writer::default();
         pairs.iter().for_each(|pair| writer.add(pair.clone()));
         let (described, contents) = writer.finish(Family::Raw).expect("it has pairs");
-        let blocks = file::blocks(&described, contents.clone()).expect("whole");
-        prop_assert!(blocks.iter().flat_map(|it| file::pairs(it).expect("whole")).eq(pairs));
+        let blocks = file::verified_blocks(&described, contents.clone()).expect("whole");
+        prop_assert!(blocks.iter().flat_map(|it| file::decode_pairs(it).expect("whole")).eq(pairs));
 
         let spoiled = |whole: &Bytes| {
             let mut flipped = whole.to_vec();
             flipped[at % whole.len()] ^= flip;
             [flipped.into(), whole.slice(..at % whole.len())]
         };
-        prop_assert_eq!(spoiled(&contents).map(|it| file::blocks(&described, it)), [None, None]);
+        prop_assert_eq!(spoiled(&contents).map(|it| file::verified_blocks(&described, it)), [None, None]);
         let parts = vec![Part { files: vec![described], ..Part::default() }];
         let whole = Manifest { parts, ..Manifest::default() };
         let stored = manifest::encode(&whole);
@@ -52,18 +52,20 @@ proptest! {
 
 #[tokio::test]
 async fn backups_and_removals_exclude_each_other() {
-    let (place, removal) = (Place::in_memory(), Removal::AllBut(NonZeroUsize::MIN));
+    let (place, removal) = (Location::in_memory(), Removal::AllBut(NonZeroUsize::MIN));
     place.claim(1).await.expect("it is empty");
-    let refused = place.locked(Holder::Backup, place.remove(&removal)).await;
+    let refused = place
+        .with_lock(Holder::Backup, place.remove(&removal))
+        .await;
     assert!(
         refused
             .expect_err("locked")
             .to_string()
             .starts_with("a backup is in progress")
     );
-    let backup = || place.locked(Holder::Backup, async { Ok(()) });
-    assert!(place.locked(Holder::Removal, backup()).await.is_err());
-    assert_eq!(place.locked(Holder::Backup, backup()).await, Ok(()));
+    let backup = || place.with_lock(Holder::Backup, async { Ok(()) });
+    assert!(place.with_lock(Holder::Removal, backup()).await.is_err());
+    assert_eq!(place.with_lock(Holder::Backup, backup()).await, Ok(()));
     let protected = |error| panic!("{error}");
     let refused = place.while_reading(protected, place.remove(&removal)).await;
     let refused = refused.expect("no removal runs").expect_err("it is read");

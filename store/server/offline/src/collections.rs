@@ -7,7 +7,7 @@ use tinykv_command::value::StoredValue;
 use tinykv_keys::engine;
 use tinykv_types::portable::{self, Chunk};
 
-use crate::{OfflineError, StoppedStore, unreadable};
+use crate::{OfflineError, StoppedStore, unreadable_error};
 
 impl StoppedStore {
     /// Returns the chunk at `offset` of the collection with this head, or `None` if a page is lost.
@@ -21,7 +21,7 @@ impl StoppedStore {
         offset: u64,
     ) -> Result<Option<Chunk>, OfflineError> {
         let chunk = portable::read(head, offset, |id: PageId| self.get(&id.engine_key(key)));
-        chunk.map_err(|cause| unreadable(&self.dir, &cause))
+        chunk.map_err(|cause| unreadable_error(&self.dir, &cause))
     }
 
     /// Returns whether a transaction was about to change a key's pages, or had changed some of them.
@@ -30,7 +30,7 @@ impl StoppedStore {
     /// [`OfflineError::Unreadable`] if reading fails for another reason than damage.
     pub fn is_changing(&self, key: &[u8]) -> Result<bool, OfflineError> {
         let lock = self.get(&engine::raw_lock(key));
-        let lock = lock.map_err(|cause| unreadable(&self.dir, &cause))?;
+        let lock = lock.map_err(|cause| unreadable_error(&self.dir, &cause))?;
         let intent = |lock: Bytes| Some(Lock::decode(&lock).ok()?.intent);
         Ok(matches!(lock.and_then(intent), Some(Intent::Change { .. })))
     }

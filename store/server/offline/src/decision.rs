@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use tinykv_raft::{Entry, EntryId, PeerId, Term};
-use tinykv_replica::{Peer, RegionState, continue_without};
+use tinykv_replica::{Peer, RegionState, forced_removal_entries};
 
 /// A replica of the region in one of the directories.
 #[derive(Clone, Debug)]
-pub(super) struct View {
+pub(super) struct ReplicaView {
     pub(super) peer: Peer,
     /// The region's state after applying the whole log.
     pub(super) state: RegionState,
@@ -27,22 +27,22 @@ pub(super) struct View {
 #[derive(Debug)]
 pub(super) enum Decision {
     /// The directories hold a majority of healthy replicas, so no recovery is needed.
-    Whole,
+    HasQuorum,
     /// The region cannot be recovered from any of these replicas, for the given reason.
     Blocked(String),
     /// The region can be recovered.
-    Continue(Continuation),
+    Recover(RegionPlan),
 }
 
 /// The plan for recovering a region.
 #[derive(Debug)]
-pub(super) struct Continuation {
+pub(super) struct RegionPlan {
     /// Index of the view with the most up-to-date log.
     pub(super) best: usize,
     /// The peers that remain members.
     pub(super) survivors: Vec<Peer>,
     /// The peers that are permanently removed.
-    pub(super) given_up: Vec<Peer>,
+    pub(super) removed: Vec<Peer>,
     /// Entries to append to the best replica's log as committed.
     pub(super) entries: Vec<Entry>,
     /// The term of these entries, newer than any term that the available replicas have seen.
@@ -53,20 +53,20 @@ pub(super) struct Continuation {
 ///
 /// As in an election, the replica with the highest last term, and then the longest log, has every
 /// entry that any other available replica knows to be committed.
-pub(super) fn decide(views: &[View]) -> Decision {
-    let version = |view: &View| {
+pub(super) fn decide(views: &[ReplicaView]) -> Decision {
+    let version = |view: &ReplicaView| {
         let epoch = view.state.region.epoch;
         (epoch.version, epoch.conf_ver)
     };
     let Some(newest) = views.iter().max_by_key(|view| version(view)) else {
-        return Decision::Whole;
+        return Decision::HasQuorum;
     };
-    let is_member = |view: &&View| newest.state.region.peer(view.peer.id).is_some();
-    let is_healthy = |view: &&View| !view.is_damaged && view.problem.is_none();
+    let is_member = |view: &&ReplicaView| newest.state.region.peer(view.peer.id).is_some();
+    let is_healthy = |view: &&ReplicaView| !view.is_damaged && view.problem.is_none();
     let healthy = views.iter().filter(is_member).filter(is_healthy);
     let healthy: BTreeSet<PeerId> = healthy.map(|view| view.peer.id).collect();
     if has_majority(newest, &healthy) {
-        return Decision::Whole;
+        return Decision::HasQuorum;
     }
     let numbered = views.iter().enumerate();
     let usable = numbered.filter(|(_, view)| is_member(view) && view.problem.is_none());
@@ -87,15 +87,15 @@ pub(super) fn decide(views: &[View]) -> Decision {
     kept.insert(view.peer.id);
     let term = views.iter().map(|view| view.term.max(view.last.term)).max();
     let term = Term(term.unwrap_or_default().0 + 1);
-    match continue_without(region, &kept, view.last, term) {
+    match forced_removal_entries(region, &kept, view.last, term) {
         Err(refusal) => Decision::Blocked(format!("{refusal:?}")),
         Ok(entries) => {
             let peers = region.peers.iter().copied();
             let (survivors, given_up) = peers.partition(|peer| kept.contains(&peer.id));
-            Decision::Continue(Continuation {
+            Decision::Recover(RegionPlan {
                 best,
                 survivors,
-                given_up,
+                removed: given_up,
                 entries,
                 term,
             })
@@ -105,7 +105,7 @@ pub(super) fn decide(views: &[View]) -> Decision {
 
 /// Returns whether these peers can elect a leader, which takes a majority in each half of a joint
 /// configuration.
-fn has_majority(view: &View, peers: &BTreeSet<PeerId>) -> bool {
+fn has_majority(view: &ReplicaView, peers: &BTreeSet<PeerId>) -> bool {
     let configuration = view.state.region.configuration();
     let halves = [&configuration.voters, &configuration.voters_outgoing];
     let decides = |half: &BTreeSet<PeerId>| {
@@ -122,7 +122,7 @@ mod tests {
 
     use super::*;
 
-    fn view(id: u64, last: (u64, u64), is_damaged: bool) -> View {
+    fn view(id: u64, last: (u64, u64), is_damaged: bool) -> ReplicaView {
         let peers = (1..=3).map(|id| Peer::voter(PeerId(id), StoreId(id)));
         let region = Region {
             id: GroupId(2),
@@ -130,7 +130,7 @@ mod tests {
             peers: peers.collect(),
             ..Region::default()
         };
-        View {
+        ReplicaView {
             peer: Peer::voter(PeerId(id), StoreId(id)),
             state: RegionState::new(region, true, Bytes::new()),
             last: EntryId {
@@ -144,11 +144,11 @@ mod tests {
     }
 
     /// Returns the best view, the survivors and the new term.
-    fn continued(views: &[View]) -> (usize, Vec<u64>, u64) {
+    fn continued(views: &[ReplicaView]) -> (usize, Vec<u64>, u64) {
         match decide(views) {
-            Decision::Continue(it) => {
+            Decision::Recover(it) => {
                 let survivors = it.survivors.iter().map(|peer| peer.id.0).collect();
-                assert_eq!(it.survivors.len() + it.given_up.len(), 3);
+                assert_eq!(it.survivors.len() + it.removed.len(), 3);
                 (it.best, survivors, it.term.0)
             }
             other => panic!("{other:?}"),
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn a_region_with_a_majority_is_left_alone() {
         let views = [view(1, (2, 9), false), view(3, (2, 7), false)];
-        assert!(matches!(decide(&views), Decision::Whole));
+        assert!(matches!(decide(&views), Decision::HasQuorum));
     }
 
     #[test]

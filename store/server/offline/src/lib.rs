@@ -41,7 +41,7 @@ use overlay::Overlay;
 use pieces::Piece;
 use replay::Replica;
 
-pub use recovery::{Blocked, Continued, Recovery};
+pub use recovery::{BlockedRegion, RecoverableRegion, Recovery};
 
 /// Maximum number of in-memory log segments. Opening and replaying the log write some.
 const SEGMENTS_MAX: u32 = 1 << 16;
@@ -122,25 +122,25 @@ impl StoppedStore {
     /// # Errors
     /// See [`OfflineError`]. Partial damage is not an error; [`StoppedStore::damage`] reports it.
     pub fn open(dir: &Path) -> Result<StoppedStore, OfflineError> {
-        let env = Overlay::shared();
+        let env = Overlay::new_shared();
         let mut damage = Vec::new();
         let failed_sync = check_identity(&env, dir, &mut damage)?;
         let lock = lock(&*env, dir)?;
         let engine_dir = dir.join("engine");
-        let opened = open_whole(&env, &engine_dir, &mut damage);
+        let opened = open_and_replay(&env, &engine_dir, &mut damage);
         let (engine, lsm, replicas) = match opened {
             Ok((engine, replicas)) => (Some(engine.clone()), engine.lsm().clone(), replicas),
             Err(EngineError::InUse { .. }) => return Err(OfflineError::InUse(dir.to_owned())),
             Err(error) => {
-                damage.push(of_engine(&engine_dir, &error));
+                damage.push(damage_from_error(&engine_dir, &error));
                 let tree = open_tree(&env, &engine_dir.join("lsm"), &mut damage);
-                let lsm = tree.map_err(|cause| unreadable(dir, &cause))?;
+                let lsm = tree.map_err(|cause| unreadable_error(dir, &cause))?;
                 (None, lsm, BTreeMap::new())
             }
         };
         let losses = Losses::default();
         let states = read_states(&lsm, &losses);
-        let (mut regions, all_known) = states.map_err(|cause| unreadable(dir, &cause))?;
+        let (mut regions, all_known) = states.map_err(|cause| unreadable_error(dir, &cause))?;
         if engine.is_some() {
             // Data of removed peers may not have been dropped yet.
             regions.retain(|state| replicas.contains_key(&state.region.id));
@@ -173,7 +173,7 @@ impl StoppedStore {
         each: impl FnMut(&[u8], &StoredValue) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B>, OfflineError> {
         let read = self.read_pieces(lower, upper, each);
-        read.map_err(|cause| unreadable(&self.dir, &cause))
+        read.map_err(|cause| unreadable_error(&self.dir, &cause))
     }
 
     fn read_pieces<B>(
@@ -183,7 +183,7 @@ impl StoppedStore {
         mut each: impl FnMut(&[u8], &StoredValue) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B>, LsmError> {
         let snapshot = self.lsm.snapshot();
-        for piece in pieces::pieces(&self.regions, lower, upper, self.has_unknown_regions) {
+        for piece in pieces::split_range(&self.regions, lower, upper, self.has_unknown_regions) {
             let Piece { range, time } = piece;
             let now = time.max(self.now);
             let mut iter = snapshot.salvage(&range.start, &range.end, &self.losses)?;
@@ -208,7 +208,7 @@ impl StoppedStore {
             path: loss.file,
             offset: loss.offset,
             what: loss.reason,
-            keys: pieces::user_keys(&loss.first, &loss.last),
+            keys: pieces::to_user_range(&loss.first, &loss.last),
         });
         let stuck = self.replicas.iter().filter_map(|(group, replica)| {
             let problem = replica.problem.as_ref()?;
@@ -220,7 +220,7 @@ impl StoppedStore {
                     "region {group} is shown as of entry {}: {problem}",
                     replica.applied.index
                 ),
-                keys: state.and_then(|state| pieces::keys_of(&state.region)),
+                keys: state.and_then(|state| pieces::region_user_range(&state.region)),
             })
         });
         self.damage
@@ -232,7 +232,7 @@ impl StoppedStore {
     }
 
     /// Returns the number of regions that have a replica in the directory.
-    pub fn regions(&self) -> usize {
+    pub fn region_count(&self) -> usize {
         self.regions.len()
     }
 
@@ -276,11 +276,11 @@ fn check_identity(
 fn lock(env: &dyn Env, dir: &Path) -> Result<Box<dyn DirLock>, OfflineError> {
     env.lock_dir(dir).map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => OfflineError::InUse(dir.to_owned()),
-        _ => unreadable(dir, &error),
+        _ => unreadable_error(dir, &error),
     })
 }
 
-fn unreadable(dir: &Path, cause: &dyn fmt::Display) -> OfflineError {
+fn unreadable_error(dir: &Path, cause: &dyn fmt::Display) -> OfflineError {
     OfflineError::Unreadable {
         dir: dir.to_owned(),
         cause: cause.to_string(),
@@ -288,7 +288,7 @@ fn unreadable(dir: &Path, cause: &dyn fmt::Display) -> OfflineError {
 }
 
 /// Opens the log and the LSM tree, and replays the log into the tree.
-fn open_whole(
+fn open_and_replay(
     env: &Arc<dyn Env>,
     dir: &Path,
     damage: &mut Vec<Damage>,
@@ -354,7 +354,7 @@ fn replace_missing(
     }
 }
 
-fn of_engine(dir: &Path, error: &EngineError) -> Damage {
+fn damage_from_error(dir: &Path, error: &EngineError) -> Damage {
     let (path, offset) = match error {
         EngineError::Lsm(LsmError::Corruption { file, offset, .. }) => (file.clone(), *offset),
         EngineError::Damaged { path, .. } => (path.clone(), 0),
@@ -371,7 +371,7 @@ fn of_engine(dir: &Path, error: &EngineError) -> Damage {
 /// Reads the states of all regions in the tree. Also returns whether all of them could be decoded.
 fn read_states(lsm: &Lsm, losses: &Losses) -> Result<(Vec<RegionState>, bool), LsmError> {
     let (mut states, mut all_known) = (Vec::new(), true);
-    let range = space::region_states();
+    let range = space::region_state_range();
     let mut iter = lsm.snapshot().salvage(&range.start, &range.end, losses)?;
     while iter.next()? {
         if space::region_of_state(iter.key()).is_some() {
@@ -385,7 +385,7 @@ fn read_states(lsm: &Lsm, losses: &Losses) -> Result<(Vec<RegionState>, bool), L
 }
 
 /// Returns a region's replicated time.
-fn time_of(state: &RegionState) -> PlacementTime {
+fn region_time(state: &RegionState) -> PlacementTime {
     MachineState::decode(&state.machine)
         .unwrap_or_default()
         .time

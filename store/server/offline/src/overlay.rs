@@ -18,19 +18,19 @@ use tinykv_env::{DirEntry, DirLock, Env, File, FileHandle, OsEnv};
 use crate::pages::Pages;
 
 /// The free space that is always reported, since nothing is written to disk.
-const SPACE_BYTES: u64 = 1 << 50;
+const FREE_SPACE_BYTES: u64 = 1 << 50;
 
 /// The overlay environment. It applies to all paths, not only the directories being read.
 #[derive(Debug)]
 pub(crate) struct Overlay {
     /// The real environment, for the clock and randomness.
     system: Arc<dyn Env>,
-    names: Mutex<Names>,
+    names: Mutex<Namespace>,
 }
 
 /// The changes to the file system's namespace, relative to the disk.
 #[derive(Debug, Default)]
-struct Names {
+struct Namespace {
     /// Files that were created or opened. `None` marks a removed file.
     files: BTreeMap<PathBuf, Option<Arc<Contents>>>,
     /// Directories that were created.
@@ -47,7 +47,7 @@ struct Contents {
 
 impl Overlay {
     /// Creates an empty overlay.
-    pub(crate) fn shared() -> Arc<dyn Env> {
+    pub(crate) fn new_shared() -> Arc<dyn Env> {
         Arc::new(Overlay {
             system: OsEnv::shared(),
             names: Mutex::default(),
@@ -55,22 +55,22 @@ impl Overlay {
     }
 }
 
-impl Names {
+impl Namespace {
     /// Returns the contents of the file at `path`, opening it if necessary.
     fn open(&mut self, path: &Path) -> io::Result<Arc<Contents>> {
         match self.files.get(path) {
             Some(Some(contents)) => return Ok(Arc::clone(contents)),
-            Some(None) => return Err(error(path, ErrorKind::NotFound.into())),
+            Some(None) => return Err(error_with_path(path, ErrorKind::NotFound.into())),
             None => {}
         }
         let opened = fs::File::open(path).and_then(|file| {
             let len = file.metadata()?.len();
             Ok((file, len))
         });
-        let (file, len) = opened.map_err(|cause| error(path, cause))?;
+        let (file, len) = opened.map_err(|cause| error_with_path(path, cause))?;
         let contents = Arc::new(Contents {
             base: Some(file),
-            pages: RwLock::new(Pages::over(len)),
+            pages: RwLock::new(Pages::with_len(len)),
         });
         let known = Some(Arc::clone(&contents));
         self.files.insert(path.to_owned(), known);
@@ -81,13 +81,15 @@ impl Names {
         match self.files.get(path) {
             Some(known) => Ok(known.is_some()),
             None if self.directories.contains(path) => Ok(true),
-            None => path.try_exists().map_err(|cause| error(path, cause)),
+            None => path
+                .try_exists()
+                .map_err(|cause| error_with_path(path, cause)),
         }
     }
 
     fn insert_new(&mut self, path: &Path, contents: Arc<Contents>) -> io::Result<()> {
         if self.exists(path)? {
-            return Err(error(path, ErrorKind::AlreadyExists.into()));
+            return Err(error_with_path(path, ErrorKind::AlreadyExists.into()));
         }
         self.files.insert(path.to_owned(), Some(contents));
         Ok(())
@@ -109,18 +111,18 @@ impl Env for Overlay {
             pages: RwLock::default(),
         });
         self.names.lock().insert_new(path, Arc::clone(&contents))?;
-        Ok(Handle::shared(path, contents))
+        Ok(Handle::new_shared(path, contents))
     }
 
     fn open(&self, path: &Path) -> io::Result<FileHandle> {
         let contents = self.names.lock().open(path)?;
-        Ok(Handle::shared(path, contents))
+        Ok(Handle::new_shared(path, contents))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut names = self.names.lock();
         if !names.exists(path)? {
-            return Err(error(path, ErrorKind::NotFound.into()));
+            return Err(error_with_path(path, ErrorKind::NotFound.into()));
         }
         names.files.insert(path.to_owned(), None);
         Ok(())
@@ -195,17 +197,19 @@ impl Env for Overlay {
         let file = match fs::File::open(&path) {
             Ok(file) => file,
             Err(cause) if cause.kind() == ErrorKind::NotFound => return Ok(Box::new(Lock(None))),
-            Err(cause) => return Err(error(&path, cause)),
+            Err(cause) => return Err(error_with_path(&path, cause)),
         };
         match file.try_lock() {
             Ok(()) => Ok(Box::new(Lock(Some(file)))),
-            Err(fs::TryLockError::WouldBlock) => Err(error(&path, ErrorKind::WouldBlock.into())),
-            Err(fs::TryLockError::Error(cause)) => Err(error(&path, cause)),
+            Err(fs::TryLockError::WouldBlock) => {
+                Err(error_with_path(&path, ErrorKind::WouldBlock.into()))
+            }
+            Err(fs::TryLockError::Error(cause)) => Err(error_with_path(&path, cause)),
         }
     }
 
     fn available_space(&self, _: &Path) -> io::Result<u64> {
-        Ok(SPACE_BYTES)
+        Ok(FREE_SPACE_BYTES)
     }
 
     fn now(&self) -> Duration {
@@ -235,7 +239,7 @@ struct Handle {
 }
 
 impl Handle {
-    fn shared(path: &Path, contents: Arc<Contents>) -> FileHandle {
+    fn new_shared(path: &Path, contents: Arc<Contents>) -> FileHandle {
         let path = path.to_owned();
         Arc::new(Handle { path, contents })
     }
@@ -249,20 +253,20 @@ impl File for Handle {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let pages = self.contents.pages.read();
         let read = pages.read(self.contents.base.as_ref(), buf, offset);
-        read.map_err(|cause| error(&self.path, cause))
+        read.map_err(|cause| error_with_path(&self.path, cause))
     }
 
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         match self.read_at(buf, offset)? == buf.len() {
             true => Ok(()),
-            false => Err(error(&self.path, ErrorKind::UnexpectedEof.into())),
+            false => Err(error_with_path(&self.path, ErrorKind::UnexpectedEof.into())),
         }
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<()> {
         let mut pages = self.contents.pages.write();
         let written = pages.write(self.contents.base.as_ref(), buf, offset);
-        written.map_err(|cause| error(&self.path, cause))
+        written.map_err(|cause| error_with_path(&self.path, cause))
     }
 
     fn sync_data(&self) -> io::Result<()> {
@@ -276,12 +280,12 @@ impl File for Handle {
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut pages = self.contents.pages.write();
         let cut = pages.set_len(self.contents.base.as_ref(), len);
-        cut.map_err(|cause| error(&self.path, cause))
+        cut.map_err(|cause| error_with_path(&self.path, cause))
     }
 }
 
 /// Adds the path to an error's message.
-fn error(path: &Path, cause: io::Error) -> io::Error {
+fn error_with_path(path: &Path, cause: io::Error) -> io::Error {
     io::Error::new(cause.kind(), format!("{}: {cause}", path.display()))
 }
 

@@ -19,7 +19,7 @@ pub(super) struct Pages {
 
 impl Pages {
     /// Creates an empty overlay for a file of `len` bytes.
-    pub(super) fn over(len: u64) -> Pages {
+    pub(super) fn with_len(len: u64) -> Pages {
         Pages {
             len,
             base_len: len,
@@ -45,7 +45,7 @@ impl Pages {
         let mut at = 0;
         while at < count {
             let position = offset + at as u64;
-            let (page, within) = place(position);
+            let (page, within) = page_and_offset(position);
             let page_end = (at + PAGE_BYTES - within).min(count);
             let end = match self.written.get(&page) {
                 Some(written) => {
@@ -78,7 +78,7 @@ impl Pages {
     ) -> io::Result<()> {
         let mut at = 0;
         while at < buf.len() {
-            let (page, within) = place(offset + at as u64);
+            let (page, within) = page_and_offset(offset + at as u64);
             let end = (at + PAGE_BYTES - within).min(buf.len());
             let part = &buf[at..end];
             let is_whole = part.len() == PAGE_BYTES;
@@ -98,7 +98,7 @@ impl Pages {
 
     pub(super) fn set_len(&mut self, base: Option<&fs::File>, len: u64) -> io::Result<()> {
         if len < self.len {
-            let (page, within) = place(len);
+            let (page, within) = page_and_offset(len);
             if within > 0 {
                 self.page(base, page)?[within..].fill(0);
             }
@@ -136,7 +136,7 @@ impl Pages {
 }
 
 /// Splits a file position into a page number and an offset within the page.
-fn place(position: u64) -> (u64, usize) {
+fn page_and_offset(position: u64) -> (u64, usize) {
     let page_bytes = PAGE_BYTES as u64;
     (position / page_bytes, (position % page_bytes) as usize)
 }

@@ -11,7 +11,7 @@ use tinykv_keys::engine;
 use tinykv_machine::space::Space;
 use tinykv_replica::{KeyRange, Region, RegionState};
 
-use crate::time_of;
+use crate::region_time;
 
 /// A key range that is read in one pass.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,14 +24,19 @@ pub(super) struct Piece {
 
 /// Divides a range of user keys into sorted, disjoint pieces. If `all` is set, keys outside every
 /// region are included.
-pub(super) fn pieces(regions: &[RegionState], lower: &[u8], upper: &[u8], all: bool) -> Vec<Piece> {
-    pieces_of(regions, all, &|region| {
+pub(super) fn split_range(
+    regions: &[RegionState],
+    lower: &[u8],
+    upper: &[u8],
+    all: bool,
+) -> Vec<Piece> {
+    split_range_by(regions, all, &|region| {
         Space::Plain.clamp(region, lower, upper)
     })
 }
 
-/// Like [`pieces`], for the engine keys that `clamp` selects in each region.
-pub(super) fn pieces_of(
+/// Like [`split_range`], for the engine keys that `clamp` selects in each region.
+pub(super) fn split_range_by(
     regions: &[RegionState],
     all: bool,
     clamp: &dyn Fn(&Region) -> Option<KeyRange>,
@@ -40,17 +45,17 @@ pub(super) fn pieces_of(
     newest_first.sort_by_key(|state| (Reverse(state.region.epoch.version), state.region.id));
     let mut pieces: Vec<Piece> = Vec::new();
     for state in newest_first {
-        add(&mut pieces, clamp(&state.region), time_of(state));
+        add_uncovered(&mut pieces, clamp(&state.region), region_time(state));
     }
     if all {
         let everything = Region::default();
-        add(&mut pieces, clamp(&everything), PlacementTime(0));
+        add_uncovered(&mut pieces, clamp(&everything), PlacementTime(0));
     }
     pieces
 }
 
 /// Adds the parts of `whole` that no existing piece covers.
-fn add(pieces: &mut Vec<Piece>, whole: Option<KeyRange>, time: PlacementTime) {
+fn add_uncovered(pieces: &mut Vec<Piece>, whole: Option<KeyRange>, time: PlacementTime) {
     let Some(whole) = whole else {
         return;
     };
@@ -81,13 +86,13 @@ fn add(pieces: &mut Vec<Piece>, whole: Option<KeyRange>, time: PlacementTime) {
 }
 
 /// Returns a region's range of user keys, or `None` if it has none.
-pub(super) fn keys_of(region: &Region) -> Option<(Bytes, Bytes)> {
+pub(super) fn region_user_range(region: &Region) -> Option<(Bytes, Bytes)> {
     let range = Space::Plain.clamp(region, b"", b"")?;
-    user_keys(&range.start, &range.end)
+    to_user_range(&range.start, &range.end)
 }
 
 /// Converts a range of engine keys to user keys. Returns `None` if it contains no user keys.
-pub(super) fn user_keys(first: &[u8], last: &[u8]) -> Option<(Bytes, Bytes)> {
+pub(super) fn to_user_range(first: &[u8], last: &[u8]) -> Option<(Bytes, Bytes)> {
     let all = Space::Plain.clamp(&Region::default(), b"", b"")?;
     if last < all.start.as_ref() || first >= all.end.as_ref() {
         return None;
@@ -122,7 +127,7 @@ mod tests {
     }
 
     fn shown(regions: &[RegionState], lower: &str, upper: &str, all: bool) -> String {
-        let pieces = pieces(regions, lower.as_bytes(), upper.as_bytes(), all);
+        let pieces = split_range(regions, lower.as_bytes(), upper.as_bytes(), all);
         let text = |key: &Bytes| key.escape_ascii().to_string();
         let pieces = pieces
             .iter()
@@ -147,7 +152,7 @@ mod tests {
     #[test]
     fn lost_engine_key_ranges_convert_to_user_keys() {
         let keys = |first: &str, last: &str| {
-            let keys = user_keys(first.as_bytes(), last.as_bytes())?;
+            let keys = to_user_range(first.as_bytes(), last.as_bytes())?;
             Some((
                 keys.0.escape_ascii().to_string(),
                 keys.1.escape_ascii().to_string(),

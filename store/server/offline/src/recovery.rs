@@ -2,7 +2,7 @@
 //!
 //! The replica to recover from, and the peers that remain, are chosen from the contents of all
 //! directories together. Committed membership changes are then appended to that replica's log
-//! ([`tinykv_replica::continue_without`]), and its damage mark, if any, is cleared. Each region is
+//! ([`tinykv_replica::forced_removal_entries`]), and its damage mark, if any, is cleared. Each region is
 //! recovered in one durable step, so rerunning an interrupted recovery completes it.
 //!
 //! The removed peers are not members of the new epoch, so their votes no longer count. If one
@@ -22,23 +22,23 @@ use tinykv_raft::{Entry, EntryId, GroupId, HardState};
 use tinykv_replica::Peer;
 use tinykv_wal::{Batch, Record};
 
-use crate::decision::{Continuation, Decision, View, decide};
-use crate::{OfflineError, StoppedStore, pieces, unreadable};
+use crate::decision::{Decision, RegionPlan, ReplicaView, decide};
+use crate::{OfflineError, StoppedStore, pieces, unreadable_error};
 
 /// A recovery plan for the directories of some stopped stores.
 #[derive(Debug)]
 pub struct Recovery {
     /// Regions that will continue without a majority of their voters.
-    pub continued: Vec<Continued>,
+    pub recoverable: Vec<RecoverableRegion>,
     /// Regions that cannot be recovered from these directories.
-    pub blocked: Vec<Blocked>,
+    pub blocked: Vec<BlockedRegion>,
     /// Number of regions that need no recovery.
-    pub whole: usize,
+    pub with_quorum: usize,
 }
 
 /// A region that will be recovered.
 #[derive(Debug)]
-pub struct Continued {
+pub struct RecoverableRegion {
     /// The region.
     pub region: u64,
     /// The region's range of user keys, or `None` if it has none. An empty end means unbounded.
@@ -52,19 +52,19 @@ pub struct Continued {
     /// Stores whose replicas remain members.
     pub survivors: Vec<u64>,
     /// Stores whose replicas are removed from the region.
-    pub given_up: Vec<u64>,
+    pub removed: Vec<u64>,
     /// Whether the replica was marked as damaged, in which case more than its last writes may be
     /// missing.
     pub was_damaged: bool,
-    step: Step,
+    log_update: LogUpdate,
 }
 
 /// A region that cannot be recovered.
 #[derive(Debug)]
-pub struct Blocked {
+pub struct BlockedRegion {
     /// The region.
     pub region: u64,
-    /// As in [`Continued::keys`].
+    /// As in [`RecoverableRegion::keys`].
     pub keys: Option<(Bytes, Bytes)>,
     /// The reason the region cannot be recovered.
     pub reason: String,
@@ -72,7 +72,7 @@ pub struct Blocked {
 
 /// The changes to write to one region's log.
 #[derive(Debug)]
-struct Step {
+struct LogUpdate {
     group: GroupId,
     /// The log's last entry at planning time. It must be unchanged when the step is written.
     log_last: EntryId,
@@ -92,37 +92,37 @@ impl Recovery {
             .iter()
             .map(|dir| StoppedStore::open(dir))
             .collect::<Result<_, _>>()?;
-        let mut regions: BTreeMap<GroupId, Vec<(&StoppedStore, View)>> = BTreeMap::new();
+        let mut regions: BTreeMap<GroupId, Vec<(&StoppedStore, ReplicaView)>> = BTreeMap::new();
         for store in &stores {
             if store.replicas.is_empty() && !store.regions.is_empty() {
                 let cause = "its log cannot be applied, so no region can be recovered from it; `export \
                              --data-dir` saves what the tables hold";
-                return Err(unreadable(&store.dir, &cause));
+                return Err(unreadable_error(&store.dir, &cause));
             }
             for (group, view) in store.views() {
                 regions.entry(group).or_default().push((store, view));
             }
         }
         let mut recovery = Recovery {
-            continued: Vec::new(),
+            recoverable: Vec::new(),
             blocked: Vec::new(),
-            whole: 0,
+            with_quorum: 0,
         };
         for (group, found) in regions {
-            let (stores, views): (Vec<&StoppedStore>, Vec<View>) = found.into_iter().unzip();
+            let (stores, views): (Vec<&StoppedStore>, Vec<ReplicaView>) = found.into_iter().unzip();
             match decide(&views) {
-                Decision::Whole => recovery.whole += 1,
-                Decision::Blocked(reason) => recovery.blocked.push(Blocked {
+                Decision::HasQuorum => recovery.with_quorum += 1,
+                Decision::Blocked(reason) => recovery.blocked.push(BlockedRegion {
                     region: group.0,
                     keys: views
                         .first()
-                        .and_then(|it| pieces::keys_of(&it.state.region)),
+                        .and_then(|it| pieces::region_user_range(&it.state.region)),
                     reason,
                 }),
-                Decision::Continue(continuation) => {
+                Decision::Recover(continuation) => {
                     let best = continuation.best;
-                    match stores[best].continued(group, &views[best], continuation) {
-                        Ok(continued) => recovery.continued.push(continued),
+                    match stores[best].plan_region(group, &views[best], continuation) {
+                        Ok(continued) => recovery.recoverable.push(continued),
                         Err(blocked) => recovery.blocked.push(blocked),
                     }
                 }
@@ -137,8 +137,8 @@ impl Recovery {
     /// Fails if a directory has changed since planning, or cannot be written. Completed steps
     /// remain in effect, and a new plan finishes the recovery.
     pub fn execute(&self) -> Result<(), Failure> {
-        let mut by_dir: BTreeMap<&Path, Vec<&Continued>> = BTreeMap::new();
-        for continued in &self.continued {
+        let mut by_dir: BTreeMap<&Path, Vec<&RecoverableRegion>> = BTreeMap::new();
+        for continued in &self.recoverable {
             by_dir.entry(&continued.dir).or_default().push(continued);
         }
         by_dir
@@ -149,14 +149,14 @@ impl Recovery {
 
 impl StoppedStore {
     /// Returns a view of every replica that has a region state.
-    fn views(&self) -> impl Iterator<Item = (GroupId, View)> {
+    fn views(&self) -> impl Iterator<Item = (GroupId, ReplicaView)> {
         self.regions.iter().filter_map(|state| {
             let group = state.region.id;
             let replica = self.replicas.get(&group)?;
             let is_ahead = (replica.last).is_some_and(|last| replica.applied.index > last.index);
             // Applied and flushed data needs no log, so the log restarts after it.
             let problem = replica.problem.clone().filter(|_| !is_ahead);
-            let view = View {
+            let view = ReplicaView {
                 peer: replica.peer,
                 state: state.clone(),
                 last: match replica.last {
@@ -171,36 +171,36 @@ impl StoppedStore {
         })
     }
 
-    fn continued(
+    fn plan_region(
         &self,
         group: GroupId,
-        view: &View,
-        continuation: Continuation,
-    ) -> Result<Continued, Blocked> {
-        let keys = pieces::keys_of(&view.state.region);
+        view: &ReplicaView,
+        continuation: RegionPlan,
+    ) -> Result<RecoverableRegion, BlockedRegion> {
+        let keys = pieces::region_user_range(&view.state.region);
         let log_last = self.replicas.get(&group).and_then(|replica| replica.last);
         let Some(log_last) = log_last else {
             let reason = "it comes from a split that its parent has yet to apply: start the stores \
                           once, stop them, and recover again";
-            return Err(Blocked {
+            return Err(BlockedRegion {
                 region: group.0,
                 keys,
                 reason: reason.to_owned(),
             });
         };
-        let Continuation { entries, term, .. } = continuation;
+        let RegionPlan { entries, term, .. } = continuation;
         let end = entries.last().map_or(view.last, |entry| entry.id);
         let stores = |peers: &[Peer]| peers.iter().map(|peer| peer.store.0).collect();
-        Ok(Continued {
+        Ok(RecoverableRegion {
             region: group.0,
             keys,
             dir: self.dir.clone(),
             store: view.peer.store.0,
             last: (view.last.index.0, view.last.term.0),
             survivors: stores(&continuation.survivors),
-            given_up: stores(&continuation.given_up),
+            removed: stores(&continuation.removed),
             was_damaged: view.is_damaged,
-            step: Step {
+            log_update: LogUpdate {
                 group,
                 log_last,
                 truncate: (view.last.index > log_last.index).then_some(view.last),
@@ -216,7 +216,7 @@ impl StoppedStore {
 }
 
 /// Appends the recovery entries to the logs of the given regions in one store.
-fn write(path: &Path, regions: &[&Continued]) -> Result<(), Failure> {
+fn write(path: &Path, regions: &[&RecoverableRegion]) -> Result<(), Failure> {
     let dir = DataDir::open(OsEnv::shared(), path, Role::Store)?;
     // Open the storage as the next start would, which records any failed fsync in the log.
     drop(Storage::open(&dir, EngineOptions::default())?);
@@ -228,7 +228,10 @@ fn write(path: &Path, regions: &[&Continued]) -> Result<(), Failure> {
     );
     let (_engine, mut recovery) = opened.map_err(failed)?;
     let mut batch = Batch::default();
-    for Continued { step, .. } in regions {
+    for RecoverableRegion {
+        log_update: step, ..
+    } in regions
+    {
         let found = recovery.groups.get(&step.group);
         if found.is_none_or(|found| found.log.last != step.log_last) {
             let what = "has changed since the plan was made: plan again";
@@ -240,13 +243,13 @@ fn write(path: &Path, regions: &[&Continued]) -> Result<(), Failure> {
     let mut write = || {
         wal.append(&batch)?;
         wal.sync()?;
-        let groups: Vec<GroupId> = regions.iter().map(|it| it.step.group).collect();
+        let groups: Vec<GroupId> = regions.iter().map(|it| it.log_update.group).collect();
         wal.clear_damage(&groups)
     };
     write().map_err(|error| failed(error.into()))
 }
 
-impl Step {
+impl LogUpdate {
     fn records(&self) -> Batch {
         let group = self.group;
         let truncated = self.truncate.map(|upto| Record::Truncated { group, upto });

@@ -58,7 +58,9 @@ pub(super) fn replay(
     let mut config = ShardConfig::new(store, 0);
     config.election_ticks_min = ELECTION_TICKS;
     config.election_ticks_max = 2 * ELECTION_TICKS;
-    let found = groups.iter().map(|(group, found)| to_apply(*group, found));
+    let found = groups
+        .iter()
+        .map(|(group, found)| prepare_for_replay(*group, found));
     let destroyed = |(group, payload): (&GroupId, &Bytes)| RecoveredTombstone {
         group: *group,
         payload: payload.clone(),
@@ -87,7 +89,7 @@ pub(super) fn replay(
 }
 
 /// Prepares a group for replay: clears its damage mark and treats its whole log as committed.
-fn to_apply(group: GroupId, found: &GroupRecovery) -> RecoveredReplica {
+fn prepare_for_replay(group: GroupId, found: &GroupRecovery) -> RecoveredReplica {
     let mut log = found.log.clone();
     log.damaged = false;
     log.hard_state.commit = log.last.index;

@@ -14,10 +14,10 @@ use tinykv_replica::Region;
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::{Change, Lock, Newest, Past, Value};
 
-use crate::{OfflineError, StoppedStore, pieces, unreadable};
+use crate::{OfflineError, StoppedStore, pieces, unreadable_error};
 
 /// A change, and the start timestamp of its transaction.
-type Committed = (Change, Timestamp);
+type CommittedChange = (Change, Timestamp);
 
 impl StoppedStore {
     /// Passes every transactional key of a range and its value to `each`, in order, until that breaks.
@@ -33,7 +33,7 @@ impl StoppedStore {
         each: impl FnMut(&[u8], &Bytes) -> ControlFlow<B>,
     ) -> Result<ControlFlow<B, u64>, OfflineError> {
         let read = self.read_versions((lower, upper), each);
-        read.map_err(|cause| unreadable(&self.dir, &cause))
+        read.map_err(|cause| unreadable_error(&self.dir, &cause))
     }
 
     /// Returns whether the store holds raw keys of keyspaces, which neither reader returns.
@@ -44,7 +44,7 @@ impl StoppedStore {
         let range = Kind::KeyspaceRaw.range();
         let first = self.first(&range.start, &range.end);
         Ok(first
-            .map_err(|cause| unreadable(&self.dir, &cause))?
+            .map_err(|cause| unreadable_error(&self.dir, &cause))?
             .is_some())
     }
 
@@ -55,7 +55,7 @@ impl StoppedStore {
     ) -> Result<ControlFlow<B, u64>, LsmError> {
         let (mut locked, undecided) = self.committed_locks(range)?;
         let mut pass = |key: &[u8], committed| -> Result<_, LsmError> {
-            let value = self.value(key, committed)?;
+            let value = self.value_after(key, committed)?;
             Ok(value.map_or(ControlFlow::Continue(()), |value| each(key, &value)))
         };
         let mut flow = self.visit(Kind::Newest, range, |key, record| {
@@ -86,7 +86,7 @@ impl StoppedStore {
     fn committed_locks(
         &self,
         range: (&[u8], &[u8]),
-    ) -> Result<(BTreeMap<Vec<u8>, Committed>, u64), LsmError> {
+    ) -> Result<(BTreeMap<Vec<u8>, CommittedChange>, u64), LsmError> {
         let (mut committed, mut undecided) = (BTreeMap::new(), 0);
         let _: ControlFlow<()> = self.visit(Kind::Lock, range, |key, record| {
             if let Ok(lock) = Lock::decode(record)
@@ -115,7 +115,11 @@ impl StoppedStore {
     }
 
     /// Returns the value that a change leaves. A body in a damaged table is missing, and is reported as damage.
-    fn value(&self, key: &[u8], (change, start): Committed) -> Result<Option<Bytes>, LsmError> {
+    fn value_after(
+        &self,
+        key: &[u8],
+        (change, start): CommittedChange,
+    ) -> Result<Option<Bytes>, LsmError> {
         match change {
             Change::Delete => Ok(None),
             Change::Put(Value::Inline(value)) => Ok(Some(value)),
@@ -131,11 +135,11 @@ impl StoppedStore {
         mut each: impl FnMut(Vec<u8>, &Bytes) -> Result<ControlFlow<B>, LsmError>,
     ) -> Result<ControlFlow<B>, LsmError> {
         let clamp = |region: &Region| {
-            let mut ranges = space::transactional(region, lower, upper).into_iter();
+            let mut ranges = space::transactional_ranges(region, lower, upper).into_iter();
             ranges.find(|range| Kind::of(&range.start) == Some(kind))
         };
         let snapshot = self.lsm.snapshot();
-        for piece in pieces::pieces_of(&self.regions, self.has_unknown_regions, &clamp) {
+        for piece in pieces::split_range_by(&self.regions, self.has_unknown_regions, &clamp) {
             let mut iter = snapshot.salvage(&piece.range.start, &piece.range.end, &self.losses)?;
             while iter.next()? {
                 if let Some(key) = engine::user_key(iter.key()).map(<[u8]>::to_vec)

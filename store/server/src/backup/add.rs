@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_command::value::PlacementTime;
-use tinykv_command::{Condition, NewExpiry, Operation};
-use tinykv_machine::limits::Refused;
+use tinykv_command::{Condition, NewExpiry};
+use tinykv_keys::cluster_version::STEPS_FROM;
+use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
 use tinykv_machine::raw::read::View;
 use tinykv_proto::backup::{Family, Pair};
@@ -14,9 +15,9 @@ use tinykv_transaction::command::Action;
 use super::BackupService;
 use super::compare::look_up;
 use super::restore::is_expired;
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
-use crate::serve::read::First;
+use crate::serve::read::FirstAttempt;
 
 impl BackupService {
     /// Writes the pairs whose keys have no value. Returns the number of keys whose value differs
@@ -26,10 +27,10 @@ impl BackupService {
         to: &Destination,
         family: Family,
         pairs: &[Pair],
-    ) -> Result<u64, Failed> {
+    ) -> Result<u64, ServeError> {
         let pairs: Arc<[Pair]> = pairs.into();
         let absent = self.absent_pairs(to, family, Arc::clone(&pairs)).await?;
-        let has_steps = self.shared.cluster.require(Operation::STEPS_FROM).is_ok();
+        let has_steps = self.shared.cluster.require(STEPS_FROM).is_ok();
         match family {
             _ if absent.is_empty() => {}
             // If a key has received a value since it was read, the commit fails and the caller
@@ -46,7 +47,7 @@ impl BackupService {
         to: &Destination,
         family: Family,
         pairs: Arc<[Pair]>,
-    ) -> Result<Vec<Pair>, Failed> {
+    ) -> Result<Vec<Pair>, ServeError> {
         let space = to.space;
         let read = move |view: &View<'_>| {
             let found = pairs.iter().zip(look_up(view, family, space, &pairs)?);
@@ -59,7 +60,7 @@ impl BackupService {
         self.read(
             &to.target,
             to.deadline,
-            First::Disk,
+            FirstAttempt::Disk,
             |_| Ok(()),
             read,
             |_, _| {},
@@ -67,7 +68,7 @@ impl BackupService {
         .await
     }
 
-    async fn put_if_absent(&self, to: &Destination, pairs: Vec<Pair>) -> Result<(), Failed> {
+    async fn put_if_absent(&self, to: &Destination, pairs: Vec<Pair>) -> Result<(), ServeError> {
         let step = |pair: Pair| Step {
             key: pair.key,
             when: When::IfAbsent,
@@ -86,12 +87,18 @@ impl BackupService {
         };
         match self.raw.transact(to, transaction).await? {
             StepsOutcome::Done(_) => Ok(()),
-            StepsOutcome::Unexpected | StepsOutcome::TooLong => Err(Refused::AnswerTooLong.into()),
+            StepsOutcome::Unexpected | StepsOutcome::TooLong => {
+                Err(RequestError::AnswerTooLong.into())
+            }
         }
     }
 
     /// Like `put_if_absent`, for a cluster version without transactions.
-    async fn put_each_if_absent(&self, to: &Destination, pairs: Vec<Pair>) -> Result<(), Failed> {
+    async fn put_each_if_absent(
+        &self,
+        to: &Destination,
+        pairs: Vec<Pair>,
+    ) -> Result<(), ServeError> {
         let (now, mut writes) = (self.time(), Vec::new());
         for pair in &pairs {
             let ttl_ms = match pair.expires_at_ms {
@@ -106,7 +113,7 @@ impl BackupService {
                 Condition::IfAbsent,
                 expiry,
             )?;
-            writes.push(self.raw.change(to, put));
+            writes.push(self.raw.execute_write(to, put));
         }
         futures::future::try_join_all(writes).await.map(drop)
     }

@@ -61,7 +61,8 @@ impl Batches {
             }
             match self.blocks.next() {
                 Some(block) => {
-                    self.left = wanted(&self.request, &self.start, file::pairs(&block)?).into()
+                    self.left =
+                        select_pairs(&self.request, &self.start, file::decode_pairs(&block)?).into()
                 }
                 None => return Some(batch),
             }
@@ -69,7 +70,7 @@ impl Batches {
     }
 }
 
-fn wanted(request: &RestoreFileRequest, start: &Cursor, mut pairs: Vec<Pair>) -> Vec<Pair> {
+fn select_pairs(request: &RestoreFileRequest, start: &Cursor, mut pairs: Vec<Pair>) -> Vec<Pair> {
     let family = request.file.as_ref().map(File::family).unwrap_or_default();
     pairs.retain_mut(|pair| {
         let Some(rest) = pair.key.strip_prefix(&request.prefix[..]) else {

@@ -15,14 +15,14 @@ use tinykv_machine::apply::MachineState;
 use tinykv_machine::space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{DataDir, Role, damaged, read_checked, write_checked};
+use tinykv_process::identity::{DataDir, Role, corruption_error, read_checked, write_checked};
 use tinykv_proto::backup::ManageRequest;
-use tinykv_replica::{Birth, Peer, ReadError, Region, RegionState, StoreId};
+use tinykv_replica::{BirthParams, Peer, ReadError, Region, RegionState, StoreId};
 
 use super::BackupService;
 use crate::context::StoreContext;
 
-const INHERITED: &str = "INHERITED";
+const INHERITED_FILE: &str = "INHERITED";
 
 pub(crate) fn seed(
     calls: &BackupService,
@@ -31,13 +31,13 @@ pub(crate) fn seed(
     path: &Path,
 ) -> Result<(), Failure> {
     let (snapshot, regions) = calls
-        .captured(request.moment)
+        .captured_snapshot(request.moment)
         .ok_or_else(|| Failure::other("the snapshot is gone: try again"))?;
     let env = OsEnv::shared();
     let mut dir = DataDir::open(env.clone(), path, Role::Store)?;
     dir.establish(request.cluster_id, parent.store.0)?;
     dir.record()
-        .adopt(parent.cluster.cluster_version())
+        .adopt_version(parent.cluster.cluster_version())
         .map_err(Failure::storage)?;
     let tree = dir.engine_dir().join("lsm");
     parent
@@ -46,7 +46,7 @@ pub(crate) fn seed(
         .checkpoint_at(&snapshot, &tree)
         .map_err(Failure::storage)?;
     let others = Ingest {
-        drop: outside(&regions),
+        drop: ranges_outside(&regions),
         ..Ingest::default()
     };
     Lsm::open(env.clone(), &tree, LsmOptions::default())
@@ -57,14 +57,17 @@ pub(crate) fn seed(
         .map(|region| Ok(inherit(&snapshot, region, parent.store)?.encode().to_vec()));
     let text = serde_json::to_string(&states.collect::<Result<Vec<_>, Failure>>()?)
         .map_err(Failure::other)?;
-    write_checked(env.as_ref(), path, INHERITED, &text).map_err(Failure::storage)
+    write_checked(env.as_ref(), path, INHERITED_FILE, &text).map_err(Failure::storage)
 }
 
 /// Returns the peers that a clone still has to create.
-pub(crate) fn births(env: &dyn Env, dir: &Path) -> Result<Option<Vec<Birth>>, Failure> {
+pub(crate) fn peers_to_create(
+    env: &dyn Env,
+    dir: &Path,
+) -> Result<Option<Vec<BirthParams>>, Failure> {
     let birth = |state: Vec<u8>| {
         let state = RegionState::decode(&Bytes::from(state)).ok()?;
-        Some(Birth {
+        Some(BirthParams {
             peer: *state.region.peers.first()?,
             state,
         })
@@ -76,14 +79,14 @@ pub(crate) fn births(env: &dyn Env, dir: &Path) -> Result<Option<Vec<Birth>>, Fa
             .map(birth)
             .collect::<Option<_>>()
     };
-    read_checked(env, dir, INHERITED)?
-        .map(|text| births(text).ok_or_else(|| damaged(&dir.join(INHERITED))))
+    read_checked(env, dir, INHERITED_FILE)?
+        .map(|text| births(text).ok_or_else(|| corruption_error(&dir.join(INHERITED_FILE))))
         .transpose()
 }
 
 /// Removes the file `INHERITED`. Call this once the created peers are durable.
-pub(crate) fn forget_births(env: &dyn Env, dir: &Path) -> std::io::Result<()> {
-    env.remove_file(&dir.join(INHERITED))?;
+pub(crate) fn remove_inherited_file(env: &dyn Env, dir: &Path) -> std::io::Result<()> {
+    env.remove_file(&dir.join(INHERITED_FILE))?;
     env.sync_dir(dir)
 }
 
@@ -121,7 +124,7 @@ fn without_journals(machine: Bytes) -> Result<Bytes, ReadError> {
 }
 
 /// Returns the engine key ranges that hold no data of these regions.
-fn outside(regions: &[Region]) -> Vec<(Bytes, Bytes)> {
+fn ranges_outside(regions: &[Region]) -> Vec<(Bytes, Bytes)> {
     let mut borders = vec![Bytes::from_static(&[0]), Bytes::from_static(&[u8::MAX])];
     borders.extend(
         regions
@@ -162,7 +165,7 @@ mod tests {
             let range =
                 journal::region_range(family, &regions[0]).expect("the region has all keys");
             assert!(
-                outside(&regions)
+                ranges_outside(&regions)
                     .iter()
                     .any(|(start, end)| *start <= range.start && range.end <= *end)
             );

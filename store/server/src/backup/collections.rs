@@ -12,7 +12,7 @@ use tinykv_types::portable::{Answer, Chunk, Request};
 
 use super::BackupService;
 use super::restore::{count, is_expired};
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
 use crate::serve::routing::RegionError;
 
@@ -21,7 +21,7 @@ const STEP_CHUNKS_MAX: usize = 256;
 const STEP_BYTES_MAX: usize = 256 << 10;
 
 /// A chunk, with the state of its key.
-struct Piece<'a> {
+struct KeyChunk<'a> {
     pair: &'a Pair,
     chunk: Chunk,
     state: Cursor,
@@ -35,8 +35,8 @@ impl BackupService {
         request: &RestoreFileRequest,
         pairs: &[Pair],
         cursor: &Cursor,
-    ) -> Result<(usize, Tally, Cursor), Failed> {
-        let mut pieces = leading(pairs, cursor)?;
+    ) -> Result<(usize, Tally, Cursor), ServeError> {
+        let mut pieces = decode_leading(pairs, cursor)?;
         if !request.writes || request.keeps_values {
             self.compare_chunks(to, &mut pieces).await?;
         }
@@ -59,12 +59,12 @@ impl BackupService {
     async fn compare_chunks(
         &self,
         to: &Destination,
-        pieces: &mut [Piece<'_>],
-    ) -> Result<(), Failed> {
+        pieces: &mut [KeyChunk<'_>],
+    ) -> Result<(), ServeError> {
         let is_open =
-            |it: &Piece<'_>| it.chunk.offset == 0 || it.state.likeness() == Likeness::Matching;
+            |it: &KeyChunk<'_>| it.chunk.offset == 0 || it.state.likeness() == Likeness::Matching;
         let open: Vec<_> = pieces.iter_mut().filter(|it| is_open(it)).collect();
-        let answers = self.ask(to, &open, Request::Compare).await?;
+        let answers = self.run_requests(to, &open, Request::Compare).await?;
         for (piece, answer) in open.into_iter().zip(answers) {
             let likeness = piece.on_compared(&answer);
             piece.state.set_likeness(likeness);
@@ -75,14 +75,15 @@ impl BackupService {
     async fn load_chunks(
         &self,
         to: &Destination,
-        pieces: &mut [Piece<'_>],
+        pieces: &mut [KeyChunk<'_>],
         load: fn(Bytes) -> Request,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), ServeError> {
         let now = self.time();
-        let is_wanted =
-            |it: &Piece<'_>| it.state.likeness() == Likeness::Missing && !is_expired(it.pair, now);
+        let is_wanted = |it: &KeyChunk<'_>| {
+            it.state.likeness() == Likeness::Missing && !is_expired(it.pair, now)
+        };
         let wanted: Vec<_> = pieces.iter_mut().filter(|it| is_wanted(it)).collect();
-        let answers = self.ask(to, &wanted, load).await?;
+        let answers = self.run_requests(to, &wanted, load).await?;
         for (piece, answer) in wanted.into_iter().zip(answers) {
             if answer == Answer::Different {
                 piece.state.set_likeness(Likeness::Different);
@@ -92,12 +93,12 @@ impl BackupService {
     }
 
     /// Runs one request for each piece, and returns the answers in order.
-    async fn ask(
+    async fn run_requests(
         &self,
         to: &Destination,
-        pieces: &[&mut Piece<'_>],
+        pieces: &[&mut KeyChunk<'_>],
         request: fn(Bytes) -> Request,
-    ) -> Result<Vec<Answer>, Failed> {
+    ) -> Result<Vec<Answer>, ServeError> {
         let mut answers = Vec::with_capacity(pieces.len());
         while let left @ [first, ..] = &pieces[answers.len()..] {
             let units = left
@@ -111,7 +112,7 @@ impl BackupService {
                     self.units
                         .run(to.target, attempts.call.clone(), to.deadline)
                 };
-                let response = self.until_admitted(to, run).await?;
+                let response = self.retry_while_busy(to, run).await?;
                 match attempts.on_response(response) {
                     NextStep::Done(results) => break results,
                     NextStep::Send => {}
@@ -119,14 +120,15 @@ impl BackupService {
                 }
             };
             for (piece, result) in left.iter().zip(&results) {
-                answers.push(Answer::from_result(result).map_err(|it| refused(piece.pair, &it))?);
+                answers
+                    .push(Answer::from_result(result).map_err(|it| chunk_error(piece.pair, &it))?);
             }
         }
         Ok(answers)
     }
 }
 
-impl Piece<'_> {
+impl KeyChunk<'_> {
     /// Returns the key's likeness including this chunk. A key equals the backup if it contains all chunks
     /// and has as many elements. Both sides are counted as of one time, because fields may expire.
     fn on_compared(&mut self, answer: &Answer) -> Likeness {
@@ -181,16 +183,16 @@ impl Piece<'_> {
 }
 
 /// Decodes the pairs of one step: at least one, and at most one of each key.
-fn leading<'a>(pairs: &'a [Pair], cursor: &Cursor) -> Result<Vec<Piece<'a>>, Failed> {
+fn decode_leading<'a>(pairs: &'a [Pair], cursor: &Cursor) -> Result<Vec<KeyChunk<'a>>, ServeError> {
     let (mut pieces, mut bytes, mut state) = (Vec::new(), 0, cursor.clone());
     for pair in pairs.iter().take(STEP_CHUNKS_MAX) {
         let chunk = Chunk::decode(&pair.value)
             .filter(|chunk| chunk.offset == state.offset)
-            .ok_or_else(|| refused(pair, "a part of it is missing or damaged in the backup"))?;
+            .ok_or_else(|| chunk_error(pair, "a part of it is missing or damaged in the backup"))?;
         bytes += pair.key.len() + pair.value.len();
         let is_full = !chunk.is_last || bytes >= STEP_BYTES_MAX;
         let state = std::mem::take(&mut state);
-        pieces.push(Piece { pair, chunk, state });
+        pieces.push(KeyChunk { pair, chunk, state });
         if is_full {
             break;
         }
@@ -198,6 +200,6 @@ fn leading<'a>(pairs: &'a [Pair], cursor: &Cursor) -> Result<Vec<Piece<'a>>, Fai
     Ok(pieces)
 }
 
-fn refused(pair: &Pair, reason: &str) -> Failed {
+fn chunk_error(pair: &Pair, reason: &str) -> ServeError {
     Error::Refused(format!("`{}`: {reason}", pair.key.escape_ascii())).into()
 }

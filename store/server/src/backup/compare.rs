@@ -5,17 +5,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_backup::file;
 use tinykv_command::value::StoredValue;
-use tinykv_machine::mvcc::Shown;
-use tinykv_machine::raw::read::{Unanswered, View};
+use tinykv_machine::mvcc::KeyRead;
+use tinykv_machine::raw::read::{View, ViewError};
 use tinykv_machine::space::Space;
 use tinykv_proto::backup::{Family, Pair, Tally};
 use tinykv_transaction::{Reader, Timestamp};
 
 use super::BackupService;
 use super::restore::{BATCH_TIME_MAX, count, is_expired};
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
-use crate::serve::read::First;
+use crate::serve::read::FirstAttempt;
 
 /// Tolerance for comparing expiries. An ordinary write restores an expiry as a time to live, which
 /// starts only when the write is applied.
@@ -27,7 +27,7 @@ impl BackupService {
         to: &Destination,
         family: Family,
         pairs: Arc<[Pair]>,
-    ) -> Result<Tally, Failed> {
+    ) -> Result<Tally, ServeError> {
         let space = to.space;
         let compare = move |view: &View<'_>| {
             let mut tally = count(&pairs, view.now);
@@ -60,7 +60,7 @@ impl BackupService {
         self.read(
             &to.target,
             to.deadline,
-            First::Disk,
+            FirstAttempt::Disk,
             |_| Ok(()),
             compare,
             |_, _| {},
@@ -75,7 +75,7 @@ pub(super) fn look_up(
     family: Family,
     space: Space,
     pairs: &[Pair],
-) -> Result<Vec<Option<StoredValue>>, Unanswered> {
+) -> Result<Vec<Option<StoredValue>>, ViewError> {
     let engine_key = |pair: &Pair| match family {
         Family::Transactional => tinykv_keys::engine::newest(&pair.key).into(),
         _ => space.engine_key(&pair.key),
@@ -88,13 +88,13 @@ pub(super) fn look_up(
         ..Reader::default()
     };
     let value = |(pair, record): (&Pair, Option<Bytes>)| match family {
-        Family::Transactional => Ok(match view.show(&reader, &pair.key, None, record)? {
-            Shown::Value(payload, _) => Some(StoredValue {
+        Family::Transactional => Ok(match view.read_visible(&reader, &pair.key, None, record)? {
+            KeyRead::Value(payload, _) => Some(StoredValue {
                 collection: None,
                 expires_at: None,
                 payload,
             }),
-            Shown::Nothing | Shown::Locked(_) => None,
+            KeyRead::Nothing | KeyRead::Locked(_) => None,
         }),
         _ => Ok(record.as_ref().map(StoredValue::decode).transpose()?),
     };

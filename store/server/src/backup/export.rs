@@ -14,17 +14,17 @@ use super::BackupService;
 use super::pairs::Pairs;
 use super::source::Source;
 use crate::context::platform::Platform;
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::{Call, Destination};
 
 /// Timeout for taking a region's snapshot, including the handling of its locks.
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A backup uses 1/N of a busy store's CPU. N grows with the write load, between these bounds.
-const PARTS_MIN: f64 = 40.0;
-const PARTS_MAX: f64 = 200.0;
+const CPU_DIVISOR_MIN: f64 = 40.0;
+const CPU_DIVISOR_MAX: f64 = 200.0;
 /// Number of recent writes per processor that increase N by one.
-const WRITES_PER_PART: f64 = 50.0;
+const WRITES_PER_DIVISOR_STEP: f64 = 50.0;
 /// A store is busy if it has applied this many writes in the current and the previous second.
 const BUSY_WRITES: u64 = 100;
 
@@ -37,7 +37,7 @@ impl Call for ExportRegionRequest {
         self,
         calls: &BackupService,
         deadline: Duration,
-    ) -> Result<ExportRegionResponse, Failed> {
+    ) -> Result<ExportRegionResponse, ServeError> {
         let to = Destination::new(
             self.context.as_ref(),
             "",
@@ -63,7 +63,7 @@ impl BackupService {
         &self,
         request: &ExportRegionRequest,
         source: Source,
-    ) -> Result<ExportRegionResponse, Failed> {
+    ) -> Result<ExportRegionResponse, ServeError> {
         let platform = self.shared.platform.as_ref();
         let place = platform.backup_place(&request.url)?;
         place.check_claimed().await?;
@@ -77,7 +77,7 @@ impl BackupService {
             files: Vec::new(),
         };
         let (mut written_bytes, mut pace, version) =
-            (0, Pace::new(platform), Timestamp(request.timestamp));
+            (0, Throttle::new(platform), Timestamp(request.timestamp));
         let mut families =
             VecDeque::from([Family::Raw, Family::KeyspaceRaw, Family::Transactional]);
         while let Some(family) = families.pop_front() {
@@ -94,16 +94,16 @@ impl BackupService {
             let (Some(mut pairs), mut writer) = (pairs.await?, Writer::default()) else {
                 continue;
             };
-            while !pairs.is_over() {
+            while !pairs.is_finished() {
                 let begun = platform.now();
                 let turn = move || {
-                    pairs.turn(&mut writer)?;
-                    let full = (writer.is_full() || pairs.is_over()).then(|| take(&mut writer));
+                    pairs.export_batch(&mut writer)?;
+                    let full = (writer.is_full() || pairs.is_finished()).then(|| take(&mut writer));
                     Ok((pairs, writer, full.and_then(|it| it.finish(family))))
                 };
                 let finished;
                 (pairs, writer, finished) = self.on_pool(turn).await?;
-                pace.rest(platform.now().saturating_sub(begun)).await;
+                pace.maybe_sleep(platform.now().saturating_sub(begun)).await;
                 if let Some((file, contents)) = finished {
                     written_bytes += place.write_file(&file, contents).await?;
                     part.files.push(file);
@@ -121,7 +121,7 @@ impl BackupService {
 }
 
 /// Throttles an export by sleeping between its turns while the store is busy.
-struct Pace<'a> {
+struct Throttle<'a> {
     platform: &'a dyn Platform,
     /// The engine's sequence number at the start of the previous and of the current second.
     sequences: [u64; 2],
@@ -129,9 +129,9 @@ struct Pace<'a> {
     processors: f64,
 }
 
-impl Pace<'_> {
-    fn new(platform: &dyn Platform) -> Pace<'_> {
-        Pace {
+impl Throttle<'_> {
+    fn new(platform: &dyn Platform) -> Throttle<'_> {
+        Throttle {
             platform,
             sequences: [platform.lsm().snapshot().sequence().0; 2],
             second_begun: platform.env().now(),
@@ -139,7 +139,7 @@ impl Pace<'_> {
         }
     }
 
-    async fn rest(&mut self, worked: Duration) {
+    async fn maybe_sleep(&mut self, worked: Duration) {
         const SECOND: Duration = Duration::from_secs(1);
         let (now, sequence) = (
             self.platform.env().now(),
@@ -150,8 +150,8 @@ impl Pace<'_> {
         }
         let writes = sequence.saturating_sub(self.sequences[0]);
         if writes >= BUSY_WRITES {
-            let parts =
-                (writes as f64 / self.processors / WRITES_PER_PART).clamp(PARTS_MIN, PARTS_MAX);
+            let parts = (writes as f64 / self.processors / WRITES_PER_DIVISOR_STEP)
+                .clamp(CPU_DIVISOR_MIN, CPU_DIVISOR_MAX);
             let factor = (parts / self.processors - 1.0).max(0.0);
             self.platform
                 .sleep(worked.mul_f64(factor).min(SECOND))

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tinykv_backup::{Cluster, Error, Job, Place, Removal};
+use tinykv_backup::{Cluster, Error, Job, Location, Removal};
 use tinykv_process::security::Session;
 use tinykv_proto::backup as pb;
 use tinykv_proto::backup::backup_server::Backup;
@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 
 use super::BackupService;
 use crate::context::StoreContext;
-use crate::context::background::leads_the_first;
+use crate::context::background::leads_first_region;
 use crate::serve::call;
 
 /// Interval at which the store asks placement whether a backup is due.
@@ -29,7 +29,7 @@ const SCHEDULE_INTERVAL: Duration = Duration::from_secs(5);
 const MEMORY_PER_FILE: u64 = 256 << 20;
 
 /// The most recent backup, with its result once it has finished.
-type Last = (Arc<Job>, Option<Result<(), Error>>);
+type LastBackup = (Arc<Job>, Option<Result<(), Error>>);
 
 /// Coordinates backups and serves this store's part of them.
 #[derive(Clone)]
@@ -38,9 +38,9 @@ pub(crate) struct Backups {
     context: StoreContext,
     cluster: Arc<Cluster>,
     /// A single permit, held by the backup in progress.
-    turn: Arc<Semaphore>,
+    backup_slot: Arc<Semaphore>,
     files: Arc<Semaphore>,
-    last: Arc<Mutex<Option<Last>>>,
+    last: Arc<Mutex<Option<LastBackup>>>,
 }
 
 impl Backups {
@@ -57,7 +57,7 @@ impl Backups {
             calls,
             context,
             cluster: Arc::new(cluster),
-            turn: Arc::new(Semaphore::new(1)),
+            backup_slot: Arc::new(Semaphore::new(1)),
             files,
             last: Arc::default(),
         }
@@ -70,14 +70,14 @@ impl Backups {
             .is_err()
         {
             self.calls.expire_moments();
-            if leads_the_first(self.context.platform.as_ref())
-                && self.turn.available_permits() > 0
+            if leads_first_region(self.context.platform.as_ref())
+                && self.backup_slot.available_permits() > 0
                 && let Ok(answer) = self.cluster.link().call(BackupsRequest::default()).await
                 && let Some(schedule) = answer
                     .status
                     .filter(|it| it.is_due)
                     .and_then(|it| it.schedule)
-                && let Ok(turn) = Arc::clone(&self.turn).try_acquire_owned()
+                && let Ok(turn) = Arc::clone(&self.backup_slot).try_acquire_owned()
             {
                 let request = StartRequest {
                     url: schedule.url,
@@ -120,7 +120,7 @@ impl Backups {
         let (url, outcome) = (job.progress().url, job.run().await);
         let removed = match (&outcome, keep) {
             (Ok(()), Some(keep)) => {
-                let removal = async { Place::open(&url)?.remove(&Removal::AllBut(keep)).await };
+                let removal = async { Location::open(&url)?.remove(&Removal::AllBut(keep)).await };
                 removal.await.map(drop)
             }
             _ => Ok(()),
@@ -134,7 +134,9 @@ impl Backups {
             }
             // A result without a URL does not change the time of the next backup.
             Err(error) => {
-                let error = Error::Refused(format!("it is whole, but older ones stay: {error}"));
+                let error = Error::Refused(format!(
+                    "it is complete, but older backups were not removed: {error}"
+                ));
                 self.report(String::new(), 0, Some(&error)).await;
             }
         }
@@ -182,15 +184,18 @@ impl Backup for Backups {
     async fn start(&self, request: Request<StartRequest>) -> Result<Response<Progress>, Status> {
         if request.get_ref().only_checks {
             let job = Job::new(Arc::clone(&self.cluster), request.get_ref()).await;
-            job.map_err(status)?.check().await.map_err(status)?;
+            job.map_err(error_to_status)?
+                .check_writable()
+                .await
+                .map_err(error_to_status)?;
             return Ok(Response::new(Progress::default()));
         }
-        let turn = Arc::clone(&self.turn).try_acquire_owned().map_err(|_| {
+        let turn = Arc::clone(&self.backup_slot).try_acquire_owned().map_err(|_| {
             let Progress { url, regions, regions_done, .. } = self.progress();
             Status::failed_precondition(format!("a backup to {url} is in progress, at {regions_done} of {regions} regions: try again after it"))
         })?;
         let progress = self.begin(turn, request.get_ref(), None).await;
-        let progress = progress.map_err(status)?;
+        let progress = progress.map_err(error_to_status)?;
         audit(&request, &format!("backup to {}", progress.url));
         Ok(Response::new(progress))
     }
@@ -229,14 +234,14 @@ impl Backup for Backups {
         request: Request<pb::MomentRequest>,
     ) -> Result<Response<pb::MomentResponse>, Status> {
         self.calls
-            .moment(request.into_inner())
+            .execute_moment_step(request.into_inner())
             .await
             .map(Response::new)
     }
 }
 
 /// Converts an error that prevents a backup from starting into a gRPC status.
-fn status(error: Error) -> Status {
+fn error_to_status(error: Error) -> Status {
     match error {
         Error::Unavailable(sentence) => Status::unavailable(sentence),
         // A bucket that is unreachable from the start most likely has a wrong endpoint.
@@ -246,6 +251,6 @@ fn status(error: Error) -> Status {
 
 fn audit<T>(request: &Request<T>, action: &str) {
     if let Some(session) = request.extensions().get::<Session>() {
-        session.changed(action, None);
+        session.record_change(action, None);
     }
 }

@@ -18,9 +18,9 @@ use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::{Change, Newest, Value, Version};
 
 use super::BackupService;
-use super::restore::{Existing, is_expired};
-use crate::mvcc::ordering::Chooser;
-use crate::serve::Failed;
+use super::restore::{OnConflict, is_expired};
+use crate::mvcc::ordering::CommitAttempt;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
 
 /// Engine keys of one kind, ascending, with their values.
@@ -32,11 +32,11 @@ impl BackupService {
         &self,
         to: &Destination,
         family: Family,
-        existing: Existing,
+        existing: OnConflict,
         pairs: Arc<[Pair]>,
-    ) -> Result<bool, Failed> {
+    ) -> Result<bool, ServeError> {
         // Ingesting a table of versions never replaces an existing version.
-        let is_careful = existing == Existing::Kept && family != Family::Transactional;
+        let is_careful = existing == OnConflict::Keep && family != Family::Transactional;
         let operation: fn(_) -> _ = match is_careful {
             true => Operation::IngestNew,
             false => Operation::Ingest,
@@ -56,32 +56,32 @@ impl BackupService {
                         PlacementTime(0)
                     },
                 );
-                let records = move || vec![values(&pairs, space, now)];
+                let records = move || vec![raw_records(&pairs, space, now)];
                 let tables = self.build(operation, records).await?;
                 self.write(&to.target, tables, now, to.deadline).await?
             }
             Family::Transactional => {
                 let (term, start) = (
-                    self.mvcc.cover_earlier_leaders(to).await?,
-                    self.mvcc.draw(to).await?,
+                    self.mvcc.sync_max_timestamp(to).await?,
+                    self.mvcc.allocate_timestamp(to).await?,
                 );
                 let keys = pairs.iter().map(|pair| pair.key.clone()).collect();
-                let commit = self
-                    .mvcc
-                    .commits()
-                    .enter(to.target.region, keys, start.next());
+                let commit =
+                    self.mvcc
+                        .commits()
+                        .register_commit(to.target.region, keys, start.next());
                 let timestamp = commit.timestamp();
                 let tables = self
-                    .build(operation, move || versions(&pairs, start, timestamp))
+                    .build(operation, move || mvcc_records(&pairs, start, timestamp))
                     .await?;
                 self.mvcc
                     .write_commit(
                         &to.target,
                         tables,
                         to.deadline,
-                        Chooser {
+                        CommitAttempt {
                             term,
-                            entered: Some(commit),
+                            registered: Some(commit),
                         },
                     )
                     .await?
@@ -100,7 +100,7 @@ impl BackupService {
         &self,
         operation: fn(Vec<Bytes>) -> Operation,
         records: impl FnOnce() -> Vec<Records> + Send + 'static,
-    ) -> Result<Operation, Failed> {
+    ) -> Result<Operation, ServeError> {
         let platform = &self.shared.platform;
         let (options, salt) = (
             platform.lsm().options().clone(),
@@ -112,18 +112,18 @@ impl BackupService {
                 let table = TableImage::build(&options, salt ^ tables.len() as u64, records);
                 tables.push(
                     table
-                        .map_err(|error| Failed::Broken(error.to_string()))?
+                        .map_err(|error| ServeError::Storage(error.to_string()))?
                         .bytes()
                         .clone(),
                 );
             }
-            Ok(plan::within_limit(operation(tables))?)
+            Ok(plan::check_size(operation(tables))?)
         })
         .await
     }
 }
 
-fn values(pairs: &[Pair], space: Space, now: PlacementTime) -> Records {
+fn raw_records(pairs: &[Pair], space: Space, now: PlacementTime) -> Records {
     let record = |pair: &Pair| {
         let expires_at = (pair.expires_at_ms > 0).then_some(PlacementTime(pair.expires_at_ms));
         (
@@ -144,7 +144,7 @@ fn values(pairs: &[Pair], space: Space, now: PlacementTime) -> Records {
 }
 
 /// Returns the records that a one-phase commit of new keys would write.
-fn versions(pairs: &[Pair], start: Timestamp, commit: Timestamp) -> Vec<Records> {
+fn mvcc_records(pairs: &[Pair], start: Timestamp, commit: Timestamp) -> Vec<Records> {
     let (mut bodies, mut versions) = (Records::new(), Records::new());
     for pair in pairs {
         let (value, body) = Value::split(&pair.value);

@@ -1,4 +1,4 @@
-//! A store's part in a [`tinykv_backup::Moment`].
+//! A store's part in a [`tinykv_backup::ClusterSnapshot`].
 //!
 //! Together, the snapshots form a state that a crash of all stores could have left. A cross-region
 //! transaction on raw keys may be half applied in them. It is included in full if any snapshot has
@@ -25,15 +25,15 @@ use tonic::Status;
 use super::BackupService;
 use super::source::Source;
 use crate::context::convert::region_to_proto;
-use crate::mvcc::commits::Wanted;
-use crate::serve::Failed;
+use crate::mvcc::commits::ReadKeys;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
 use crate::serve::pause::{PAUSE_MAX, Pause};
-use crate::serve::read::First;
+use crate::serve::read::FirstAttempt;
 use crate::serve::routing::{RegionError, Target};
 
 /// Time for which a moment is kept after its last step.
-const LIFE: Duration = Duration::from_secs(60);
+const SNAPSHOT_TTL: Duration = Duration::from_secs(60);
 
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
 const MOMENTS_MAX: usize = 8;
@@ -41,13 +41,13 @@ const REGIONS_AT_ONCE: usize = 64;
 
 /// The moments that a store takes part in, by their ids.
 #[derive(Debug, Default)]
-pub(crate) struct Moments {
-    all: Mutex<BTreeMap<u64, Moment>>,
+pub(crate) struct MomentSnapshots {
+    all: Mutex<BTreeMap<u64, MomentSnapshot>>,
 }
 
 #[derive(Debug, Default)]
-struct Moment {
-    ends: Duration,
+struct MomentSnapshot {
+    expires_at: Duration,
     pauses_transactions: bool,
     /// The regions that this store led before the pause.
     led: Vec<(Target, Stamp)>,
@@ -56,7 +56,10 @@ struct Moment {
 
 impl BackupService {
     /// Executes one step of a moment.
-    pub(crate) async fn moment(&self, request: MomentRequest) -> Result<MomentResponse, Status> {
+    pub(crate) async fn execute_moment_step(
+        &self,
+        request: MomentRequest,
+    ) -> Result<MomentResponse, Status> {
         let (id, version, moments) = (request.moment, Timestamp(request.timestamp), &self.moments);
         let step = async {
             match request.step() {
@@ -78,11 +81,11 @@ impl BackupService {
             Ok(MomentResponse::default())
         };
         step.await.map_err(|failed| match failed {
-            Failed::Region(RegionError::Busy { reason, .. }) => Status::unavailable(reason),
-            Failed::Region(_) => Status::unavailable("a region or its leader changed"),
-            Failed::Refused(refused) => Status::failed_precondition(refused.to_string()),
-            Failed::Backup(error) => Status::failed_precondition(error.to_string()),
-            Failed::Broken(reason) => Status::data_loss(reason),
+            ServeError::Region(RegionError::Busy { reason, .. }) => Status::unavailable(reason),
+            ServeError::Region(_) => Status::unavailable("a region or its leader changed"),
+            ServeError::Refused(refused) => Status::failed_precondition(refused.to_string()),
+            ServeError::Backup(error) => Status::failed_precondition(error.to_string()),
+            ServeError::Storage(reason) => Status::data_loss(reason),
         })
     }
 
@@ -92,11 +95,11 @@ impl BackupService {
         self.moments
             .all
             .lock()
-            .retain(|_, moment| now < moment.ends);
+            .retain(|_, moment| now < moment.expires_at);
     }
 
     /// Returns a moment's snapshot and the regions that this store led in it.
-    pub(crate) fn captured(&self, id: u64) -> Option<(Snapshot, Vec<Region>)> {
+    pub(crate) fn captured_snapshot(&self, id: u64) -> Option<(Snapshot, Vec<Region>)> {
         let sources = self.with_moment(id, |moment| moment.sources.clone()).ok()?;
         let any = sources
             .values()
@@ -116,10 +119,10 @@ impl BackupService {
         id: u64,
         region: GroupId,
         committed: Vec<RawTransaction>,
-    ) -> Result<Source, Failed> {
+    ) -> Result<Source, ServeError> {
         let mut source = self
             .with_moment(id, |moment| moment.sources.get(&region).cloned())?
-            .ok_or_else(gone)?;
+            .ok_or_else(snapshot_lost_error)?;
         let complete = move || {
             for (key, lock) in source.records(Kind::RawLock, Lock::decode)? {
                 source.stamp = None;
@@ -136,21 +139,21 @@ impl BackupService {
         self.on_pool(complete).await
     }
 
-    async fn prepare(&self, id: u64, version: Timestamp) -> Result<(), Failed> {
+    async fn prepare(&self, id: u64, version: Timestamp) -> Result<(), ServeError> {
         let entries = self.shared.platform.directory().all();
         let targets: Vec<Target> = entries
             .iter()
-            .filter_map(|entry| self.target_if_led(entry))
+            .filter_map(|entry| self.target_if_leader(entry))
             .collect();
         let prepare = |target: Target| async move {
-            let to = self.step_to(target);
+            let to = self.step_destination(target);
             if version != Timestamp::ZERO {
                 self.mvcc
-                    .await_commits(&to, version, &Wanted::Range(KeyRange::ALL))
+                    .await_commits(&to, version, &ReadKeys::Range(KeyRange::ALL))
                     .await?;
             }
             let stamp = self.stamp(&to)?;
-            self.confirm(&to).await.map(|_| (target, stamp))
+            self.confirm_leadership(&to).await.map(|_| (target, stamp))
         };
         let led = stream::iter(targets)
             .map(prepare)
@@ -164,24 +167,24 @@ impl BackupService {
         let pauses_transactions = version == Timestamp::ZERO;
         all.insert(
             id,
-            Moment {
-                ends: self.deadline(LIFE),
+            MomentSnapshot {
+                expires_at: self.deadline(SNAPSHOT_TTL),
                 pauses_transactions,
                 led,
-                ..Moment::default()
+                ..MomentSnapshot::default()
             },
         );
         Ok(())
     }
 
-    async fn capture(&self, id: u64, version: Timestamp) -> Result<MomentResponse, Failed> {
+    async fn capture(&self, id: u64, version: Timestamp) -> Result<MomentResponse, ServeError> {
         let snapshot = &self.shared.platform.lsm().snapshot();
         let pause = self.shared.pauses.end(id, self.shared.platform.now());
         let led = self.with_moment(id, |moment| std::mem::take(&mut moment.led))?;
         let pause = pause.ok_or_else(|| busy("the stores could not all be paused within 80 ms"))?;
         let confirm = |(target, before): (Target, Stamp)| async move {
-            let to = self.step_to(target);
-            let (region, after) = (self.confirm(&to).await?, self.stamp(&to)?);
+            let to = self.step_destination(target);
+            let (region, after) = (self.confirm_leadership(&to).await?, self.stamp(&to)?);
             let stamp = (after == before).then_some(before);
             let source = Source {
                 snapshot: snapshot.clone(),
@@ -192,7 +195,7 @@ impl BackupService {
             match version {
                 _ if after.term != before.term => Err(RegionError::StaleCommand.into()),
                 Timestamp::ZERO => Ok(source),
-                version => self.settle(&to, source, version).await,
+                version => self.resolve_locks(&to, source, version).await,
             }
         };
         let sources: Vec<Source> = stream::iter(led)
@@ -210,12 +213,12 @@ impl BackupService {
     }
 
     /// Confirms that this store leads the region and has applied all committed entries.
-    async fn confirm(&self, to: &Destination) -> Result<Region, Failed> {
+    async fn confirm_leadership(&self, to: &Destination) -> Result<Region, ServeError> {
         let region = |view: &View<'_>| Ok(view.region.clone());
         self.read(
             &to.target,
             to.deadline,
-            First::Memory,
+            FirstAttempt::Memory,
             |_| Ok(()),
             region,
             |_, _| {},
@@ -223,7 +226,7 @@ impl BackupService {
         .await
     }
 
-    fn step_to(&self, target: Target) -> Destination {
+    fn step_destination(&self, target: Target) -> Destination {
         Destination {
             target,
             space: Space::Plain,
@@ -231,15 +234,19 @@ impl BackupService {
         }
     }
 
-    fn with_moment<T>(&self, id: u64, change: impl FnOnce(&mut Moment) -> T) -> Result<T, Failed> {
+    fn with_moment<T>(
+        &self,
+        id: u64,
+        change: impl FnOnce(&mut MomentSnapshot) -> T,
+    ) -> Result<T, ServeError> {
         let mut all = self.moments.all.lock();
-        let moment = all.get_mut(&id).ok_or_else(gone)?;
-        moment.ends = self.deadline(LIFE);
+        let moment = all.get_mut(&id).ok_or_else(snapshot_lost_error)?;
+        moment.expires_at = self.deadline(SNAPSHOT_TTL);
         Ok(change(moment))
     }
 }
 
-fn describe(sources: &[Source], pause: Duration) -> Result<MomentResponse, Failed> {
+fn describe(sources: &[Source], pause: Duration) -> Result<MomentResponse, ServeError> {
     let mut response = MomentResponse {
         pause_us: pause.as_micros() as u64,
         ..MomentResponse::default()
@@ -262,7 +269,7 @@ fn describe(sources: &[Source], pause: Duration) -> Result<MomentResponse, Faile
     Ok(response)
 }
 
-fn busy(reason: &'static str) -> Failed {
+fn busy(reason: &'static str) -> ServeError {
     RegionError::Busy {
         reason,
         wait: PAUSE_MAX,
@@ -270,7 +277,7 @@ fn busy(reason: &'static str) -> Failed {
     .into()
 }
 
-fn gone() -> Failed {
+fn snapshot_lost_error() -> ServeError {
     tinykv_backup::Error::Refused(
         "the store has lost its snapshot, possibly in a restart: try again".to_owned(),
     )

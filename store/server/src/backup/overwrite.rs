@@ -15,11 +15,15 @@ use super::BackupService;
 use super::restore::is_expired;
 use super::source::LOCKED;
 use crate::context::platform::RegionCall;
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
 
 impl BackupService {
-    pub(super) async fn put_pairs(&self, to: &Destination, pairs: &[Pair]) -> Result<(), Failed> {
+    pub(super) async fn put_pairs(
+        &self,
+        to: &Destination,
+        pairs: &[Pair],
+    ) -> Result<(), ServeError> {
         let now = self.time();
         let writes = pairs
             .iter()
@@ -29,8 +33,8 @@ impl BackupService {
                 stored: StoredValue::encode_plain(&pair.value),
                 ttl_ms: pair.expires_at_ms.saturating_sub(now.0),
             });
-        let batch = plan::within_limit(Operation::BatchPut(writes.collect()))?;
-        self.raw.change(to, batch).await.map(drop)
+        let batch = plan::check_size(Operation::BatchPut(writes.collect()))?;
+        self.raw.execute_write(to, batch).await.map(drop)
     }
 
     pub(super) async fn commit_pairs(
@@ -38,7 +42,7 @@ impl BackupService {
         to: &Destination,
         pairs: &[Pair],
         action: fn(Bytes) -> Action,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), ServeError> {
         let mutation = |pair: &Pair| Mutation {
             key: pair.key.clone(),
             action: action(pair.value.clone()),
@@ -46,7 +50,7 @@ impl BackupService {
             assertion: None,
         };
         let prewrite = Prewrite {
-            start: self.mvcc.draw(to).await?,
+            start: self.mvcc.allocate_timestamp(to).await?,
             primary: pairs[0].key.clone(),
             ttl_ms: 3_000,
             size: pairs.len() as u64,
@@ -70,7 +74,7 @@ impl BackupService {
             Err(Some(Refusal::Locked { lock, .. })) => {
                 // The status of a pessimistic transaction is checked when its lock is resolved.
                 let commit = match lock.for_update {
-                    Timestamp::ZERO => self.commit_of(to, lock, Timestamp::ZERO).await?,
+                    Timestamp::ZERO => self.commit_timestamp(to, lock, Timestamp::ZERO).await?,
                     _ => None,
                 };
                 let request = ResolveLockRequest {

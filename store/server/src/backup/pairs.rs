@@ -8,8 +8,8 @@ use tinykv_command::value::{PlacementTime, StoredValue, ValueError};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_keys::{Bounds, INTERNAL_KEYSPACE, KeyspaceMode, keyspace_prefix};
 use tinykv_lsm::Iter;
-use tinykv_machine::mvcc::Shown;
-use tinykv_machine::raw::read::Unanswered;
+use tinykv_machine::mvcc::KeyRead;
+use tinykv_machine::raw::read::ViewError;
 use tinykv_machine::space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::backup::{Family, Pair};
@@ -18,10 +18,10 @@ use tinykv_transaction::{Reader, Timestamp};
 use tinykv_types::portable;
 
 use super::source::Source;
-use crate::serve::Failed;
+use crate::serve::ServeError;
 
 /// Bytes read in one turn on a pool thread.
-const TURN_BYTES: usize = 1 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 
 /// An engine key and its record, or `None` if the record's removal is pending.
 type Record = (Bytes, Option<Bytes>);
@@ -51,7 +51,7 @@ impl Pairs {
         bounds: &Bounds<'_>,
         family: Family,
         version: Timestamp,
-    ) -> Result<Option<Pairs>, Unanswered> {
+    ) -> Result<Option<Pairs>, ViewError> {
         let kind = match family {
             Family::Raw | Family::Collections => Kind::Raw,
             Family::KeyspaceRaw => Kind::KeyspaceRaw,
@@ -83,14 +83,14 @@ impl Pairs {
         }))
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_finished(&self) -> bool {
         !self.has_stored && self.pending.is_empty() && self.collection.is_none()
     }
 
     /// Adds the next pairs to a file, up to the limit of one turn.
-    pub(super) fn turn(&mut self, writer: &mut Writer) -> Result<(), Failed> {
+    pub(super) fn export_batch(&mut self, writer: &mut Writer) -> Result<(), ServeError> {
         let mut bytes = 0;
-        while bytes < TURN_BYTES && !writer.is_full() && !self.is_over() {
+        while bytes < BATCH_BYTES && !writer.is_full() && !self.is_finished() {
             let mut pair = self.next_chunk()?;
             if pair.is_none()
                 && let Some((key, Some(record))) = self.next_record()?
@@ -106,7 +106,7 @@ impl Pairs {
         Ok(())
     }
 
-    fn next_chunk(&mut self) -> Result<Option<Pair>, Failed> {
+    fn next_chunk(&mut self) -> Result<Option<Pair>, ServeError> {
         let Some((key, head, offset)) = self.collection.take() else {
             return Ok(None);
         };
@@ -127,7 +127,7 @@ impl Pairs {
         Ok(Some(pair))
     }
 
-    fn next_record(&mut self) -> Result<Option<Record>, Unanswered> {
+    fn next_record(&mut self) -> Result<Option<Record>, ViewError> {
         if !self.has_stored
             || self
                 .pending
@@ -148,7 +148,7 @@ impl Pairs {
         ))
     }
 
-    fn pair(&mut self, key: Bytes, record: Bytes) -> Result<Option<Pair>, Unanswered> {
+    fn pair(&mut self, key: Bytes, record: Bytes) -> Result<Option<Pair>, ViewError> {
         if is_internal(self.family, &key) {
             return Ok(None);
         }
@@ -173,19 +173,19 @@ impl Pairs {
         }
         let newest = Newest::decode(&record).map_err(ValueError::from)?;
         self.has_later |=
-            newest.last() > self.reader.version && !planted(Mutant::BackupKeepsOutdatedFile);
+            newest.last_commit() > self.reader.version && !planted(Mutant::BackupKeepsOutdatedFile);
         Ok(
             match self
                 .source
                 .view()
-                .show(&self.reader, &key, None, Some(record))?
+                .read_visible(&self.reader, &key, None, Some(record))?
             {
-                Shown::Value(value, _) => Some(Pair {
+                KeyRead::Value(value, _) => Some(Pair {
                     key,
                     value,
                     ..Pair::default()
                 }),
-                Shown::Nothing | Shown::Locked(_) => None,
+                KeyRead::Nothing | KeyRead::Locked(_) => None,
             },
         )
     }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_backup::{add, contains, file};
+use tinykv_backup::{add_tally, contains, file};
 use tinykv_command::value::PlacementTime;
-use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::space::{self, Space};
 use tinykv_proto::backup::{Cursor, Family, Pair, RestoreFileRequest, RestoreFileResponse, Tally};
 use tinykv_transaction::command::Action;
@@ -14,7 +14,7 @@ use super::BackupService;
 use super::batches::Batches;
 use crate::mvcc::commands::{KEYS_MAX, check_keys};
 use crate::raw::keys::time_unknown;
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
 
@@ -25,9 +25,9 @@ const CALL_TIME: Duration = Duration::from_secs(20);
 
 /// The treatment of a key that already has a value when the restore reaches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Existing {
-    Replaced,
-    Kept,
+pub(super) enum OnConflict {
+    Replace,
+    Keep,
 }
 
 /// The progress of a call, kept even if the call fails.
@@ -38,8 +38,8 @@ struct Progress {
 }
 
 impl Progress {
-    fn pass(&mut self, pairs: &[Pair], tally: &Tally) {
-        add(&mut self.tally, tally);
+    fn advance(&mut self, pairs: &[Pair], tally: &Tally) {
+        add_tally(&mut self.tally, tally);
         self.cursor.key = [&pairs[pairs.len() - 1].key[..], &[0]].concat().into();
     }
 }
@@ -53,7 +53,7 @@ impl Call for RestoreFileRequest {
         self,
         calls: &BackupService,
         deadline: Duration,
-    ) -> Result<RestoreFileResponse, Failed> {
+    ) -> Result<RestoreFileResponse, ServeError> {
         let family = self.file.as_ref().map(|it| it.family()).unwrap_or_default();
         let mut progress = Progress {
             tally: Tally::default(),
@@ -61,7 +61,7 @@ impl Call for RestoreFileRequest {
         };
         match Box::pin(calls.restore(Arc::new(self), deadline, &mut progress)).await {
             // Report the progress instead. The caller gets the error again when it resumes.
-            Err(Failed::Region(_)) if progress.tally.bytes > 0 => {}
+            Err(ServeError::Region(_)) if progress.tally.bytes > 0 => {}
             outcome => outcome?,
         }
         Ok(RestoreFileResponse {
@@ -78,10 +78,10 @@ impl BackupService {
         request: Arc<RestoreFileRequest>,
         deadline: Duration,
         progress: &mut Progress,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), ServeError> {
         let mut to = Destination::new(request.context.as_ref(), "", deadline)?;
         let state = self
-            .check_here(&to.target)?
+            .check_local_leader(&to.target)?
             .view()
             .state
             .clone()
@@ -100,7 +100,7 @@ impl BackupService {
         };
         let contents = place.read_file(&described).await?;
         let same = described.clone();
-        let blocks = self.on_pool(move || Ok(file::blocks(&same, contents)));
+        let blocks = self.on_pool(move || Ok(file::verified_blocks(&same, contents)));
         let Some(blocks) = blocks.await? else {
             return Err(place.mark_damaged(&described).await.into());
         };
@@ -115,7 +115,7 @@ impl BackupService {
         loop {
             let batch;
             (batch, batches) = self.on_pool(move || Ok((batches.read(), batches))).await?;
-            let mut batch = batch.ok_or_else(|| place.damaged(&described))?;
+            let mut batch = batch.ok_or_else(|| place.damage_error(&described))?;
             progress.cursor.key = batch.first().map(|it| it.key.clone()).unwrap_or_default();
             let inside = batch.partition_point(|pair| contains(&bounds, family, &pair.key));
             if inside == 0 || progress.tally.bytes > 0 && self.shared.platform.now() > until {
@@ -139,29 +139,34 @@ impl BackupService {
         family: Family,
         batch: Vec<Pair>,
         progress: &mut Progress,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), ServeError> {
         if family == Family::Collections {
             let mut left = &batch[..];
             while !left.is_empty() {
                 let (done, tally, cursor) = self
-                    .restore_chunks(&self.briefly(to), request, left, &progress.cursor)
+                    .restore_chunks(
+                        &self.with_batch_deadline(to),
+                        request,
+                        left,
+                        &progress.cursor,
+                    )
                     .await?;
-                add(&mut progress.tally, &tally);
+                add_tally(&mut progress.tally, &tally);
                 (left, progress.cursor) = (&left[done..], cursor);
             }
         } else if request.writes {
             let existing = match request.keeps_values {
-                true => Existing::Kept,
-                false => Existing::Replaced,
+                true => OnConflict::Keep,
+                false => OnConflict::Replace,
             };
             self.write_batch(to, family, existing, batch.into(), progress)
                 .await?;
         } else {
             for part in batch.chunks(KEYS_MAX) {
                 let tally = self
-                    .compare_pairs(&self.briefly(to), family, part.into())
+                    .compare_pairs(&self.with_batch_deadline(to), family, part.into())
                     .await?;
-                progress.pass(part, &tally);
+                progress.advance(part, &tally);
             }
         }
         Ok(())
@@ -171,43 +176,43 @@ impl BackupService {
         &self,
         to: &Destination,
         family: Family,
-        existing: Existing,
+        existing: OnConflict,
         batch: Arc<[Pair]>,
         progress: &mut Progress,
-    ) -> Result<(), Failed> {
-        let (brief, now) = (self.briefly(to), self.time());
+    ) -> Result<(), ServeError> {
+        let (brief, now) = (self.with_batch_deadline(to), self.time());
         if self
-            .until_admitted(&brief, || {
+            .retry_while_busy(&brief, || {
                 self.ingest_pairs(&brief, family, existing, Arc::clone(&batch))
             })
             .await?
         {
-            progress.pass(&batch, &count(&batch, now));
+            progress.advance(&batch, &count(&batch, now));
             return Ok(());
         }
         for part in batch.chunks(KEYS_MAX) {
-            let (to, now) = (self.briefly(to), self.time());
+            let (to, now) = (self.with_batch_deadline(to), self.time());
             let mut tally = count(part, now);
             match (existing, family) {
-                (Existing::Kept, _) => {
+                (OnConflict::Keep, _) => {
                     let add = || self.add_pairs(&to, family, part);
-                    tally.different = self.until_admitted(&to, add).await?;
+                    tally.different = self.retry_while_busy(&to, add).await?;
                 }
                 (_, Family::Transactional) => {
                     let commit = || self.commit_pairs(&to, part, Action::Put);
-                    self.until_admitted(&to, commit).await?;
+                    self.retry_while_busy(&to, commit).await?;
                 }
                 _ => {
-                    self.until_admitted(&to, || self.put_pairs(&to, part))
+                    self.retry_while_busy(&to, || self.put_pairs(&to, part))
                         .await?
                 }
             }
-            progress.pass(part, &tally);
+            progress.advance(part, &tally);
         }
         Ok(())
     }
 
-    fn briefly(&self, to: &Destination) -> Destination {
+    fn with_batch_deadline(&self, to: &Destination) -> Destination {
         Destination {
             deadline: to.deadline.min(self.deadline(BATCH_TIME_MAX)),
             ..*to
@@ -216,14 +221,14 @@ impl BackupService {
 
     /// Retries a write while the store is busy, so that the caller need not have the file
     /// downloaded again.
-    pub(super) async fn until_admitted<T, F: Future<Output = Result<T, Failed>>>(
+    pub(super) async fn retry_while_busy<T, F: Future<Output = Result<T, ServeError>>>(
         &self,
         to: &Destination,
         write: impl Fn() -> F,
-    ) -> Result<T, Failed> {
+    ) -> Result<T, ServeError> {
         loop {
             let wait = match write().await {
-                Err(Failed::Region(RegionError::Busy { wait, .. }))
+                Err(ServeError::Region(RegionError::Busy { wait, .. }))
                     if self.deadline(wait) < to.deadline =>
                 {
                     wait
@@ -235,7 +240,7 @@ impl BackupService {
     }
 }
 
-fn check(family: Family, space: Space, pairs: &[Pair]) -> Result<(), Refused> {
+fn check(family: Family, space: Space, pairs: &[Pair]) -> Result<(), RequestError> {
     pairs.iter().try_for_each(|pair| {
         if family != Family::Collections {
             limits::check_value(&pair.value)?;

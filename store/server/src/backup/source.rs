@@ -11,21 +11,21 @@ use tinykv_command::value::{PlacementTime, ValueError};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::{OriginId, Snapshot};
 use tinykv_machine::mvcc::KeyRange;
-use tinykv_machine::raw::read::{Depth, Unanswered, View};
+use tinykv_machine::raw::read::{ReadTier, View, ViewError};
 use tinykv_machine::space::{self, Space};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::backup::Stamp;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_replica::{Region, read_pairs};
 use tinykv_transaction::record::{Lock, Newest, Version};
-use tinykv_transaction::{Reader, Seen, Timestamp};
+use tinykv_transaction::{ReadResult, Reader, Timestamp};
 
 use super::BackupService;
 use crate::context::platform::{RegionAnswer, RegionCall};
-use crate::mvcc::commits::Wanted;
-use crate::serve::Failed;
+use crate::mvcc::commits::ReadKeys;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
-use crate::serve::read::First;
+use crate::serve::read::FirstAttempt;
 use crate::serve::routing::RegionError;
 
 const LOCK_WAIT: Duration = Duration::from_millis(20);
@@ -54,13 +54,13 @@ impl Source {
             snapshot: &self.snapshot,
             region: &self.region,
             now: PlacementTime(0),
-            depth: Depth::Disk,
+            depth: ReadTier::Disk,
             may_have_locks: false,
         }
     }
 
     /// Returns a record as it will be after the pending writes.
-    pub(super) fn get(&self, engine_key: &[u8]) -> Result<Option<Bytes>, Unanswered> {
+    pub(super) fn get(&self, engine_key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         match self.pending.get(engine_key) {
             Some(pending) => Ok(pending.clone()),
             None => Ok(self.snapshot.get(engine_key)?),
@@ -73,7 +73,7 @@ impl Source {
         key: &[u8],
         serial: Serial,
         intent: Intent,
-    ) -> Result<(), Unanswered> {
+    ) -> Result<(), ViewError> {
         let record = |page: PageChange| (page.id.engine_key(key), page.contents);
         let stored = match intent {
             Intent::Keep => return Ok(()),
@@ -99,7 +99,7 @@ impl Source {
         &self,
         kind: Kind,
         decode: fn(&Bytes) -> Result<T, E>,
-    ) -> Result<Vec<(Bytes, T)>, Unanswered> {
+    ) -> Result<Vec<(Bytes, T)>, ViewError> {
         let Some(range) = engine::region_range(kind, &space::bounds(&self.region)) else {
             return Ok(Vec::new());
         };
@@ -116,9 +116,9 @@ impl BackupService {
         &self,
         to: &Destination,
         version: Timestamp,
-    ) -> Result<Source, Failed> {
+    ) -> Result<Source, ServeError> {
         self.mvcc
-            .await_commits(to, version, &Wanted::Range(KeyRange::ALL))
+            .await_commits(to, version, &ReadKeys::Range(KeyRange::ALL))
             .await?;
         let before = self.stamp(to)?;
         let take = |view: &View<'_>| {
@@ -131,14 +131,14 @@ impl BackupService {
             .read(
                 &to.target,
                 to.deadline,
-                First::Disk,
+                FirstAttempt::Disk,
                 |_| Ok(()),
                 take,
                 |_, _| {},
             )
             .await?;
         let stamp = (self.stamp(to)? == before).then_some(before);
-        self.settle(
+        self.resolve_locks(
             to,
             Source {
                 snapshot,
@@ -155,18 +155,18 @@ impl BackupService {
         let region_id = to.target.region.0;
         Ok(Stamp {
             region_id,
-            term: self.check_here(&to.target)?.view().term.0,
+            term: self.check_local_leader(&to.target)?.view().term.0,
             applied_index: self.shared.platform.lsm().applied(OriginId(region_id)),
         })
     }
 
     /// Adds the pending writes of locks whose transactions committed at or before `version`.
-    pub(super) async fn settle(
+    pub(super) async fn resolve_locks(
         &self,
         to: &Destination,
         mut source: Source,
         version: Timestamp,
-    ) -> Result<Source, Failed> {
+    ) -> Result<Source, ServeError> {
         let same = source.clone();
         let locks = self.on_pool(move || {
             same.view().check_version(version)?;
@@ -181,15 +181,15 @@ impl BackupService {
         );
         for (key, lock) in locks.await? {
             source.stamp = None;
-            let (Seen::Locked(_), Some(change)) = (
-                reader.see(&key, Some(&lock), &Newest::default()),
+            let (ReadResult::Locked(_), Some(change)) = (
+                reader.read(&key, Some(&lock), &Newest::default()),
                 lock.intent.change(),
             ) else {
                 continue;
             };
             let commit = match commits.get(&lock.start) {
                 Some(commit) => *commit,
-                None => self.commit_of(to, &lock, version).await?,
+                None => self.commit_timestamp(to, &lock, version).await?,
             };
             commits.insert(lock.start, commit);
             if let Some(commit) =
@@ -218,15 +218,15 @@ impl BackupService {
 
     /// Returns the commit timestamp of a lock's transaction. Returns `None` if it was rolled back,
     /// or if `version` is non-zero and the transaction can only commit after it.
-    pub(super) async fn commit_of(
+    pub(super) async fn commit_timestamp(
         &self,
         to: &Destination,
         lock: &Lock,
         version: Timestamp,
-    ) -> Result<Option<Timestamp>, Failed> {
+    ) -> Result<Option<Timestamp>, ServeError> {
         let platform = &self.shared.platform;
         while platform.now() < to.deadline {
-            let now = self.mvcc.draw(to).await?;
+            let now = self.mvcc.allocate_timestamp(to).await?;
             let call = RegionCall::CheckTxnStatus(pb::CheckTxnStatusRequest {
                 primary_key: lock.primary.clone(),
                 lock_ts: lock.start.0,

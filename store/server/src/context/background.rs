@@ -7,7 +7,7 @@ use tinykv_command::value::PlacementTime;
 use tinykv_command::{Command, Operation};
 use tinykv_lsm::{Lsm, LsmError};
 use tinykv_machine::apply::MachineState;
-use tinykv_node::handle::Target;
+use tinykv_node::handle::RequestTarget;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_replica::{Outcome, Region};
 
@@ -19,20 +19,20 @@ const TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Returns a region's machine state as published by its shard, which publishes it after writing the
 /// data and before sending any reply.
-pub(crate) fn published(entry: &RegionEntry) -> MachineState {
+pub(crate) fn published_state(entry: &RegionEntry) -> MachineState {
     entry
-        .machine(MachineState::decode)
+        .with_machine_state(MachineState::decode)
         .expect("a replica with a malformed state is not published")
 }
 
 /// Returns whether this store leads the first region, which singles out one store in the cluster.
-pub(crate) fn leads_the_first(platform: &dyn Platform) -> bool {
+pub(crate) fn leads_first_region(platform: &dyn Platform) -> bool {
     let first = platform.directory().find(b"");
     first.is_some_and(|entry| entry.view().leads)
 }
 
 /// Reads a region's data on a thread that may block on disk I/O. Returns `None` if the read fails.
-pub(crate) async fn look<T: Send + 'static>(
+pub(crate) async fn read_region<T: Send + 'static>(
     platform: &Arc<dyn Platform>,
     region: &Region,
     look: impl FnOnce(&Lsm, &Region) -> Result<T, LsmError> + Send + 'static,
@@ -48,12 +48,12 @@ pub(crate) async fn propose(context: &StoreContext, region: &Region, operation: 
         now: PlacementTime(0),
         operation,
     };
-    let Ok(envelope) = context.cluster.entry(region.epoch, &command) else {
+    let Ok(envelope) = context.cluster.encode_entry(region.epoch, &command) else {
         return false;
     };
     let platform = &context.platform;
     let deadline = platform.env().now() + TIME_MAX;
-    let target = Target {
+    let target = RequestTarget {
         group: region.id,
         peer: None,
         term: None,

@@ -12,8 +12,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tinykv_command::value::PlacementTime;
 
-/// A clock that is ahead of placement runs slower by one part in `SLEW`.
-const SLEW: u32 = 10;
+/// A clock that is ahead of placement runs slower by one part in `SLEW_DIVISOR`.
+const SLEW_DIVISOR: u32 = 10;
 
 /// A store's estimate of the placement time.
 #[derive(Debug, Default)]
@@ -32,9 +32,9 @@ struct Observation {
 }
 
 impl Observation {
-    fn carried_to(&self, now: Duration) -> PlacementTime {
+    fn extrapolate(&self, now: Duration) -> PlacementTime {
         let passed = now.saturating_sub(self.at);
-        let carried = passed + self.ahead.saturating_sub(passed / SLEW);
+        let carried = passed + self.ahead.saturating_sub(passed / SLEW_DIVISOR);
         let carried = u64::try_from(carried.as_millis()).unwrap_or(u64::MAX);
         self.time.plus_ms(carried)
     }
@@ -48,7 +48,7 @@ impl PlacementClock {
             return;
         }
         let mut observed = self.observed.lock();
-        let carried = observed.map_or(PlacementTime(0), |before| before.carried_to(now));
+        let carried = observed.map_or(PlacementTime(0), |before| before.extrapolate(now));
         *observed = Some(Observation {
             time,
             at: now,
@@ -66,7 +66,7 @@ impl PlacementClock {
     /// Returns the placement time at `now`, or zero if it is not yet known.
     pub fn at(&self, now: Duration) -> PlacementTime {
         let observed = *self.observed.lock();
-        observed.map_or(PlacementTime(0), |observed| observed.carried_to(now))
+        observed.map_or(PlacementTime(0), |observed| observed.extrapolate(now))
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use tinykv_command::{Command, Operation};
-use tinykv_machine::limits::Refused;
+use tinykv_machine::limits::RequestError;
 use tinykv_process::identity::IdentityRecord;
 use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_replica::{Command as Envelope, RegionEpoch};
@@ -16,7 +16,7 @@ pub struct ClusterState {
     /// The cluster's id, from the data directory.
     pub(crate) id: u64,
     wanted_replicas: AtomicU32,
-    hears: AtomicBool,
+    placement_responds: AtomicBool,
     cluster_version: AtomicU32,
     knows_version: AtomicBool,
     /// Transactional keys can no longer be read before `safe_point`. No transaction that began
@@ -25,7 +25,7 @@ pub struct ClusterState {
     cleared: AtomicU64,
     /// The timestamp before which this store itself has resolved all transactions. It is reported
     /// to placement.
-    cleared_here: AtomicU64,
+    resolved_locally: AtomicU64,
     /// The metadata that the data directory keeps alongside the store's identity.
     record: Arc<IdentityRecord>,
 }
@@ -37,12 +37,12 @@ impl ClusterState {
         ClusterState {
             id: record.identity().map_or(0, |it| it.cluster_id),
             wanted_replicas: AtomicU32::default(),
-            hears: AtomicBool::default(),
+            placement_responds: AtomicBool::default(),
             cluster_version: AtomicU32::new(record.versions().in_force),
             knows_version: AtomicBool::new(record.versions().in_force > CLUSTER_VERSION_MIN),
             safe_point: AtomicU64::default(),
             cleared: AtomicU64::default(),
-            cleared_here: AtomicU64::default(),
+            resolved_locally: AtomicU64::default(),
             record,
         }
     }
@@ -60,9 +60,9 @@ impl ClusterState {
     }
 
     /// Fails if the cluster version in force is below `needed`.
-    pub(crate) fn require(&self, needed: u32) -> Result<(), Refused> {
+    pub(crate) fn require(&self, needed: u32) -> Result<(), RequestError> {
         match self.cluster_version() {
-            in_force if in_force < needed => Err(Refused::ClusterVersion { needed, in_force }),
+            in_force if in_force < needed => Err(RequestError::ClusterVersion { needed, in_force }),
             _ => Ok(()),
         }
     }
@@ -74,7 +74,11 @@ impl ClusterState {
 
     /// Encodes a command as a log entry. Every proposal of the store is built here, so no entry
     /// reaches a store that cannot decode it.
-    pub(crate) fn entry(&self, epoch: RegionEpoch, command: &Command) -> Result<Envelope, Refused> {
+    pub(crate) fn encode_entry(
+        &self,
+        epoch: RegionEpoch,
+        command: &Command,
+    ) -> Result<Envelope, RequestError> {
         self.require(command.operation.version_min())?;
         Ok(Envelope::build(epoch, command.encoded_len(), |out| {
             command.encode_into(out)
@@ -82,7 +86,7 @@ impl ClusterState {
     }
 
     /// Returns the metadata that the data directory keeps alongside the store's identity.
-    pub fn record(&self) -> &Arc<IdentityRecord> {
+    pub fn persisted_metadata(&self) -> &Arc<IdentityRecord> {
         &self.record
     }
 
@@ -97,30 +101,30 @@ impl ClusterState {
 
     /// Returns the safe point of transactional keys, and the timestamp before which all
     /// transactions are resolved.
-    pub fn history(&self) -> (Timestamp, Timestamp) {
+    pub fn gc_watermarks(&self) -> (Timestamp, Timestamp) {
         let [safe_point, cleared] = [&self.safe_point, &self.cleared];
         let timestamp = |cell: &AtomicU64| Timestamp(cell.load(Ordering::Relaxed));
         (timestamp(safe_point), timestamp(cleared))
     }
 
     /// Returns the timestamp before which this store has resolved all transactions in the cluster.
-    pub fn cleared_here(&self) -> Timestamp {
-        Timestamp(self.cleared_here.load(Ordering::Relaxed))
+    pub fn resolved_locally(&self) -> Timestamp {
+        Timestamp(self.resolved_locally.load(Ordering::Relaxed))
     }
 
     /// Records that this store has resolved all transactions that began before `upto`.
-    pub fn set_cleared_here(&self, upto: Timestamp) {
-        self.cleared_here.fetch_max(upto.0, Ordering::Relaxed);
+    pub fn set_resolved_locally(&self, upto: Timestamp) {
+        self.resolved_locally.fetch_max(upto.0, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_history(&self, safe_point: u64, cleared: u64) {
+    pub(crate) fn set_gc_watermarks(&self, safe_point: u64, cleared: u64) {
         self.safe_point.fetch_max(safe_point, Ordering::Relaxed);
         self.cleared.fetch_max(cleared, Ordering::Relaxed);
     }
 
     /// Returns whether placement answered the last heartbeat.
     pub fn placement_responds(&self) -> bool {
-        self.hears.load(Ordering::Relaxed)
+        self.placement_responds.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_wanted_replicas(&self, wanted: u32) {
@@ -134,6 +138,6 @@ impl ClusterState {
     }
 
     pub(crate) fn set_placement_responds(&self, hears: bool) {
-        self.hears.store(hears, Ordering::Relaxed);
+        self.placement_responds.store(hears, Ordering::Relaxed);
     }
 }

@@ -9,11 +9,11 @@ use tinykv_replica::{Region, RegionEpoch};
 use tinykv_transaction::Timestamp;
 
 /// Converts a timestamp from placement's wire format.
-pub fn timestamp(told: pdpb::Timestamp) -> Timestamp {
+pub fn timestamp_from_proto(told: pdpb::Timestamp) -> Timestamp {
     Timestamp::new(told.physical.unsigned_abs(), told.logical.unsigned_abs())
 }
 
-pub(crate) fn epoch(epoch: Option<metapb::RegionEpoch>) -> RegionEpoch {
+pub(crate) fn epoch_from_proto(epoch: Option<metapb::RegionEpoch>) -> RegionEpoch {
     let epoch = epoch.unwrap_or_default();
     RegionEpoch {
         conf_ver: epoch.conf_ver,

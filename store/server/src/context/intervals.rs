@@ -9,7 +9,7 @@ pub struct Intervals {
     /// Maximum interval between store heartbeats that placement may request.
     pub store_heartbeat_max: Duration,
     /// Seconds between heartbeats of an idle region.
-    pub region_at_rest_s: u64,
+    pub region_idle_s: u64,
     /// Interval between heartbeats of a region with a change in progress.
     pub region_in_progress: Duration,
     /// Time after which a silent peer is reported as down.
@@ -22,23 +22,23 @@ pub struct Intervals {
     /// longer than an election or the propagation of a membership change.
     pub leaderless: Duration,
     /// Interval between garbage collection rounds for transactional keys.
-    pub collection: Duration,
+    pub gc: Duration,
     /// Maximum time for which a transaction may hold locks on raw keys before it is ended.
-    pub raw_lock_life: Duration,
+    pub raw_lock_ttl: Duration,
 }
 
 impl Default for Intervals {
     fn default() -> Intervals {
         Intervals {
             store_heartbeat_max: Duration::from_secs(30),
-            region_at_rest_s: 10,
+            region_idle_s: 10,
             region_in_progress: Duration::from_millis(300),
             down_after: Duration::from_secs(10),
             order_time_max: Duration::from_secs(10),
             orphan_search: Duration::from_secs(10),
             leaderless: Duration::from_secs(60),
-            raw_lock_life: Duration::from_secs(2),
-            collection: Duration::from_secs(10),
+            raw_lock_ttl: Duration::from_secs(2),
+            gc: Duration::from_secs(10),
         }
     }
 }

@@ -33,9 +33,9 @@ impl LongReads {
     /// Records a read at `version`.
     pub fn on_read(&self, version: Timestamp, time: PlacementTime, now: Duration) {
         let read_ms = version.physical_ms();
-        if version.is_point() && read_ms + AGE_MS_MIN < time.0 {
+        if version.is_valid() && read_ms + AGE_MS_MIN < time.0 {
             let mut periods = self.0.lock();
-            periods.turn(now);
+            periods.rotate(now);
             let earliest = periods.present.unwrap_or(read_ms);
             periods.present = Some(earliest.min(read_ms));
         }
@@ -44,7 +44,7 @@ impl LongReads {
     /// Returns the oldest recently read time, in milliseconds.
     pub fn earliest_ms(&self, now: Duration) -> Option<u64> {
         let mut periods = self.0.lock();
-        periods.turn(now);
+        periods.rotate(now);
         [periods.present, periods.previous]
             .into_iter()
             .flatten()
@@ -53,7 +53,7 @@ impl LongReads {
 }
 
 impl Periods {
-    fn turn(&mut self, now: Duration) {
+    fn rotate(&mut self, now: Duration) {
         let number = now.as_secs() / PERIOD.as_secs();
         if number > self.number {
             let is_next = number == self.number + 1;

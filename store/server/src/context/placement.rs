@@ -1,7 +1,7 @@
 //! The store's calls to the placement driver, over the link that all TinyKV programs share
 //! (`tinykv_client::placement`).
 //!
-//! Each call is a single attempt. [`Placement::insist`] retries a call that must succeed.
+//! Each call is a single attempt. [`Placement::retry`] retries a call that must succeed.
 
 mod address_book;
 mod known_addresses;
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tinykv_client::Address;
 use tinykv_client::placement::Link;
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{Identity, Starts};
+use tinykv_process::identity::{Identity, StartHistory};
 use tinykv_process::process::Stop;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::pd_client::PdClient;
@@ -42,7 +42,7 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(3);
 pub struct Placement {
     link: Link,
     /// The process starts recorded in the data directory.
-    starts: Mutex<Starts>,
+    starts: Mutex<StartHistory>,
 }
 
 impl Placement {
@@ -58,14 +58,14 @@ impl Placement {
             starts: Mutex::default(),
         };
         if let Some(identity) = identity {
-            placement.identify(identity, Starts::default());
+            placement.identify(identity, StartHistory::default());
         }
         placement
     }
 
     /// Attaches this identity, and the current process start (the last of `starts`), to all further
     /// calls.
-    pub fn identify(&self, identity: Identity, starts: Starts) {
+    pub fn identify(&self, identity: Identity, starts: StartHistory) {
         self.link.set_sender(pdpb::RequestHeader {
             cluster_id: identity.cluster_id,
             sender_id: identity.member_id,
@@ -112,10 +112,10 @@ impl Placement {
             let answers = client.tso(futures::stream::iter([request])).await?;
             answers.into_inner().message().await
         };
-        let drawn = self.in_time(drawn).await?;
+        let drawn = self.with_timeout(drawn).await?;
         let timestamp = drawn.and_then(|answer| answer.timestamp);
         timestamp
-            .map(convert::timestamp)
+            .map(convert::timestamp_from_proto)
             .ok_or_else(|| CallError::NoAnswer {
                 cause: "the stream of timestamps ended".to_owned(),
             })
@@ -123,7 +123,7 @@ impl Placement {
 
     /// Awaits a streaming call with a timeout. After a failure, the next call rediscovers the
     /// leader.
-    async fn in_time<T>(
+    async fn with_timeout<T>(
         &self,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, CallError> {
@@ -192,7 +192,7 @@ impl Placement {
             region_id,
             ..pdpb::GetRegionByIdRequest::default()
         };
-        found(self.link.call(request).await)
+        optional_region(self.link.call(request).await)
     }
 
     /// Returns placement's view of the region that contains a routing key, or `None` if it knows
@@ -202,7 +202,7 @@ impl Placement {
             region_key: key.to_vec().into(),
             ..pdpb::GetRegionRequest::default()
         };
-        found(self.link.call(request).await)
+        optional_region(self.link.call(request).await)
     }
 
     /// Returns all stores that have not been removed from the cluster.
@@ -248,7 +248,9 @@ impl Placement {
         heartbeats: impl futures::Stream<Item = pdpb::RegionHeartbeatRequest> + Send + 'static,
     ) -> Result<tonic::Streaming<pdpb::RegionHeartbeatResponse>, CallError> {
         let mut client = PdClient::new(self.link.leader().await?.channel);
-        let opened = self.in_time(client.region_heartbeat(heartbeats)).await?;
+        let opened = self
+            .with_timeout(client.region_heartbeat(heartbeats))
+            .await?;
         Ok(opened.into_inner())
     }
 
@@ -262,8 +264,8 @@ impl Placement {
         self.link.forget_leader();
     }
 
-    /// Retries a call until placement responds, like `platform::insist`.
-    pub async fn insist<'a, T, F>(
+    /// Retries a call until placement responds, like `platform::retry`.
+    pub async fn retry<'a, T, F>(
         &self,
         stop: &Stop,
         call: impl Fn() -> F,
@@ -272,7 +274,7 @@ impl Placement {
         F: Future<Output = Result<T, CallError>> + Send + 'a,
     {
         let sleep = |time| tokio::time::sleep(time).boxed();
-        platform::insist(sleep, stop, || call().boxed()).await
+        platform::retry(sleep, stop, || call().boxed()).await
     }
 }
 
@@ -303,7 +305,7 @@ pub fn directory_failure(error: CallError, data_dir: &Path) -> Failure {
     }
 }
 
-fn found(
+fn optional_region(
     answer: Result<pdpb::GetRegionResponse, CallError>,
 ) -> Result<Option<metapb::Region>, CallError> {
     match answer {

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use tinykv_backup::Place;
+use tinykv_backup::Location;
 use tinykv_command::Reply;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
-use tinykv_node::handle::{NodeFigures, Target};
+use tinykv_node::handle::{NodeStats, RequestTarget};
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
 use tinykv_node::regions::directory::Directory;
@@ -28,7 +28,9 @@ use tinykv_proto::store::{
 };
 use tinykv_proto::{metapb, pdpb, placement, tikvpb};
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::{AdminAction, Command, GroupStatus, Outcome, Presence, RegionEpoch, StoreId};
+use tinykv_replica::{
+    AdminAction, Command, GroupStatus, Outcome, PeerDigest, RegionEpoch, StoreId,
+};
 use tinykv_transaction::Timestamp;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
@@ -41,7 +43,7 @@ pub(crate) use node::NodePlatform;
 pub type PlatformFuture<'a, T> = futures::future::BoxFuture<'a, T>;
 
 /// The future of a call to the placement driver.
-pub type Called<'a, T> = PlatformFuture<'a, Result<T, CallError>>;
+pub type PlacementFuture<'a, T> = PlatformFuture<'a, Result<T, CallError>>;
 
 /// A client request for one region.
 pub type RegionCall = tikvpb::batch_commands_request::request::Cmd;
@@ -52,8 +54,8 @@ pub type RegionAnswer = tikvpb::batch_commands_response::response::Cmd;
 /// The stream of placement's responses to region heartbeats.
 pub type Orders = BoxStream<'static, Result<pdpb::RegionHeartbeatResponse, Status>>;
 
-/// Interval between two attempts of [`insist`].
-const TRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between two attempts of [`retry`].
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The environment that a store runs in, either real or simulated.
 pub trait Platform: Runtime + LocalNode + ClusterCalls + Send + Sync {}
@@ -74,7 +76,7 @@ pub trait Runtime {
         work: Box<dyn FnOnce() + Send>,
     ) -> PlatformFuture<'_, Result<(), PoolClosed>>;
     /// Opens the backup location at `url`.
-    fn backup_place(&self, url: &str) -> Result<Place, tinykv_backup::Error>;
+    fn backup_place(&self, url: &str) -> Result<Location, tinykv_backup::Error>;
     /// Returns the number of processors.
     fn processors(&self) -> usize;
 }
@@ -91,9 +93,14 @@ pub trait LocalNode {
         groups: &'a [GroupId],
     ) -> PlatformFuture<'a, BTreeMap<GroupId, GroupStatus>>;
     /// Proposes a command and waits for its outcome.
-    fn propose(&self, target: Target, command: Command) -> PlatformFuture<'static, Outcome<Reply>>;
+    fn propose(
+        &self,
+        target: RequestTarget,
+        command: Command,
+    ) -> PlatformFuture<'static, Outcome<Reply>>;
     /// Requests a read index from the group's leader.
-    fn read(&self, target: Target, epoch: RegionEpoch) -> PlatformFuture<'_, Outcome<Reply>>;
+    fn read(&self, target: RequestTarget, epoch: RegionEpoch)
+    -> PlatformFuture<'_, Outcome<Reply>>;
     /// Asks the group's leader for a membership change, a leadership transfer, a split or a merge.
     fn admin(
         &self,
@@ -112,21 +119,21 @@ pub trait LocalNode {
     /// Removes a tombstone that placement no longer needs.
     fn forget_tombstone(&self, group: GroupId, peer: PeerId);
     /// Returns this store's peers and their epochs, or `None` if the process is shutting down.
-    fn presence(&self) -> PlatformFuture<'_, Option<Presence>>;
+    fn peer_digest(&self) -> PlatformFuture<'_, Option<PeerDigest>>;
     /// Returns the latencies of commands and syncs.
     fn latencies(&self) -> &Latencies;
     /// Declares that only peers with ids from `first` upwards are new on this store. After log
     /// damage, no other new peer is trusted.
     fn new_peers_from(&self, first: PeerId);
     /// Returns the unreachable stores for which local peers have messages.
-    fn unreachable(&self) -> Vec<Unreachable>;
+    fn unreachable_stores(&self) -> Vec<Unreachable>;
     /// Returns whether a store is reachable.
     fn is_connected(&self, store: StoreId) -> bool;
     /// Returns whether the disk is nearly full.
     fn disk_is_low(&self) -> bool;
     /// Returns whether the disk has been full for long enough that other stores have taken over
     /// every leadership they can.
-    fn shortage_lasts(&self) -> bool;
+    fn is_shortage_lasting(&self) -> bool;
     /// Returns whether the disk has had no room for writes for some time.
     fn is_out_of_space(&self) -> bool;
     /// Returns the reason the engine's flushes or compactions are failing, if they are.
@@ -136,8 +143,8 @@ pub trait LocalNode {
     /// Returns the duration of the current disk stall, if any.
     fn stalled_for(&self) -> Option<Duration>;
     /// Returns the node's statistics.
-    fn figures(&self) -> NodeFigures {
-        NodeFigures::default()
+    fn stats(&self) -> NodeStats {
+        NodeStats::default()
     }
     /// Returns the store's links and readiness.
     fn network(&self) -> Option<pdpb::NetworkStats> {
@@ -150,32 +157,32 @@ pub trait LocalNode {
 /// Calls to the placement driver and to the leaders of other regions.
 pub trait ClusterCalls {
     /// Registers this start of the store.
-    fn put_store(&self, store: metapb::Store) -> Called<'_, ()>;
+    fn put_store(&self, store: metapb::Store) -> PlacementFuture<'_, ()>;
     /// Allocates `count` unused ids.
-    fn allocate(&self, count: u32) -> Called<'_, RangeInclusive<u64>>;
+    fn allocate(&self, count: u32) -> PlacementFuture<'_, RangeInclusive<u64>>;
     /// Allocates a new timestamp.
-    fn timestamp(&self) -> Called<'_, Timestamp>;
+    fn timestamp(&self) -> PlacementFuture<'_, Timestamp>;
     /// Sends the heartbeat of the store.
     fn store_heartbeat(
         &self,
         heartbeat: pdpb::StoreHeartbeatRequest,
-    ) -> Called<'_, pdpb::StoreHeartbeatResponse>;
+    ) -> PlacementFuture<'_, pdpb::StoreHeartbeatResponse>;
     /// Reports this store's lock waits. Returns the deadlocks that must be broken by aborting a
     /// transaction that waits here.
     fn report_lock_waits(
         &self,
         report: placement::ReportLockWaitsRequest,
-    ) -> Called<'_, Vec<placement::Deadlock>>;
+    ) -> PlacementFuture<'_, Vec<placement::Deadlock>>;
     /// Opens the stream of region heartbeats to the placement leader.
     fn region_heartbeats(
         &self,
         heartbeats: mpsc::Receiver<pdpb::RegionHeartbeatRequest>,
-    ) -> Called<'_, Orders>;
+    ) -> PlacementFuture<'_, Orders>;
     /// Returns placement's view of a region, or `None` if the id is unknown.
-    fn region(&self, region: GroupId) -> Called<'_, Option<metapb::Region>>;
+    fn region(&self, region: GroupId) -> PlacementFuture<'_, Option<metapb::Region>>;
     /// Returns placement's view of the region that contains a routing key, or `None` if it knows
     /// none.
-    fn region_at<'a>(&'a self, key: &'a [u8]) -> Called<'a, Option<metapb::Region>>;
+    fn region_at<'a>(&'a self, key: &'a [u8]) -> PlacementFuture<'a, Option<metapb::Region>>;
     /// Allocates ids for the regions and peers of a split. Returns them with the split keys that
     /// placement chose, both in key order.
     fn ask_batch_split<'a>(
@@ -183,9 +190,9 @@ pub trait ClusterCalls {
         region: metapb::Region,
         keys: &'a [Bytes],
         reason: pdpb::SplitReason,
-    ) -> Called<'a, (Vec<pdpb::SplitId>, Vec<Bytes>)>;
+    ) -> PlacementFuture<'a, (Vec<pdpb::SplitId>, Vec<Bytes>)>;
     /// Reports all parts of a split that was applied, in key order.
-    fn report_batch_split(&self, regions: Vec<metapb::Region>) -> Called<'_, ()>;
+    fn report_batch_split(&self, regions: Vec<metapb::Region>) -> PlacementFuture<'_, ()>;
     /// Sends a request to the leader of the region that contains a transactional key, on any store.
     /// Returns `None` if there is no response by the deadline.
     fn call_leader(
@@ -219,12 +226,12 @@ impl dyn Platform {
     }
 
     /// Retries a call until placement responds. Returns `None` if `stop` is requested first.
-    pub(crate) async fn insist<'a, T>(
+    pub(crate) async fn retry<'a, T>(
         &'a self,
         stop: &Stop,
-        call: impl Fn() -> Called<'a, T>,
+        call: impl Fn() -> PlacementFuture<'a, T>,
     ) -> Option<Result<T, CallError>> {
-        insist(|time| self.sleep(time), stop, call).await
+        retry(|time| self.sleep(time), stop, call).await
     }
 
     /// Returns a group's status, or `None` if it has no peer on this store.
@@ -248,10 +255,10 @@ impl dyn Platform {
 
 /// Retries a call, sleeping between attempts, until it succeeds or fails permanently. Logs the
 /// first failure and the recovery. Returns `None` if `stop` is requested first.
-pub(crate) async fn insist<'a, 'b, T>(
+pub(crate) async fn retry<'a, 'b, T>(
     sleep: impl Fn(Duration) -> PlatformFuture<'b, ()>,
     stop: &Stop,
-    call: impl Fn() -> Called<'a, T>,
+    call: impl Fn() -> PlacementFuture<'a, T>,
 ) -> Option<Result<T, CallError>> {
     let mut waited = false;
     loop {
@@ -280,7 +287,7 @@ pub(crate) async fn insist<'a, 'b, T>(
         tokio::select! {
             biased;
             () = stop.requested() => return None,
-            () = sleep(TRY_INTERVAL) => {}
+            () = sleep(RETRY_INTERVAL) => {}
         }
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tinykv_command::journal::{Change, JournalId, Mark, Record};
 use tinykv_lsm::Snapshot;
 use tinykv_machine::journal::{self, Records};
-use tinykv_machine::raw::read::Unanswered;
+use tinykv_machine::raw::read::ViewError;
 use tinykv_mutants::{Mutant, planted};
 
 /// The memory at which a chunk ends.
@@ -39,11 +39,11 @@ impl Chunk {
         snapshot: &Snapshot,
         journal: &JournalId,
         after: Mark,
-    ) -> Result<Option<Chunk>, Unanswered> {
+    ) -> Result<Option<Chunk>, ViewError> {
         let mut records = Records::after(snapshot, journal, after)?;
         if records.is_none() && planted(Mutant::TailKeptOverSnapshot) {
-            let newest =
-                journal::newest(snapshot, journal)?.map(|mark| (mark, Record::Changes(Vec::new())));
+            let newest = journal::newest_mark(snapshot, journal)?
+                .map(|mark| (mark, Record::Changes(Vec::new())));
             return Ok(Some(Chunk {
                 after,
                 records: newest.into_iter().collect(),

@@ -9,7 +9,7 @@ use tinykv_machine::journal;
 use tinykv_machine::journal::page::{Page, ReadEnd};
 use tinykv_machine::journal::retention::Limits;
 use tinykv_machine::mvcc::KeyRange;
-use tinykv_machine::raw::read::{Unanswered, View};
+use tinykv_machine::raw::read::{View, ViewError};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::feed::ReadFeedResponse;
 use tinykv_proto::feed::ending::Reason;
@@ -17,14 +17,15 @@ use tinykv_replica::Region;
 use tinykv_transaction::Timestamp;
 
 use super::{FeedService, busy, convert};
-use crate::mvcc::commits::Wanted;
-use crate::serve::Failed;
+use crate::mvcc::commits::ReadKeys;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
-use crate::serve::read::First;
+use crate::serve::read::FirstAttempt;
 use crate::serve::routing::RegionError;
 
 /// Builds a response from a snapshot, or returns `None` if the snapshot lacks the record that it needs.
-type Work = Arc<dyn Fn(&View<'_>) -> Result<Option<ReadFeedResponse>, Unanswered> + Send + Sync>;
+type ResponseBuilder =
+    Arc<dyn Fn(&View<'_>) -> Result<Option<ReadFeedResponse>, ViewError> + Send + Sync>;
 
 impl FeedService {
     /// Returns a cursor at the end of the journal of `key`'s region.
@@ -35,7 +36,7 @@ impl FeedService {
         span: Span,
         key: Bytes,
         limits: Limits,
-    ) -> Result<ReadFeedResponse, Failed> {
+    ) -> Result<ReadFeedResponse, ServeError> {
         self.check_inside(to, family, &key)?;
         self.renew(to, family, limits).await?;
         let work = move |view: &View<'_>| {
@@ -46,8 +47,8 @@ impl FeedService {
                 anchor: own.start,
             };
             Ok(
-                journal::newest(view.snapshot, &journal)?.map(|mark| ReadFeedResponse {
-                    cursors: vec![convert::cursor(keys, journal.anchor, mark)],
+                journal::newest_mark(view.snapshot, &journal)?.map(|mark| ReadFeedResponse {
+                    cursors: vec![convert::cursor_to_proto(keys, journal.anchor, mark)],
                     ..ReadFeedResponse::default()
                 }),
             )
@@ -65,7 +66,7 @@ impl FeedService {
         to: &Destination,
         page: Box<Page>,
         confirm: bool,
-    ) -> Result<Option<ReadFeedResponse>, Failed> {
+    ) -> Result<Option<ReadFeedResponse>, ServeError> {
         let JournalId { family, anchor } = page.cursor.journal.clone();
         let version = match confirm && family == Family::Transactional {
             true => Some(self.read_timestamp(to, page.cursor.span.clone()).await?),
@@ -76,7 +77,7 @@ impl FeedService {
         let work = move |view: &View<'_>| {
             let mut page = Page::clone(&page);
             match page.read(view.snapshot)? {
-                ReadEnd::PageEnd => return Ok(Some(convert::page(page))),
+                ReadEnd::PageEnd => return Ok(Some(convert::page_to_proto(page))),
                 ReadEnd::JournalEnd if page.cursor.is_fed_by(view.region) => {}
                 ReadEnd::JournalEnd | ReadEnd::CursorMissing => return Ok(None),
             }
@@ -85,12 +86,14 @@ impl FeedService {
                 let latest = view.latest_lock()?;
                 view.check_released(span, *latest_lock.get_or_init(|| latest))?;
             }
-            let resolved = version.map(|it| view.resolved(span, it)).transpose()?;
+            let resolved = version
+                .map(|it| view.resolved_timestamp(span, it))
+                .transpose()?;
             Ok(Some(ReadFeedResponse {
                 is_current,
                 resolved: resolved.map_or(0, |it| it.0),
-                listing: view.list(&page)?.map(convert::listing),
-                ..convert::page(page)
+                listing: view.list(&page)?.map(convert::listing_to_proto),
+                ..convert::page_to_proto(page)
             }))
         };
         self.read_confirmed(to, family, &anchor, Arc::new(work))
@@ -103,7 +106,7 @@ impl FeedService {
         to: &Destination,
         key: Bytes,
         start: Timestamp,
-    ) -> Result<ReadFeedResponse, Failed> {
+    ) -> Result<ReadFeedResponse, ServeError> {
         let user_key = key.clone();
         let work = move |view: &View<'_>| {
             // A body is written before its commit, and must stay hidden until then.
@@ -123,7 +126,7 @@ impl FeedService {
             .read_confirmed(to, Family::Transactional, &key, Arc::new(work))
             .await?;
         let message = "a long value was destroyed, or replaced more than gc_life_ms ago";
-        Ok(found.unwrap_or_else(|| convert::ending(Reason::HistoryGone, message.to_owned())))
+        Ok(found.unwrap_or_else(|| convert::end_response(Reason::HistoryGone, message.to_owned())))
     }
 
     /// Checks that the region contains a key, so that a request cannot start the journal of another.
@@ -133,16 +136,16 @@ impl FeedService {
         family: Family,
         key: &Bytes,
     ) -> Result<(), RegionError> {
-        let view = self.check_here(&to.target)?.view();
+        let view = self.check_local_leader(&to.target)?.view();
         view.state
             .as_ref()
-            .map_or(Ok(()), |it| inside(family, key, &it.region))
+            .map_or(Ok(()), |it| check_key_in_region(family, key, &it.region))
     }
 
     /// Gets a new timestamp, and prepares to read a range at it.
-    async fn read_timestamp(&self, to: &Destination, span: Span) -> Result<Timestamp, Failed> {
-        let version = self.mvcc.draw(to).await?;
-        let wanted = Wanted::Range(KeyRange {
+    async fn read_timestamp(&self, to: &Destination, span: Span) -> Result<Timestamp, ServeError> {
+        let version = self.mvcc.allocate_timestamp(to).await?;
+        let wanted = ReadKeys::Range(KeyRange {
             lower: span.start,
             upper: span.end,
         });
@@ -161,16 +164,16 @@ impl FeedService {
         to: &Destination,
         family: Family,
         key: &Bytes,
-        work: Work,
-    ) -> Result<Option<ReadFeedResponse>, Failed> {
+        work: ResponseBuilder,
+    ) -> Result<Option<ReadFeedResponse>, ServeError> {
         let read = || {
             let (work, inside) = (Arc::clone(&work), |it: &Arc<Region>| {
-                inside(family, key, it)
+                check_key_in_region(family, key, it)
             });
             self.read(
                 &to.target,
                 to.deadline,
-                First::Disk,
+                FirstAttempt::Disk,
                 inside,
                 move |view| work(view),
                 |_, _| {},
@@ -184,7 +187,7 @@ impl FeedService {
     }
 }
 
-fn inside(family: Family, key: &Bytes, region: &Region) -> Result<(), RegionError> {
+fn check_key_in_region(family: Family, key: &Bytes, region: &Region) -> Result<(), RegionError> {
     match journal::span(family, region).is_some_and(|own| own.contains(key)) {
         true => Ok(()),
         false => Err(RegionError::KeyNotInRegion {

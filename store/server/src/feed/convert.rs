@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tinykv_command::journal::{Change, ChangeKind, Family, JournalId, Mark, Span};
 use tinykv_machine::journal::current::Listing;
 use tinykv_machine::journal::page::{Cursor, PAGE_BYTES_MAX, Page, Selection};
-use tinykv_machine::limits::Refused;
+use tinykv_machine::limits::RequestError;
 use tinykv_proto::feed::ending::Reason;
 use tinykv_proto::feed::{self as pb, ReadFeedResponse, read_feed_request};
 use tinykv_transaction::Timestamp;
@@ -45,36 +45,36 @@ impl Read {
     }
 }
 
-pub(super) fn request(request: pb::ReadFeedRequest) -> Result<(Family, Read), Refused> {
+pub(super) fn parse_request(request: pb::ReadFeedRequest) -> Result<(Family, Read), RequestError> {
     let family = match pb::Family::try_from(request.family) {
         Ok(pb::Family::Raw) => Family::Raw,
         Ok(pb::Family::Transactional) => Family::Transactional,
-        Err(_) => return Err(Refused::MalformedFeedRead),
+        Err(_) => return Err(RequestError::MalformedFeedRead),
     };
     let read = match request.read {
         Some(read_feed_request::Read::Open(open)) => {
-            let span = span(&open.start_key, &open.end_key)?;
+            let span = parse_span(&open.start_key, &open.end_key)?;
             if !span.contains(&open.key) {
-                return Err(Refused::MalformedFeedRead);
+                return Err(RequestError::MalformedFeedRead);
             }
             Read::Open {
                 span,
-                key: key(&open.key)?,
+                key: copy_key(&open.key)?,
             }
         }
-        Some(read_feed_request::Read::Follow(request)) => follow(family, request)?,
+        Some(read_feed_request::Read::Follow(request)) => parse_follow(family, request)?,
         Some(read_feed_request::Read::LongValue(value)) if family == Family::Transactional => {
             Read::LongValue {
-                key: key(&value.key)?,
+                key: copy_key(&value.key)?,
                 start: Timestamp(value.start_ts),
             }
         }
-        _ => return Err(Refused::MalformedFeedRead),
+        _ => return Err(RequestError::MalformedFeedRead),
     };
     Ok((family, read))
 }
 
-pub(super) fn page(page: Page) -> ReadFeedResponse {
+pub(super) fn page_to_proto(page: Page) -> ReadFeedResponse {
     let Cursor {
         span,
         journal,
@@ -84,20 +84,20 @@ pub(super) fn page(page: Page) -> ReadFeedResponse {
         let keys = part.intersection(&span)?;
         Some(pb::Cursor {
             region_end: Some(part.end),
-            ..cursor(keys, part.start, mark)
+            ..cursor_to_proto(keys, part.start, mark)
         })
     };
     ReadFeedResponse {
         cursors: match page.successors {
             Some(parts) => parts.into_iter().filter_map(successor).collect(),
-            None => vec![cursor(span, journal.anchor, mark)],
+            None => vec![cursor_to_proto(span, journal.anchor, mark)],
         },
-        changes: page.changes.into_iter().map(change).collect(),
+        changes: page.changes.into_iter().map(change_to_proto).collect(),
         ..ReadFeedResponse::default()
     }
 }
 
-pub(super) fn cursor(span: Span, anchor: Bytes, mark: Mark) -> pb::Cursor {
+pub(super) fn cursor_to_proto(span: Span, anchor: Bytes, mark: Mark) -> pb::Cursor {
     pb::Cursor {
         start_key: span.start,
         end_key: span.end,
@@ -107,15 +107,15 @@ pub(super) fn cursor(span: Span, anchor: Bytes, mark: Mark) -> pb::Cursor {
     }
 }
 
-pub(super) fn listing(listing: Listing) -> pb::Listing {
+pub(super) fn listing_to_proto(listing: Listing) -> pb::Listing {
     pb::Listing {
-        values: listing.values.into_iter().map(change).collect(),
+        values: listing.values.into_iter().map(change_to_proto).collect(),
         end_key: listing.end,
         commit_ts_max: listing.commit_max.0,
     }
 }
 
-pub(super) fn ending(reason: Reason, message: String) -> ReadFeedResponse {
+pub(super) fn end_response(reason: Reason, message: String) -> ReadFeedResponse {
     ReadFeedResponse {
         ending: Some(pb::Ending {
             reason: reason.into(),
@@ -125,21 +125,21 @@ pub(super) fn ending(reason: Reason, message: String) -> ReadFeedResponse {
     }
 }
 
-fn follow(family: Family, request: pb::Follow) -> Result<Read, Refused> {
-    let cursor = request.cursor.ok_or(Refused::MalformedFeedRead)?;
+fn parse_follow(family: Family, request: pb::Follow) -> Result<Read, RequestError> {
+    let cursor = request.cursor.ok_or(RequestError::MalformedFeedRead)?;
     let mark = cursor.mark[..]
         .try_into()
-        .map_err(|_| Refused::MalformedFeedRead)?;
+        .map_err(|_| RequestError::MalformedFeedRead)?;
     let cursor = Cursor {
-        span: span(&cursor.start_key, &cursor.end_key)?,
+        span: parse_span(&cursor.start_key, &cursor.end_key)?,
         journal: JournalId {
             family,
-            anchor: key(&cursor.anchor)?,
+            anchor: copy_key(&cursor.anchor)?,
         },
         mark: Mark::decode(mark),
     };
     let selection = Selection {
-        unlisted: request.unlisted_key.as_deref().map(key).transpose()?,
+        unlisted: request.unlisted_key.as_deref().map(copy_key).transpose()?,
         keys_only: request.keys_only,
         bytes_max: match request.bytes_max {
             0 => PAGE_BYTES_MAX,
@@ -153,25 +153,25 @@ fn follow(family: Family, request: pb::Follow) -> Result<Read, Refused> {
     })
 }
 
-fn span(start: &[u8], end: &[u8]) -> Result<Span, Refused> {
+fn parse_span(start: &[u8], end: &[u8]) -> Result<Span, RequestError> {
     let span = Span {
-        start: key(start)?,
-        end: key(end)?,
+        start: copy_key(start)?,
+        end: copy_key(end)?,
     };
     (!span.is_empty())
         .then_some(span)
-        .ok_or(Refused::RangeEmpty)
+        .ok_or(RequestError::RangeEmpty)
 }
 
 /// Copies a key, so that a waiting read does not keep the buffer in which its request arrived.
-fn key(key: &[u8]) -> Result<Bytes, Refused> {
+fn copy_key(key: &[u8]) -> Result<Bytes, RequestError> {
     match key.len() {
         ..=BOUND_BYTES_MAX => Ok(Bytes::copy_from_slice(key)),
-        len => Err(Refused::BoundTooLong(len)),
+        len => Err(RequestError::BoundTooLong(len)),
     }
 }
 
-fn change(
+fn change_to_proto(
     Change {
         key,
         kind,

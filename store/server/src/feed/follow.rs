@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use tinykv_machine::journal::page::{Page, ReadEnd};
 use tinykv_machine::journal::retention::Limits;
-use tinykv_machine::raw::read::Unanswered;
+use tinykv_machine::raw::read::ViewError;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::feed::ReadFeedResponse;
 use tinykv_proto::feed::ending::Reason;
 
 use super::{FeedService, convert};
-use crate::context::background::published;
-use crate::serve::Failed;
+use crate::context::background::published_state;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
 
 /// Maximum time for which a read waits. It also ends within an eighth of the time limit of journals, so
@@ -26,18 +26,18 @@ impl FeedService {
         mut page: Box<Page>,
         wait: Option<Duration>,
         limits: Limits,
-    ) -> Result<ReadFeedResponse, Failed> {
+    ) -> Result<ReadFeedResponse, ServeError> {
         let (family, now) = (page.cursor.journal.family, self.shared.platform.now());
         self.check_inside(to, family, &page.cursor.journal.anchor)?;
         let seen = self.state.ages.lock().get(&to.target.region).cloned();
         let seen = seen.and_then(|it| it.seen_after(&page.cursor.journal, page.cursor.mark));
 
         // A renewal after the read could follow the journal's end, and leave the page's cursor invalid.
-        if published(&*self.check_here(&to.target)?).is_watched(family) {
+        if published_state(&*self.check_local_leader(&to.target)?).is_watched(family) {
             self.renew(to, family, limits).await?;
         }
         let mut is_served = false;
-        if let Some(wait) = wait.filter(|_| page.unlisted().is_none()) {
+        if let Some(wait) = wait.filter(|_| page.unlisted_span().is_none()) {
             // Leave time for a renewal.
             let patience = to.deadline.saturating_sub(now) * 7 / 8;
             let until = now + wait.min(WAIT_MAX).min(limits.keep / 8).min(patience);
@@ -45,10 +45,10 @@ impl FeedService {
         }
         let rest = async {
             let response = match is_served {
-                true => Some(convert::page(*page)),
+                true => Some(convert::page_to_proto(*page)),
                 false
                     if wait.is_some()
-                        && page.unlisted().is_none()
+                        && page.unlisted_span().is_none()
                         && planted(Mutant::GoneFromLaggingReplica) =>
                 {
                     None
@@ -61,7 +61,7 @@ impl FeedService {
                     "region {} keeps changes for {keep_ms} ms (watch_keep_ms) and up to {mib} MiB (watch_region_mib_max)",
                     to.target.region
                 );
-                return Ok(convert::ending(Reason::HistoryGone, message));
+                return Ok(convert::end_response(Reason::HistoryGone, message));
             };
             self.renew(to, family, limits).await?;
             if let Some(seen) = seen.filter(|_| !response.changes.is_empty()) {
@@ -80,10 +80,10 @@ impl FeedService {
         page: &mut Page,
         until: Duration,
         limits: Limits,
-    ) -> Result<bool, Failed> {
+    ) -> Result<bool, ServeError> {
         let (platform, tails) = (&self.shared.platform, &self.state.tails);
         loop {
-            let view = self.check_here(&to.target)?.view();
+            let view = self.check_local_leader(&to.target)?.view();
             let patience = to.deadline.saturating_sub(platform.now());
             let room = Box::pin(self.shared.admission.admit_read(patience)).await?;
             let tail = tails.get(to.target.region, &page.cursor.journal);
@@ -118,11 +118,11 @@ impl FeedService {
         }
     }
 
-    async fn read_tree(&self, page: &mut Page) -> Result<ReadEnd, Unanswered> {
+    async fn read_tree(&self, page: &mut Page) -> Result<ReadEnd, ViewError> {
         let platform = &self.shared.platform;
         let (lsm, mut copy) = (platform.lsm().clone(), page.clone());
         let read = platform.on_pool(move || (copy.read(&lsm.snapshot()), copy));
-        let (end, copy) = read.await.map_err(|_| Unanswered::GoingDown)?;
+        let (end, copy) = read.await.map_err(|_| ViewError::ShuttingDown)?;
         *page = copy;
         end
     }

@@ -16,7 +16,7 @@ use tinykv_transaction::Timestamp;
 
 use super::upkeep::interval;
 use crate::context::StoreContext;
-use crate::context::background::published;
+use crate::context::background::published_state;
 use crate::mvcc::errors::lock_info;
 use crate::mvcc::gc::resolve_lock;
 
@@ -30,7 +30,7 @@ const REGIONS_AT_ONCE: usize = 8;
 pub(crate) async fn run(context: StoreContext) {
     let watched_keys = |entry: &Arc<RegionEntry>| {
         let view = entry.view();
-        let is_watched = view.leads && published(entry).is_watched(Family::Transactional);
+        let is_watched = view.leads && published_state(entry).is_watched(Family::Transactional);
         journal::span(
             Family::Transactional,
             &view.state.as_ref().filter(|_| is_watched)?.region,

@@ -24,7 +24,7 @@ pub(super) struct Metrics {
 }
 
 /// Counts a read as in progress until it is dropped.
-pub(super) struct Reading<'a>(&'a Gauge);
+pub(super) struct ReadGuard<'a>(&'a Gauge);
 
 impl Metrics {
     pub(super) fn register(&self, registry: &mut Registry) {
@@ -53,8 +53,8 @@ impl Metrics {
     }
 
     /// Counts a read, unless `reads_max` are in progress.
-    pub(super) fn start_read(&self, reads_max: i64) -> Option<Reading<'_>> {
-        let (before, reading) = (self.reads.inc(), Reading(&self.reads));
+    pub(super) fn start_read(&self, reads_max: i64) -> Option<ReadGuard<'_>> {
+        let (before, reading) = (self.reads.inc(), ReadGuard(&self.reads));
         (before < reads_max).then_some(reading)
     }
 
@@ -91,7 +91,7 @@ impl Metrics {
     }
 }
 
-impl Drop for Reading<'_> {
+impl Drop for ReadGuard<'_> {
     fn drop(&mut self) {
         self.0.dec();
     }

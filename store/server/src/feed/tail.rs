@@ -16,7 +16,7 @@ use tinykv_machine::journal::page::{Cursor, Page, ReadEnd};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::hooks::Hooks;
 use tinykv_raft::GroupId;
-use tinykv_replica::{Observed, RegionChange};
+use tinykv_replica::{ObservedEntry, RegionChange};
 use tokio::sync::{Notify, oneshot};
 
 use super::FeedService;
@@ -48,7 +48,7 @@ pub(super) struct Tail {
     journal: JournalId,
     /// Signals new records, or that the tail is outdated.
     changed: Notify,
-    /// Whether the region, its leader or the limits have changed.
+    /// Whether the region, its leader or the limits have changed, or a journal has ended.
     is_outdated: AtomicBool,
     /// Whether a reader has come since the last check.
     is_used: AtomicBool,
@@ -105,14 +105,16 @@ impl Tails {
     }
 
     /// Ends all waits, so that the watchers read again.
-    pub(super) fn outdate_all(&self) {
+    pub(super) fn invalidate_all(&self) {
         let mut regions = Vec::from_iter(self.by_region.iter().map(|it| *it.key()));
         // The map's order differs between runs of a simulation.
         regions.sort_unstable();
-        regions.into_iter().for_each(|region| self.outdate(region));
+        regions
+            .into_iter()
+            .for_each(|region| self.invalidate(region));
     }
 
-    fn outdate(&self, region: GroupId) {
+    fn invalidate(&self, region: GroupId) {
         let (_, tails) = self.by_region.remove(&region).unzip();
         for tail in tails.unwrap_or_default() {
             tail.is_outdated.store(true, Ordering::Release);
@@ -167,16 +169,16 @@ impl Tails {
 }
 
 impl Hooks for Tails {
-    fn region_changed(&self, change: &RegionChange) {
+    fn on_region_changed(&self, change: &RegionChange) {
         let region = match change {
             RegionChange::Machine(_) => return,
             RegionChange::Region { state, .. } => state.region.id,
             RegionChange::Leader { group, .. } | RegionChange::Gone { group, .. } => *group,
         };
-        self.outdate(region);
+        self.invalidate(region);
     }
 
-    fn observed(&self, observed: &Observed) {
+    fn on_observed(&self, observed: &ObservedEntry) {
         if let Some(tails) = self.by_region.get(&observed.group) {
             tails.iter().for_each(|tail| tail.changed.notify_one());
         }
@@ -240,7 +242,7 @@ impl Tail {
     }
 
     /// Waits for a signal, and returns the mark from which to read, or `None` if the tail must be closed.
-    async fn signalled(&self) -> Option<Mark> {
+    async fn wait_for_signal(&self) -> Option<Mark> {
         if planted(Mutant::SubscribedAfterSnapshot) {
             self.changed.notified().now_or_never();
         }
@@ -299,7 +301,7 @@ async fn run(service: FeedService, region: GroupId, tail: Arc<Tail>) {
         }
     };
     let follow = async {
-        while let Some(end) = tail.signalled().await {
+        while let Some(end) = tail.wait_for_signal().await {
             let (lsm, journal) = (platform.lsm().clone(), tail.journal.clone());
             let read = platform.on_pool(move || Chunk::read(&lsm.snapshot(), &journal, end));
             // After a failure, the readers meet the same one and report it.

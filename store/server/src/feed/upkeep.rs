@@ -18,7 +18,7 @@ use tinykv_replica::Region;
 
 use super::FeedService;
 use crate::context::StoreContext;
-use crate::context::background::{propose, published};
+use crate::context::background::{propose, published_state};
 
 /// Maximum interval between rounds.
 const INTERVAL_MAX: Duration = Duration::from_secs(2);
@@ -69,12 +69,12 @@ pub(crate) async fn run(context: StoreContext, service: FeedService) {
         if let Some((old, new)) = previous.zip(policy.limits)
             && new.keep < old.keep
         {
-            policy.grace_until = platform.now() + new.life();
-            state.tails.outdate_all();
+            policy.grace_until = platform.now() + new.lifetime();
+            state.tails.invalidate_all();
         }
         let mut before = std::mem::take(&mut regions);
         for entry in platform.directory().all() {
-            if published(&entry).has_journal() {
+            if published_state(&entry).has_journal() {
                 let mut upkeep = before.remove(&entry.group()).unwrap_or_default();
                 if let Some((region, commands)) = upkeep.plan(&context, &entry, policy).await {
                     upkeep.is_proposing = true;
@@ -126,17 +126,17 @@ impl Upkeep {
         let limits = policy.limits?;
         let is_updated = self.update(context, region, limits).await.is_some();
 
-        let (state, now) = (published(entry), context.platform.now());
+        let (state, now) = (published_state(entry), context.platform.now());
         let end = |family: Family| {
             let renewed = state.renewed[family as usize];
             let is_unread =
-                renewed.plus_ms(limits.life().as_millis() as u64) <= context.clock.at(now);
+                renewed.plus_ms(limits.lifetime().as_millis() as u64) <= context.clock.at(now);
             (state.is_watched(family) && is_unread && policy.grace_until <= now)
                 .then_some(JournalCommand::End(family, renewed))
         };
         let mut commands: Vec<_> = Family::ALL.into_iter().filter_map(end).collect();
         if commands.is_empty() && is_updated {
-            commands = self.retention.trims(region, limits, now);
+            commands = self.retention.due_trims(region, limits, now);
         }
         (!commands.is_empty()).then(|| (region.clone(), commands))
     }
@@ -189,7 +189,7 @@ fn journal_stats(led: &BTreeMap<GroupId, Arc<Retention>>, now: Duration) -> Feed
         .map(|(id, it)| (Reverse(it.bytes()), id.0))
         .collect();
     sizes.sort_unstable();
-    let oldest = led.values().filter_map(|it| it.oldest()).min();
+    let oldest = led.values().filter_map(|it| it.oldest_seen_at()).min();
     FeedStats {
         regions: led.len() as u64,
         region_ids: sizes

@@ -6,20 +6,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_machine::limits::{self, Refused};
-use tinykv_machine::mvcc::{KeyRange, Shown};
+use tinykv_machine::limits::{self, RequestError};
+use tinykv_machine::mvcc::{KeyRange, KeyRead};
 use tinykv_machine::raw::read::Order;
 use tinykv_proto::kvrpcpb as pb;
-use tinykv_transaction::answer::{Answer, Refusal, RolledBack, Secondaries, Status};
+use tinykv_transaction::answer::{Answer, Refusal, RollbackReason, Secondaries, Status};
 use tinykv_transaction::command::{Action, Assertion, Check, CheckStatus, Mutation, Prewrite};
 use tinykv_transaction::record::Lock;
 use tinykv_transaction::{Command, Reader, Timestamp};
 
 use super::MvccService;
-use super::commits::Wanted;
-use super::errors::{error, lock_info, locked};
+use super::commits::ReadKeys;
+use super::errors::{lock_info, locked_error, to_key_error};
 use crate::context::platform::{RegionAnswer, RegionCall};
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::{Call, Destination};
 
 impl Call for pb::GetRequest {
@@ -31,17 +31,17 @@ impl Call for pb::GetRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::GetResponse, Failed> {
+    ) -> Result<pb::GetResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
-        let reader = reader(self.context.as_ref(), self.version, true)?;
+        let reader = build_reader(self.context.as_ref(), self.version, true)?;
         let mut response = pb::GetResponse::default();
-        match calls.see(&to, reader, self.key.clone()).await? {
-            Shown::Value(value, commit) => {
+        match calls.read_key(&to, reader, self.key.clone()).await? {
+            KeyRead::Value(value, commit) => {
                 response.value = value;
                 response.commit_ts = commit.filter(|_| self.need_commit_ts).unwrap_or_default().0;
             }
-            Shown::Nothing => response.not_found = true,
-            Shown::Locked(lock) => response.error = Some(locked(&self.key, &lock)),
+            KeyRead::Nothing => response.not_found = true,
+            KeyRead::Locked(lock) => response.error = Some(locked_error(&self.key, &lock)),
         }
         Ok(response)
     }
@@ -56,12 +56,12 @@ impl Call for pb::BatchGetRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::BatchGetResponse, Failed> {
+    ) -> Result<pb::BatchGetResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
-        let reader = reader(self.context.as_ref(), self.version, false)?;
-        let shown = calls.see_all(&to, reader, self.keys).await?;
+        let reader = build_reader(self.context.as_ref(), self.version, false)?;
+        let shown = calls.read_keys(&to, reader, self.keys).await?;
         Ok(pb::BatchGetResponse {
-            pairs: pairs(shown, false),
+            pairs: pairs_to_proto(shown, false),
             ..pb::BatchGetResponse::default()
         })
     }
@@ -76,11 +76,11 @@ impl Call for pb::ScanRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::ScanResponse, Failed> {
+    ) -> Result<pb::ScanResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
-        let reader = reader(self.context.as_ref(), self.version, false)?;
+        let reader = build_reader(self.context.as_ref(), self.version, false)?;
         if self.sample_step != 0 {
-            return Err(Refused::NotServed("scans that leave out keys").into());
+            return Err(RequestError::Unsupported("scans that leave out keys").into());
         }
         let (lower, upper, order) = match self.reverse {
             false => (self.start_key, self.end_key, Order::Forward),
@@ -88,10 +88,12 @@ impl Call for pb::ScanRequest {
         };
         let range = KeyRange { lower, upper };
         let keys_max = limits::scan_keys_max(self.limit);
-        let shown = calls.see_range(&to, reader, range, order, keys_max).await?;
+        let shown = calls
+            .read_range(&to, reader, range, order, keys_max)
+            .await?;
         limits::check_scan(self.limit, shown.len())?;
         Ok(pb::ScanResponse {
-            pairs: pairs(shown, self.key_only),
+            pairs: pairs_to_proto(shown, self.key_only),
             ..pb::ScanResponse::default()
         })
     }
@@ -104,9 +106,9 @@ impl Call for pb::PrewriteRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::PrewriteResponse, Failed> {
+    ) -> Result<pb::PrewriteResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
-        let prewrite = prewrite(self)?;
+        let prewrite = prewrite_command(self)?;
         let (start, primary) = (prewrite.start, prewrite.primary.clone());
         let (is_one_phase, is_async) = (prewrite.is_one_phase, prewrite.is_async);
         let is_pessimistic = prewrite.for_update != Timestamp::ZERO;
@@ -123,7 +125,7 @@ impl Call for pb::PrewriteRequest {
             Err(refusals) => {
                 let errors = refusals
                     .iter()
-                    .map(|refusal| error(refusal, start, &primary));
+                    .map(|refusal| to_key_error(refusal, start, &primary));
                 response.errors = errors.collect();
                 if is_pessimistic {
                     // A pessimistic transaction has already waited for its locks, so any remaining
@@ -147,7 +149,7 @@ impl Call for pb::CommitRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::CommitResponse, Failed> {
+    ) -> Result<pb::CommitResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let start = Timestamp(self.start_version);
         let command = Command::Commit {
@@ -156,10 +158,10 @@ impl Call for pb::CommitRequest {
             keys: self.keys,
         };
         let mut response = pb::CommitResponse::default();
-        match calls.percolate(&to, command).await? {
+        match calls.propose(&to, command).await? {
             Ok(Answer::Committed(commit)) => response.commit_version = commit.0,
             Ok(other) => unreachable!("a commit is answered by its timestamp, not by {other:?}"),
-            Err(refusals) => response.error = first(&refusals, start),
+            Err(refusals) => response.error = first_error(&refusals, start),
         }
         Ok(response)
     }
@@ -172,13 +174,13 @@ impl Call for pb::BatchRollbackRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::BatchRollbackResponse, Failed> {
+    ) -> Result<pb::BatchRollbackResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let start = Timestamp(self.start_version);
         let roll_back = |keys| Command::RollBack { start, keys };
-        let refused = calls.percolate_in_parts(&to, &self.keys, roll_back).await?;
+        let refused = calls.propose_in_parts(&to, &self.keys, roll_back).await?;
         Ok(pb::BatchRollbackResponse {
-            error: refused.map(|refusal| error(&refusal, start, &Bytes::new())),
+            error: refused.map(|refusal| to_key_error(&refusal, start, &Bytes::new())),
             ..pb::BatchRollbackResponse::default()
         })
     }
@@ -191,7 +193,7 @@ impl Call for pb::TxnHeartBeatRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::TxnHeartBeatResponse, Failed> {
+    ) -> Result<pb::TxnHeartBeatResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let start = Timestamp(self.start_version);
         let command = Command::Heartbeat {
@@ -200,10 +202,10 @@ impl Call for pb::TxnHeartBeatRequest {
             ttl_ms: self.advise_lock_ttl,
         };
         let mut response = pb::TxnHeartBeatResponse::default();
-        match calls.percolate(&to, command).await? {
+        match calls.propose(&to, command).await? {
             Ok(Answer::Lives(ttl_ms)) => response.lock_ttl = ttl_ms,
             Ok(other) => unreachable!("a heartbeat is answered by a life, not by {other:?}"),
-            Err(refusals) => response.error = first(&refusals, start),
+            Err(refusals) => response.error = first_error(&refusals, start),
         }
         Ok(response)
     }
@@ -216,7 +218,7 @@ impl Call for pb::CheckTxnStatusRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::CheckTxnStatusResponse, Failed> {
+    ) -> Result<pb::CheckTxnStatusResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let start = Timestamp(self.lock_ts);
         let check = CheckStatus {
@@ -231,8 +233,8 @@ impl Call for pb::CheckTxnStatusRequest {
         };
         let mut response = pb::CheckTxnStatusResponse::default();
         match calls.check_status(&to, check).await? {
-            Err(refusals) => response.error = first(&refusals, start),
-            Ok(Answer::Status(status)) => tell(status, &self.primary_key, &mut response),
+            Err(refusals) => response.error = first_error(&refusals, start),
+            Ok(Answer::Status(status)) => fill_status(status, &self.primary_key, &mut response),
             Ok(other) => unreachable!("a question is answered by a status, not by {other:?}"),
         }
         Ok(response)
@@ -246,7 +248,7 @@ impl Call for pb::CleanupRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::CleanupResponse, Failed> {
+    ) -> Result<pb::CleanupResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let start = Timestamp(self.start_version);
         let check = CheckStatus {
@@ -261,10 +263,10 @@ impl Call for pb::CleanupRequest {
         };
         let mut response = pb::CleanupResponse::default();
         match calls.check_status(&to, check).await? {
-            Err(refusals) => response.error = first(&refusals, start),
+            Err(refusals) => response.error = first_error(&refusals, start),
             Ok(Answer::Status(Status::Committed(commit))) => response.commit_version = commit.0,
             Ok(Answer::Status(Status::Open { lock, .. })) => {
-                response.error = Some(locked(&self.key, &lock));
+                response.error = Some(locked_error(&self.key, &lock));
             }
             Ok(_) => {}
         }
@@ -281,7 +283,7 @@ impl Call for pb::ScanLockRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::ScanLockResponse, Failed> {
+    ) -> Result<pb::ScanLockResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let range = KeyRange {
             lower: self.start_key,
@@ -293,7 +295,7 @@ impl Call for pb::ScanLockRequest {
         };
         let version = Timestamp(self.max_version);
         // Wait for open commits, so that a response without older locks is reliable.
-        let wanted = Wanted::Range(range.clone());
+        let wanted = ReadKeys::Range(range.clone());
         calls.await_commits(&to, version, &wanted).await?;
         let began = move |lock: &Lock| lock.start <= version;
         let (locks, resume_key) = calls.locks(&to, range, locks_max, began).await?;
@@ -313,7 +315,7 @@ impl Call for pb::DeleteRangeRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::DeleteRangeResponse, Failed> {
+    ) -> Result<pb::DeleteRangeResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let mut response = pb::DeleteRangeResponse::default();
         if !self.notify_only {
@@ -334,7 +336,7 @@ impl Call for pb::UnsafeDestroyRangeRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::UnsafeDestroyRangeResponse, Failed> {
+    ) -> Result<pb::UnsafeDestroyRangeResponse, ServeError> {
         let platform = &calls.shared.platform;
         let mut start_key = self.start_key;
         loop {
@@ -347,7 +349,7 @@ impl Call for pb::UnsafeDestroyRangeRequest {
                 .call_leader(start_key.clone(), call, deadline)
                 .await;
             let Some(RegionAnswer::DeleteRange(answer)) = answer else {
-                return Err(Refused::NotDestroyed(start_key).into());
+                return Err(RequestError::NotDestroyed(start_key).into());
             };
             if !answer.error.is_empty() || answer.resume_key.is_empty() {
                 return Ok(pb::UnsafeDestroyRangeResponse {
@@ -367,13 +369,13 @@ impl Call for pb::CheckSecondaryLocksRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::CheckSecondaryLocksResponse, Failed> {
+    ) -> Result<pb::CheckSecondaryLocksResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let start = Timestamp(self.start_version);
         let keys = self.keys;
         let mut response = pb::CheckSecondaryLocksResponse::default();
         let asked = Command::CheckSecondaries { start, keys };
-        match calls.ask(&to, asked).await? {
+        match calls.propose_if_needed(&to, asked).await? {
             Ok(Answer::Secondaries(Secondaries::Locked(locks))) => {
                 let infos = locks.iter().map(|(key, lock)| lock_info(key, lock));
                 response.locks = infos.collect();
@@ -383,18 +385,22 @@ impl Call for pb::CheckSecondaryLocksRequest {
             }
             Ok(Answer::Secondaries(Secondaries::RolledBack)) => {}
             Ok(other) => unreachable!("locks were asked for, not {other:?}"),
-            Err(refusals) => response.error = first(&refusals, start),
+            Err(refusals) => response.error = first_error(&refusals, start),
         }
         Ok(response)
     }
 }
 
-fn reader(context: Option<&pb::Context>, version: u64, is_single: bool) -> Result<Reader, Refused> {
+fn build_reader(
+    context: Option<&pb::Context>,
+    version: u64,
+    is_single: bool,
+) -> Result<Reader, RequestError> {
     let timestamps = |starts: &[u64]| starts.iter().copied().map(Timestamp).collect();
     let default = pb::Context::default();
     let context = context.unwrap_or(&default);
     if context.isolation_level != pb::IsolationLevel::Si as i32 {
-        return Err(Refused::NotServed(
+        return Err(RequestError::Unsupported(
             "isolation levels other than snapshot isolation",
         ));
     }
@@ -407,9 +413,9 @@ fn reader(context: Option<&pb::Context>, version: u64, is_single: bool) -> Resul
 }
 
 /// Converts a prewrite request into a command.
-fn prewrite(mut request: pb::PrewriteRequest) -> Result<Prewrite, Refused> {
+fn prewrite_command(mut request: pb::PrewriteRequest) -> Result<Prewrite, RequestError> {
     if request.mutations.len() > limits::LOCKS_MAX {
-        return Err(Refused::TooManyLocks(request.mutations.len()));
+        return Err(RequestError::TooManyLocks(request.mutations.len()));
     }
     let checks_beliefs = request.assertion_level != pb::AssertionLevel::Off as i32;
     let is_optimistic = request.for_update_ts == 0;
@@ -435,7 +441,7 @@ fn prewrite(mut request: pb::PrewriteRequest) -> Result<Prewrite, Refused> {
             Ok(pb::Op::Del) => Action::Delete,
             Ok(pb::Op::Lock) => Action::Lock,
             Ok(pb::Op::CheckNotExists) => Action::CheckNotExists,
-            _ => return Err(Refused::NotServed("such a mutation")),
+            _ => return Err(RequestError::Unsupported("such a mutation")),
         };
         Ok(Mutation {
             key: it.key,
@@ -444,7 +450,7 @@ fn prewrite(mut request: pb::PrewriteRequest) -> Result<Prewrite, Refused> {
             assertion,
         })
     };
-    let is_one_phase = request.try_one_pc && is_whole(&request);
+    let is_one_phase = request.try_one_pc && has_all_keys(&request);
     let mutations = request.mutations.into_iter().enumerate().map(mutation);
     Ok(Prewrite {
         start: Timestamp(request.start_version),
@@ -465,7 +471,7 @@ fn prewrite(mut request: pb::PrewriteRequest) -> Result<Prewrite, Refused> {
 /// Returns whether the request contains all keys of the transaction, judging by its primary and
 /// secondaries. Some clients request a one-phase commit for every part, and also when they resend a
 /// request in two parts after a region split.
-fn is_whole(request: &pb::PrewriteRequest) -> bool {
+fn has_all_keys(request: &pb::PrewriteRequest) -> bool {
     if request.secondaries.is_empty() {
         return request
             .mutations
@@ -478,7 +484,7 @@ fn is_whole(request: &pb::PrewriteRequest) -> bool {
 }
 
 /// Fills in the response in one of the three forms that clients understand.
-fn tell(status: Status, primary: &Bytes, response: &mut pb::CheckTxnStatusResponse) {
+fn fill_status(status: Status, primary: &Bytes, response: &mut pb::CheckTxnStatusResponse) {
     let action = match status {
         Status::Open { lock, is_pushed } => {
             response.lock_ttl = lock.ttl_ms;
@@ -493,28 +499,28 @@ fn tell(status: Status, primary: &Bytes, response: &mut pb::CheckTxnStatusRespon
             pb::Action::NoAction
         }
         Status::RolledBack(how) => {
-            response.forgotten = how == RolledBack::Forgotten;
+            response.forgotten = how == RollbackReason::Forgotten;
             match how {
-                RolledBack::Earlier | RolledBack::Forgotten => pb::Action::NoAction,
-                RolledBack::Expired => pb::Action::TtlExpireRollback,
-                RolledBack::Unlocked => pb::Action::TtlExpirePessimisticRollback,
-                RolledBack::Missing => pb::Action::LockNotExistRollback,
-                RolledBack::NoTrace => pb::Action::LockNotExistDoNothing,
+                RollbackReason::Earlier | RollbackReason::Forgotten => pb::Action::NoAction,
+                RollbackReason::Expired => pb::Action::TtlExpireRollback,
+                RollbackReason::Unlocked => pb::Action::TtlExpirePessimisticRollback,
+                RollbackReason::Missing => pb::Action::LockNotExistRollback,
+                RollbackReason::NoTrace => pb::Action::LockNotExistDoNothing,
             }
         }
     };
     response.set_action(action);
 }
 
-fn pairs(shown: Vec<(Bytes, Shown)>, key_only: bool) -> Vec<pb::KvPair> {
-    let pair = |(key, shown): (Bytes, Shown)| match shown {
-        Shown::Nothing => None,
-        Shown::Locked(lock) => Some(pb::KvPair {
-            error: Some(locked(&key, &lock)),
+fn pairs_to_proto(shown: Vec<(Bytes, KeyRead)>, key_only: bool) -> Vec<pb::KvPair> {
+    let pair = |(key, shown): (Bytes, KeyRead)| match shown {
+        KeyRead::Nothing => None,
+        KeyRead::Locked(lock) => Some(pb::KvPair {
+            error: Some(locked_error(&key, &lock)),
             key,
             ..pb::KvPair::default()
         }),
-        Shown::Value(value, _) => Some(pb::KvPair {
+        KeyRead::Value(value, _) => Some(pb::KvPair {
             key,
             value: if key_only { Bytes::new() } else { value },
             error: None,
@@ -523,7 +529,7 @@ fn pairs(shown: Vec<(Bytes, Shown)>, key_only: bool) -> Vec<pb::KvPair> {
     shown.into_iter().filter_map(pair).collect()
 }
 
-fn first(refusals: &[Refusal], start: Timestamp) -> Option<pb::KeyError> {
+fn first_error(refusals: &[Refusal], start: Timestamp) -> Option<pb::KeyError> {
     let refusal = refusals.first()?;
-    Some(error(refusal, start, &Bytes::new()))
+    Some(to_key_error(refusal, start, &Bytes::new()))
 }

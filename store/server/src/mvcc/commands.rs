@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_command::value::PlacementTime;
 use tinykv_command::{Operation, Reply};
+use tinykv_keys::cluster_version::PERCOLATOR_FROM;
 use tinykv_machine::batch::Progress;
-use tinykv_machine::limits::{self, Refused};
-use tinykv_machine::mvcc::{KeyRange, Shown};
+use tinykv_machine::limits::{self, RequestError};
+use tinykv_machine::mvcc::{KeyRange, KeyRead};
 use tinykv_machine::raw::plan;
-use tinykv_machine::raw::read::{Order, Unanswered, View};
+use tinykv_machine::raw::read::{Order, View, ViewError};
 use tinykv_machine::space::{self, Space};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::traffic::Traffic;
@@ -20,12 +21,12 @@ use tinykv_transaction::record::Lock;
 use tinykv_transaction::{Command, Reader};
 
 use super::MvccService;
-use super::commits::Wanted;
-use super::ordering::Chooser;
+use super::commits::ReadKeys;
+use super::ordering::CommitAttempt;
 use crate::serve::call::Destination;
-use crate::serve::read::First;
+use crate::serve::read::FirstAttempt;
 use crate::serve::routing::RegionError;
-use crate::serve::{Failed, load};
+use crate::serve::{ServeError, load};
 
 /// Maximum number of keys per log entry, for requests that may name any number. Each key is looked
 /// up when the entry is applied.
@@ -36,70 +37,70 @@ pub(crate) type Outcome = Result<Answer, Vec<Refusal>>;
 
 impl MvccService {
     /// Reads one key at the reader's timestamp.
-    pub(crate) async fn see(
+    pub(crate) async fn read_key(
         &self,
         to: &Destination,
         reader: Reader,
         key: Bytes,
-    ) -> Result<Shown, Failed> {
-        let mut shown = self.see_all(to, reader, vec![key]).await?;
-        Ok(shown.pop().map_or(Shown::Nothing, |(_, shown)| shown))
+    ) -> Result<KeyRead, ServeError> {
+        let mut shown = self.read_keys(to, reader, vec![key]).await?;
+        Ok(shown.pop().map_or(KeyRead::Nothing, |(_, shown)| shown))
     }
 
     /// Reads several keys at the reader's timestamp.
-    pub(crate) async fn see_all(
+    pub(crate) async fn read_keys(
         &self,
         to: &Destination,
         reader: Reader,
         keys: Vec<Bytes>,
-    ) -> Result<Vec<(Bytes, Shown)>, Failed> {
+    ) -> Result<Vec<(Bytes, KeyRead)>, ServeError> {
         check_keys(to.space, &keys)?;
-        let wanted = Wanted::Keys(keys.clone());
+        let wanted = ReadKeys::Keys(keys.clone());
         self.await_commits(to, reader.version, &wanted).await?;
         let asked = keys.clone();
         let progress = Progress::default();
-        let read = move |view: &View<'_>| -> Result<Vec<_>, Unanswered> {
+        let read = move |view: &View<'_>| -> Result<Vec<_>, ViewError> {
             view.check_version(reader.version)?;
-            let size = |key: &[u8], shown: &Shown| match shown {
-                Shown::Value(value, _) => key.len() + value.len(),
-                Shown::Nothing | Shown::Locked(_) => 0,
+            let size = |key: &[u8], shown: &KeyRead| match shown {
+                KeyRead::Value(value, _) => key.len() + value.len(),
+                KeyRead::Nothing | KeyRead::Locked(_) => 0,
             };
-            let shown = progress.read(view, &keys, |key| view.see(&reader, key), size)?;
+            let shown = progress.read(view, &keys, |key| view.read_key(&reader, key), size)?;
             Ok(shown.map(|(key, shown)| (key.clone(), shown)).collect())
         };
         self.read(
             &to.target,
             to.deadline,
-            First::Memory,
-            |region| inside_region(region, &asked),
+            FirstAttempt::Memory,
+            |region| check_in_region(region, &asked),
             read,
-            |shown, traffic| count(traffic, asked.len(), shown),
+            |shown, traffic| record_read(traffic, asked.len(), shown),
         )
         .await
     }
 
     /// Reads the keys of a range at the reader's timestamp, clamped to the region.
-    pub(crate) async fn see_range(
+    pub(crate) async fn read_range(
         &self,
         to: &Destination,
         reader: Reader,
         range: KeyRange,
         order: Order,
         keys_max: usize,
-    ) -> Result<Vec<(Bytes, Shown)>, Failed> {
-        let wanted = Wanted::Range(range.clone());
+    ) -> Result<Vec<(Bytes, KeyRead)>, ServeError> {
+        let wanted = ReadKeys::Range(range.clone());
         self.await_commits(to, reader.version, &wanted).await?;
         let read = move |view: &View<'_>| {
             view.check_version(reader.version)?;
-            view.see_range(&reader, &range, order, keys_max)
+            view.read_range(&reader, &range, order, keys_max)
         };
         self.read(
             &to.target,
             to.deadline,
-            First::Disk,
+            FirstAttempt::Disk,
             |_| Ok(()),
             read,
-            |shown, traffic| count(traffic, 1, shown),
+            |shown, traffic| record_read(traffic, 1, shown),
         )
         .await
     }
@@ -112,12 +113,12 @@ impl MvccService {
         range: KeyRange,
         locks_max: usize,
         wanted: impl Fn(&Lock) -> bool + Clone + Send + 'static,
-    ) -> Result<(Vec<(Bytes, Lock)>, Bytes), Failed> {
+    ) -> Result<(Vec<(Bytes, Lock)>, Bytes), ServeError> {
         let read = move |view: &View<'_>| view.locks(&range, locks_max, &wanted);
         self.read(
             &to.target,
             to.deadline,
-            First::Disk,
+            FirstAttempt::Disk,
             |_| Ok(()),
             read,
             |(locks, _), traffic| traffic.on_read(1, locks.len() as u64, 0),
@@ -130,13 +131,13 @@ impl MvccService {
         &self,
         to: &Destination,
         keys: Vec<Bytes>,
-    ) -> Result<Vec<(Bytes, Lock)>, Failed> {
+    ) -> Result<Vec<(Bytes, Lock)>, ServeError> {
         let asked = keys.clone();
         self.read(
             &to.target,
             to.deadline,
-            First::Memory,
-            |region| inside_region(region, &asked),
+            FirstAttempt::Memory,
+            |region| check_in_region(region, &asked),
             move |view| {
                 let lock = |key: &Bytes| Some((key.clone(), view.lock(key).transpose()?));
                 let found = keys.iter().filter_map(lock);
@@ -149,13 +150,17 @@ impl MvccService {
 
     /// Removes the keys of a range, clamped to the region. Returns the key to resume from, which is
     /// empty if the range is complete.
-    pub(crate) async fn destroy(&self, to: &Destination, range: KeyRange) -> Result<Bytes, Failed> {
+    pub(crate) async fn destroy(
+        &self,
+        to: &Destination,
+        range: KeyRange,
+    ) -> Result<Bytes, ServeError> {
         self.check_cluster_version()?;
         let operation = Operation::Destroy {
             start: range.lower,
             end: range.upper,
         };
-        let operation = plan::within_limit(operation)?;
+        let operation = plan::check_size(operation)?;
         let written = self.write(&to.target, operation, PlacementTime(0), to.deadline);
         match written.await? {
             Reply::Destroyed(rest) => Ok(rest),
@@ -164,21 +169,21 @@ impl MvccService {
     }
 
     /// Proposes a command and returns its outcome.
-    pub(crate) async fn percolate(
+    pub(crate) async fn propose(
         &self,
         to: &Destination,
         command: Command,
-    ) -> Result<Outcome, Failed> {
+    ) -> Result<Outcome, ServeError> {
         self.check_command(to, &command).await?;
         let waits = &self.state.lock_waits;
         let may_release = !waits.is_empty() && command.may_release();
         let keys = may_release.then(|| command.keys().cloned().collect::<Vec<_>>());
         let commits = matches!(command, Command::Commit { .. });
-        let operation = plan::within_limit(Operation::Percolator(command))?;
+        let operation = plan::check_size(Operation::Percolator(command))?;
         let written = self.write(&to.target, operation, PlacementTime(0), to.deadline);
         let outcome = match commits {
             true => outcome(written.await)?,
-            false => outcome(ask_for_retry(written.await))?,
+            false => outcome(make_retryable(written.await))?,
         };
         waits.on_released(keys.iter().flatten());
         Ok(outcome)
@@ -190,66 +195,70 @@ impl MvccService {
         &self,
         to: &Destination,
         prewrite: Prewrite,
-    ) -> Result<Outcome, Failed> {
-        if prewrite.tells_values() {
+    ) -> Result<Outcome, ServeError> {
+        if prewrite.reveals_existence() {
             // A refusal reveals the keys' state to the client, so wait for open commits as a reader
             // does.
             let keys = prewrite.mutations.iter().map(|it| it.key.clone());
-            let keys = Wanted::Keys(keys.collect());
+            let keys = ReadKeys::Keys(keys.collect());
             self.await_commits(to, prewrite.start, &keys).await?;
         }
         if !prewrite.is_async && !prewrite.is_one_phase {
-            return self.percolate(to, Command::Prewrite(prewrite)).await;
+            return self.propose(to, Command::Prewrite(prewrite)).await;
         }
         let command = Command::Prewrite(prewrite);
         self.check_command(to, &command).await?;
-        let operation = plan::within_limit(Operation::Percolator(command))?;
-        let term = self.cover_earlier_leaders(to).await?;
+        let operation = plan::check_size(Operation::Percolator(command))?;
+        let term = self.sync_max_timestamp(to).await?;
         let written = self.write_commit(
             &to.target,
             operation,
             to.deadline,
-            Chooser {
+            CommitAttempt {
                 term,
-                entered: None,
+                registered: None,
             },
         );
         match planted(Mutant::CommitDoubtHidden) {
             false => outcome(written.await),
-            true => outcome(ask_for_retry(written.await)),
+            true => outcome(make_retryable(written.await)),
         }
     }
 
     /// Executes a command that often changes nothing. In that case it is answered from a read,
     /// without a proposal.
-    pub(crate) async fn ask(&self, to: &Destination, command: Command) -> Result<Outcome, Failed> {
+    pub(crate) async fn propose_if_needed(
+        &self,
+        to: &Destination,
+        command: Command,
+    ) -> Result<Outcome, ServeError> {
         self.check_command(to, &command).await?;
         let keys: Vec<Bytes> = command.keys().cloned().collect();
         let asked = Arc::new(command.clone());
         let outcome = self.read(
             &to.target,
             to.deadline,
-            First::Memory,
-            |region| inside_region(region, &keys),
-            move |view| view.outcome(&asked),
+            FirstAttempt::Memory,
+            |region| check_in_region(region, &keys),
+            move |view| view.read_only_outcome(&asked),
             |_, traffic| traffic.on_read(1, 1, 0),
         );
         match outcome.await? {
             Some(outcome) => Ok(outcome),
-            None => self.percolate(to, command).await,
+            None => self.propose(to, command).await,
         }
     }
 
     /// Applies a command that treats each key independently, split over several log entries.
     /// Returns the first refusal.
-    pub(crate) async fn percolate_in_parts(
+    pub(crate) async fn propose_in_parts(
         &self,
         to: &Destination,
         keys: &[Bytes],
         command: impl Fn(Vec<Bytes>) -> Command,
-    ) -> Result<Option<Refusal>, Failed> {
+    ) -> Result<Option<Refusal>, ServeError> {
         for part in keys.chunks(KEYS_MAX) {
-            if let Err(mut refusals) = self.percolate(to, command(part.to_vec())).await? {
+            if let Err(mut refusals) = self.propose(to, command(part.to_vec())).await? {
                 return Ok(refusals.pop());
             }
         }
@@ -257,32 +266,38 @@ impl MvccService {
     }
 
     /// Refuses a read or a restore in a cluster whose version has no MVCC transactions.
-    pub(crate) fn check_cluster_version(&self) -> Result<(), Refused> {
-        self.shared.cluster.require(Operation::PERCOLATOR_FROM)
+    pub(crate) fn check_cluster_version(&self) -> Result<(), RequestError> {
+        self.shared.cluster.require(PERCOLATOR_FROM)
     }
 
     /// Validates a command's keys and timestamps before it is proposed.
-    async fn check_command(&self, to: &Destination, command: &Command) -> Result<(), Failed> {
+    async fn check_command(&self, to: &Destination, command: &Command) -> Result<(), ServeError> {
         check_keys(to.space, command.keys())?;
         // Checking the latest timestamp is enough: if placement allocated it, the others are not
         // from the future either.
-        let drawn = command.drawn().into_iter().filter(|it| it.is_point()).max();
+        let drawn = command
+            .allocated_timestamps()
+            .into_iter()
+            .filter(|it| it.is_valid())
+            .max();
         let drawn = drawn.unwrap_or_default();
-        let computed = command.computed().previous();
-        self.check_drawn(to, drawn.max(computed)).await?;
+        let computed = command.derived_timestamp().previous();
+        self.check_allocated(to, drawn.max(computed)).await?;
         if planted(Mutant::ComputedTimestampRaises) {
-            self.state.commits.raise(command.computed());
+            self.state
+                .commits
+                .observe_timestamp(command.derived_timestamp());
         }
-        self.state.commits.raise(drawn);
+        self.state.commits.observe_timestamp(drawn);
         Ok(())
     }
 }
 
 /// Extracts a command's outcome from its reply.
-fn outcome(written: Result<Reply, Failed>) -> Result<Outcome, Failed> {
+fn outcome(written: Result<Reply, ServeError>) -> Result<Outcome, ServeError> {
     match written? {
         Reply::Percolated(outcome) => Ok(outcome),
-        Reply::Unreadable(error) => Err(Failed::Broken(error.to_string())),
+        Reply::Unreadable(error) => Err(ServeError::Storage(error.to_string())),
         _ => unreachable!("such a command is answered by its outcome"),
     }
 }
@@ -291,10 +306,10 @@ fn outcome(written: Result<Reply, Failed>) -> Result<Outcome, Failed> {
 ///
 /// A client that runs out of attempts reports a definite failure, so the command must not be one that commits
 /// its client's transaction.
-fn ask_for_retry(written: Result<Reply, Failed>) -> Result<Reply, Failed> {
+fn make_retryable(written: Result<Reply, ServeError>) -> Result<Reply, ServeError> {
     match written {
-        Err(Failed::Region(RegionError::Undetermined { .. })) => {
-            Err(Failed::Region(RegionError::StaleCommand))
+        Err(ServeError::Region(RegionError::Undetermined { .. })) => {
+            Err(ServeError::Region(RegionError::StaleCommand))
         }
         written => written,
     }
@@ -304,18 +319,18 @@ fn ask_for_retry(written: Result<Reply, Failed>) -> Result<Reply, Failed> {
 pub(crate) fn check_keys<'a>(
     space: Space,
     keys: impl IntoIterator<Item = &'a Bytes>,
-) -> Result<(), Refused> {
+) -> Result<(), RequestError> {
     keys.into_iter()
         .try_for_each(|key| match (space, &key[..]) {
             // The key may have a keyspace prefix in either API version, because all transactional
             // keys share one space.
             (_, [b'x', _, _, _, key @ ..]) if !key.is_empty() => limits::check_key(key),
             (Space::Plain, key) => limits::check_key(key),
-            (Space::Keyspace, _) => Err(Refused::TransactionPrefix),
+            (Space::Keyspace, _) => Err(RequestError::TransactionPrefix),
         })
 }
 
-fn inside_region(region: &Arc<Region>, keys: &[Bytes]) -> Result<(), RegionError> {
+fn check_in_region(region: &Arc<Region>, keys: &[Bytes]) -> Result<(), RegionError> {
     let bounds = space::bounds(region);
     match keys.iter().find(|key| !bounds.contains_encoded(key)) {
         None => Ok(()),
@@ -327,10 +342,10 @@ fn inside_region(region: &Arc<Region>, keys: &[Bytes]) -> Result<(), RegionError
 }
 
 /// Records a read in the region's traffic statistics.
-fn count(traffic: &Traffic, requests: usize, shown: &[(Bytes, Shown)]) {
+fn record_read(traffic: &Traffic, requests: usize, shown: &[(Bytes, KeyRead)]) {
     let bytes = shown.iter().map(|(key, shown)| match shown {
-        Shown::Value(value, _) => key.len() + value.len(),
-        Shown::Nothing | Shown::Locked(_) => 0,
+        KeyRead::Value(value, _) => key.len() + value.len(),
+        KeyRead::Nothing | KeyRead::Locked(_) => 0,
     });
     traffic.on_read(
         requests as u64,

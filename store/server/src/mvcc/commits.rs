@@ -38,12 +38,12 @@ pub(crate) struct OpenCommits(Mutex<State>);
 struct State {
     latest: Timestamp,
     /// Open commits by region, key and commit number, since one key may have several.
-    open: BTreeMap<(GroupId, Bytes, u64), Open>,
+    open: BTreeMap<(GroupId, Bytes, u64), CommitEntry>,
     last_number: u64,
 }
 
 #[derive(Debug)]
-struct Open {
+struct CommitEntry {
     timestamp: Timestamp,
     /// Created by the first reader that waits. Dropping it wakes all waiting readers.
     decided: Option<watch::Sender<()>>,
@@ -51,7 +51,7 @@ struct Open {
 
 /// The keys that a reader accesses.
 #[derive(Clone, Debug)]
-pub(crate) enum Wanted {
+pub(crate) enum ReadKeys {
     /// A list of keys.
     Keys(Vec<Bytes>),
     /// All keys of a range.
@@ -70,7 +70,7 @@ pub(crate) struct OpenCommit {
 
 /// The pending outcome of a commit that a reader must wait for.
 #[derive(Debug)]
-pub(crate) struct Fate(watch::Receiver<()>);
+pub(crate) struct PendingOutcome(watch::Receiver<()>);
 
 impl OpenCommits {
     /// Returns the latest timestamp that this store has seen.
@@ -81,14 +81,19 @@ impl OpenCommits {
     /// Ensures that timestamps chosen from now on are later than `drawn`, which must have been
     /// allocated by placement. Never pass a computed timestamp: each would build on the previous
     /// one, and commits would outrun the timestamps of readers.
-    pub(crate) fn raise(&self, drawn: Timestamp) {
+    pub(crate) fn observe_timestamp(&self, drawn: Timestamp) {
         let mut state = self.0.lock();
         state.latest = state.latest.max(drawn);
     }
 
     /// Registers a read at `version`. Returns the commits that the reader must wait for before it
     /// takes its snapshot.
-    pub(crate) fn read(&self, region: GroupId, version: Timestamp, wanted: &Wanted) -> Vec<Fate> {
+    pub(crate) fn register_read(
+        &self,
+        region: GroupId,
+        version: Timestamp,
+        wanted: &ReadKeys,
+    ) -> Vec<PendingOutcome> {
         let mut state = self.0.lock();
         if !planted(Mutant::ReadersUnnoticed) {
             state.latest = state.latest.max(version);
@@ -103,19 +108,19 @@ impl OpenCommits {
             let open = state.open.range_mut((first, last));
             for ((_, _, number), open) in open.filter(|(_, open)| open.timestamp <= version) {
                 let subscribe = || open.decided.get_or_insert_default().subscribe();
-                fates.push(Fate(
+                fates.push(PendingOutcome(
                     channels.entry(*number).or_insert_with(subscribe).clone(),
                 ));
             }
         };
         match wanted {
-            Wanted::Keys(keys) => {
+            ReadKeys::Keys(keys) => {
                 for key in keys {
                     let first = Bound::Included((region, key.clone(), 0));
                     look(first, Bound::Included((region, key.clone(), u64::MAX)));
                 }
             }
-            Wanted::Range(KeyRange { lower, upper }) => {
+            ReadKeys::Range(KeyRange { lower, upper }) => {
                 let last = match upper.is_empty() {
                     true => (GroupId(region.0 + 1), Bytes::new(), 0),
                     false => (region, upper.clone(), 0),
@@ -130,7 +135,7 @@ impl OpenCommits {
     }
 
     /// Registers a commit of `keys` and chooses its timestamp, which is at least `earliest`.
-    pub(crate) fn enter(
+    pub(crate) fn register_commit(
         self: &Arc<Self>,
         region: GroupId,
         keys: Vec<Bytes>,
@@ -144,7 +149,7 @@ impl OpenCommits {
         state.last_number += 1;
         let number = state.last_number;
         for key in &keys {
-            let open = Open {
+            let open = CommitEntry {
                 timestamp,
                 decided: None,
             };
@@ -177,9 +182,9 @@ impl Drop for OpenCommit {
     }
 }
 
-impl Fate {
+impl PendingOutcome {
     /// Waits until the commit's outcome is known and its writes are readable.
-    pub(crate) async fn known(mut self) {
+    pub(crate) async fn wait(mut self) {
         // Nothing is ever sent; the sender is dropped with the commit.
         while self.0.changed().await.is_ok() {}
     }
@@ -198,26 +203,26 @@ mod tests {
         names.iter().map(bytes).collect()
     }
 
-    fn range(lower: &'static str, upper: &'static str) -> Wanted {
+    fn range(lower: &'static str, upper: &'static str) -> ReadKeys {
         let (lower, upper) = (Bytes::from_static(lower.as_bytes()), upper.into());
-        Wanted::Range(KeyRange { lower, upper })
+        ReadKeys::Range(KeyRange { lower, upper })
     }
 
     #[test]
     fn a_commit_timestamp_exceeds_all_earlier_read_timestamps() {
         let commits = Arc::new(OpenCommits::default());
-        commits.raise(Timestamp(5));
+        commits.observe_timestamp(Timestamp(5));
         assert_eq!(
             commits
-                .enter(REGION, keys(&["a"]), Timestamp(3))
+                .register_commit(REGION, keys(&["a"]), Timestamp(3))
                 .timestamp(),
             Timestamp(6)
         );
-        let found = commits.read(REGION, Timestamp(9), &Wanted::Keys(keys(&["a"])));
+        let found = commits.register_read(REGION, Timestamp(9), &ReadKeys::Keys(keys(&["a"])));
         assert!(found.is_empty(), "it has left");
-        let commit = commits.enter(REGION, keys(&["a"]), Timestamp(3));
+        let commit = commits.register_commit(REGION, keys(&["a"]), Timestamp(3));
         assert_eq!(commit.timestamp(), Timestamp(10));
-        let later = commits.enter(REGION, keys(&["a"]), Timestamp(20));
+        let later = commits.register_commit(REGION, keys(&["a"]), Timestamp(20));
         assert_eq!(later.timestamp(), Timestamp(20));
         assert_eq!(commits.latest(), Timestamp(9), "chosen ones do not count");
     }
@@ -225,19 +230,23 @@ mod tests {
     #[test]
     fn a_later_reader_waits_only_for_commits_on_its_keys() {
         let commits = Arc::new(OpenCommits::default());
-        let commit = commits.enter(REGION, keys(&["b", "d"]), Timestamp(10));
-        let waits = |version, wanted| commits.read(REGION, Timestamp(version), &wanted).len();
+        let commit = commits.register_commit(REGION, keys(&["b", "d"]), Timestamp(10));
+        let waits = |version, wanted| {
+            commits
+                .register_read(REGION, Timestamp(version), &wanted)
+                .len()
+        };
         assert_eq!(waits(9, range("", "")), 0);
         assert_eq!(waits(10, range("", "")), 2);
         assert_eq!(waits(10, range("c", "")), 1);
         assert_eq!(waits(10, range("c", "d")), 0);
         assert_eq!(waits(10, range("d", "b")), 0);
-        assert_eq!(waits(10, Wanted::Keys(keys(&["a", "b", "c"]))), 1);
-        let elsewhere = commits.read(GroupId(8), Timestamp(10), &range("", ""));
+        assert_eq!(waits(10, ReadKeys::Keys(keys(&["a", "b", "c"]))), 1);
+        let elsewhere = commits.register_read(GroupId(8), Timestamp(10), &range("", ""));
         assert!(elsewhere.is_empty());
 
-        let mut fates = commits.read(REGION, Timestamp(10), &range("a", "c"));
-        let mut known = Box::pin(fates.pop().expect("one").known());
+        let mut fates = commits.register_read(REGION, Timestamp(10), &range("a", "c"));
+        let mut known = Box::pin(fates.pop().expect("one").wait());
         assert_eq!(known.as_mut().now_or_never(), None);
         drop(commit);
         assert_eq!(known.now_or_never(), Some(()));

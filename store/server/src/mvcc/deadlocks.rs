@@ -33,7 +33,7 @@ pub(crate) async fn run(context: StoreContext, mvcc: MvccService) {
             tokio::select! {
                 biased;
                 () = context.stop.requested() => return,
-                () = waits.entered() => {}
+                () = waits.waiter_added() => {}
             }
         }
         tokio::select! {
@@ -41,7 +41,7 @@ pub(crate) async fn run(context: StoreContext, mvcc: MvccService) {
             () = context.stop.requested() => return,
             () = platform.sleep(REPORT_INTERVAL) => {}
         }
-        let lasting = waits.lasting(platform.now().saturating_sub(WAIT_MIN), WAITS_MAX);
+        let lasting = waits.waiting_since(platform.now().saturating_sub(WAIT_MIN), WAITS_MAX);
         if lasting.is_empty() && !has_told {
             continue;
         }

@@ -5,18 +5,18 @@
 use bytes::Bytes;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_transaction::Timestamp;
-use tinykv_transaction::answer::{Reason, Refusal};
+use tinykv_transaction::answer::{ConflictReason, Refusal};
 use tinykv_transaction::command::Assertion;
 use tinykv_transaction::record::{Change, Intent, Lock};
 
 use crate::serve::lock_waits::LockWait;
 
 /// Converts a refusal into a key error for the transaction that began at `start`.
-pub(crate) fn error(refusal: &Refusal, start: Timestamp, primary: &Bytes) -> pb::KeyError {
+pub(crate) fn to_key_error(refusal: &Refusal, start: Timestamp, primary: &Bytes) -> pb::KeyError {
     let mut error = pb::KeyError::default();
     let start_ts = start.0;
     match refusal {
-        Refusal::Locked { key, lock } => return locked(key, lock),
+        Refusal::Locked { key, lock } => return locked_error(key, lock),
         Refusal::Conflict {
             key,
             by,
@@ -92,7 +92,7 @@ pub(crate) fn error(refusal: &Refusal, start: Timestamp, primary: &Bytes) -> pb:
 }
 
 /// Builds the error for a deadlock cycle, whose first transaction must abort.
-pub(crate) fn deadlock(waits: &[LockWait]) -> pb::KeyError {
+pub(crate) fn deadlock_error(waits: &[LockWait]) -> pb::KeyError {
     let first = waits.first();
     let wait_chain = waits.iter().map(|wait| pb::WaitForEntry {
         txn: wait.waiter.0,
@@ -110,7 +110,7 @@ pub(crate) fn deadlock(waits: &[LockWait]) -> pb::KeyError {
 }
 
 /// Builds the error for a key that another transaction has locked.
-pub(crate) fn locked(key: &Bytes, lock: &Lock) -> pb::KeyError {
+pub(crate) fn locked_error(key: &Bytes, lock: &Lock) -> pb::KeyError {
     pb::KeyError {
         locked: Some(Box::new(lock_info(key, lock))),
         ..pb::KeyError::default()
@@ -138,11 +138,11 @@ pub(crate) fn lock_info(key: &Bytes, lock: &Lock) -> pb::LockInfo {
     }
 }
 
-fn conflict_reason(reason: Reason) -> pb::write_conflict::Reason {
+fn conflict_reason(reason: ConflictReason) -> pb::write_conflict::Reason {
     match reason {
-        Reason::Optimistic => pb::write_conflict::Reason::Optimistic,
-        Reason::Lazy => pb::write_conflict::Reason::LazyUniquenessCheck,
-        Reason::Pessimistic => pb::write_conflict::Reason::PessimisticRetry,
-        Reason::SelfRolledBack => pb::write_conflict::Reason::SelfRolledBack,
+        ConflictReason::Optimistic => pb::write_conflict::Reason::Optimistic,
+        ConflictReason::Lazy => pb::write_conflict::Reason::LazyUniquenessCheck,
+        ConflictReason::Pessimistic => pb::write_conflict::Reason::PessimisticRetry,
+        ConflictReason::SelfRolledBack => pb::write_conflict::Reason::SelfRolledBack,
     }
 }

@@ -27,8 +27,8 @@ use tinykv_transaction::Timestamp;
 use tinykv_transaction::record::Gone;
 
 use crate::context::StoreContext;
-use crate::context::background::published;
-use crate::context::background::{leads_the_first, look, propose};
+use crate::context::background::published_state;
+use crate::context::background::{leads_first_region, propose, read_region};
 use crate::context::platform::{Platform, RegionAnswer, RegionCall};
 
 /// Maximum number of locks scanned in one call.
@@ -47,13 +47,15 @@ pub(crate) async fn run(context: StoreContext) {
         tokio::select! {
             biased;
             () = context.stop.requested() => return,
-            () = platform.sleep(context.intervals.collection) => {}
+            () = platform.sleep(context.intervals.gc) => {}
         }
-        let (safe_point, cleared) = context.cluster.history();
-        if safe_point > cleared.max(context.cluster.cleared_here()) && leads_the_first(platform) {
+        let (safe_point, cleared) = context.cluster.gc_watermarks();
+        if safe_point > cleared.max(context.cluster.resolved_locally())
+            && leads_first_region(platform)
+        {
             // A failure is retried in the next round.
             if end_transactions(platform, safe_point).await.is_some() {
-                context.cluster.set_cleared_here(safe_point);
+                context.cluster.set_resolved_locally(safe_point);
             }
         }
         if cleared > Timestamp::ZERO {
@@ -155,16 +157,16 @@ async fn collect(context: &StoreContext, entry: &RegionEntry, cleared: Timestamp
         return;
     };
     let region = &state.region;
-    if look(platform, region, has_versions).await != Some(true) {
+    if read_region(platform, region, has_versions).await != Some(true) {
         return;
     }
-    let safe_point = published(entry).safe_point;
+    let safe_point = published_state(entry).safe_point;
     let raise = Operation::RaiseSafePoint(cleared);
     if safe_point < cleared && !propose(context, region, raise).await {
         return;
     }
     let replaced = move |lsm: &Lsm, region: &Region| replaced_bodies(lsm, region, cleared);
-    while let Some(gone) = look(platform, region, replaced).await {
+    while let Some(gone) = read_region(platform, region, replaced).await {
         let is_last = gone.len() < BODIES_AT_ONCE;
         let is_done = match gone.is_empty() {
             true => true,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_command::{Operation, Percolator, Reply};
-use tinykv_machine::limits::Refused;
+use tinykv_machine::limits::RequestError;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::GroupId;
 use tinykv_raft::Term;
@@ -14,9 +14,9 @@ use tinykv_transaction::Timestamp;
 use tinykv_transaction::command::Prewrite;
 
 use super::MvccService;
-use super::commits::Wanted;
+use super::commits::ReadKeys;
 use super::commits::{OpenCommit, OpenCommits};
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
 use crate::serve::routing::RegionError;
 use crate::serve::routing::Target;
@@ -27,15 +27,15 @@ use crate::serve::write::Guard;
 const AHEAD_MS_MAX: u64 = 100;
 
 /// Interval at which a reader that waits for a commit rechecks that this store is still the leader.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The leader's state for a commit whose timestamp it chooses.
-pub(crate) struct Chooser {
+pub(crate) struct CommitAttempt {
     /// The command is proposed in this term or not at all.
     pub(crate) term: Term,
     /// The registered commit, if the command already has its timestamp. A prewrite gets one when it
     /// is proposed.
-    pub(crate) entered: Option<OpenCommit>,
+    pub(crate) registered: Option<OpenCommit>,
 }
 
 impl MvccService {
@@ -46,15 +46,15 @@ impl MvccService {
         target: &Target,
         operation: Operation,
         deadline: Duration,
-        chooser: Chooser,
-    ) -> Result<Reply, Failed> {
+        chooser: CommitAttempt,
+    ) -> Result<Reply, ServeError> {
         // The timestamp is chosen just before the proposal, so that the commit stays open only briefly.
         let finish = |operation: &mut Operation| {
             let commit = match operation {
                 Operation::Percolator(Percolator::Prewrite(prewrite)) => {
-                    choose(&self.state.commits, target.region, prewrite)
+                    choose_commit_timestamp(&self.state.commits, target.region, prewrite)
                 }
-                _ => chooser.entered?,
+                _ => chooser.registered?,
             };
             Some(Box::new(commit) as Guard)
         };
@@ -68,28 +68,31 @@ impl MvccService {
         &self,
         to: &Destination,
         version: Timestamp,
-        wanted: &Wanted,
-    ) -> Result<(), Failed> {
+        wanted: &ReadKeys,
+    ) -> Result<(), ServeError> {
         if version == Timestamp::MAX {
             return Ok(());
         }
-        self.check_drawn(to, version).await?;
+        self.check_allocated(to, version).await?;
         let now = self.shared.platform.now();
         self.shared.long_reads.on_read(version, self.time(), now);
-        let fates = self.state.commits.read(to.target.region, version, wanted);
+        let fates = self
+            .state
+            .commits
+            .register_read(to.target.region, version, wanted);
         for fate in fates {
             tinykv_machine::probe::hit("read_waited_for_a_commit");
-            let mut known = pin!(fate.known());
+            let mut known = pin!(fate.wait());
             loop {
                 tokio::select! {
                     biased;
                     () = &mut known => break,
-                    () = self.shared.platform.sleep(LOOK_INTERVAL) => {}
+                    () = self.shared.platform.sleep(LEADER_CHECK_INTERVAL) => {}
                 }
                 // Stop waiting if leadership has moved: the new leader has either applied the
                 // command or never will.
-                self.check_here(&to.target)?;
-                if self.shared.platform.now() + LOOK_INTERVAL >= to.deadline {
+                self.check_local_leader(&to.target)?;
+                if self.shared.platform.now() + LEADER_CHECK_INTERVAL >= to.deadline {
                     return Err(RegionError::StaleCommand.into());
                 }
             }
@@ -99,16 +102,16 @@ impl MvccService {
 
     /// Ensures that timestamps chosen here are later than all reads served by the region's earlier
     /// leaders. Returns the term in which this store leads.
-    pub(crate) async fn cover_earlier_leaders(&self, to: &Destination) -> Result<Term, Failed> {
-        let entry = self.check_here(&to.target)?;
+    pub(crate) async fn sync_max_timestamp(&self, to: &Destination) -> Result<Term, ServeError> {
+        let entry = self.check_local_leader(&to.target)?;
         let term = entry.view().term;
         let leadership = (term, to.target.epoch.version);
         let timestamps = &self.state.timestamps;
-        let is_covered = timestamps.covers(to.target.region, leadership);
+        let is_covered = timestamps.is_synced(to.target.region, leadership);
         if !is_covered && !planted(Mutant::EarlierReadersForgotten) {
-            self.draw(to).await?;
+            self.allocate_timestamp(to).await?;
             let directory = self.shared.platform.directory();
-            timestamps.cover(to.target.region, leadership, |it| {
+            timestamps.mark_synced(to.target.region, leadership, |it| {
                 directory.group(it).is_some()
             });
         }
@@ -118,12 +121,12 @@ impl MvccService {
     /// Refuses a timestamp that placement has not allocated. A commit far in the future would be
     /// invisible to readers and block every later writer of its key. A read far in the future would
     /// push all later commits beyond the other readers.
-    pub(crate) async fn check_drawn(
+    pub(crate) async fn check_allocated(
         &self,
         to: &Destination,
         timestamp: Timestamp,
-    ) -> Result<(), Failed> {
-        if !timestamp.is_point()
+    ) -> Result<(), ServeError> {
+        if !timestamp.is_valid()
             || timestamp <= self.state.commits.latest()
             || planted(Mutant::FutureBelieved)
         {
@@ -134,34 +137,41 @@ impl MvccService {
         if timestamp.physical_ms() <= time_ms.saturating_add(AHEAD_MS_MAX) {
             return Ok(());
         }
-        match timestamp <= self.draw(to).await? {
+        match timestamp <= self.allocate_timestamp(to).await? {
             true => Ok(()),
-            false => Err(Refused::FromTheFuture(timestamp).into()),
+            false => Err(RequestError::FutureTimestamp(timestamp).into()),
         }
     }
 
     /// Gets a new timestamp from placement, and records it like a read timestamp.
-    pub(crate) async fn draw(&self, to: &Destination) -> Result<Timestamp, Failed> {
+    pub(crate) async fn allocate_timestamp(
+        &self,
+        to: &Destination,
+    ) -> Result<Timestamp, ServeError> {
         let platform = &self.shared.platform;
         let patience = to.deadline.saturating_sub(platform.now());
         let drawn = tokio::select! {
             biased;
-            drawn = self.state.timestamps.draw(platform.as_ref()) => drawn.ok(),
+            drawn = self.state.timestamps.allocate(platform.as_ref()) => drawn.ok(),
             () = platform.sleep(patience) => None,
         };
         // Clients retry after this error.
         let drawn = drawn.ok_or(RegionError::StaleCommand)?;
-        self.state.commits.raise(drawn);
+        self.state.commits.observe_timestamp(drawn);
         Ok(drawn)
     }
 }
 
 /// Registers a transaction's commit, and writes the chosen timestamp into the command.
-fn choose(commits: &Arc<OpenCommits>, region: GroupId, prewrite: &mut Prewrite) -> OpenCommit {
+fn choose_commit_timestamp(
+    commits: &Arc<OpenCommits>,
+    region: GroupId,
+    prewrite: &mut Prewrite,
+) -> OpenCommit {
     let latest = prewrite.start.max(prewrite.for_update);
     let earliest = latest.next().max(prewrite.min_commit);
     let keys = prewrite.mutations.iter().map(|it| it.key.clone());
-    let commit = commits.enter(region, keys.collect(), earliest);
+    let commit = commits.register_commit(region, keys.collect(), earliest);
     prewrite.chosen = commit.timestamp();
     commit
 }

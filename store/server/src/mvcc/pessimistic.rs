@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_machine::limits::{self, Refused};
-use tinykv_machine::mvcc::{KeyRange, Shown};
+use tinykv_machine::limits::{self, RequestError};
+use tinykv_machine::mvcc::{KeyRange, KeyRead};
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_transaction::answer::{Answer, Refusal};
 use tinykv_transaction::command::{Assertion, LockKeys};
@@ -14,11 +14,11 @@ use tinykv_transaction::{Command, Reader, Timestamp};
 
 use super::MvccService;
 use super::commands::Outcome;
-use super::commits::Wanted;
-use super::errors::{deadlock, error};
-use crate::serve::Failed;
+use super::commits::ReadKeys;
+use super::errors::{deadlock_error, to_key_error};
+use crate::serve::ServeError;
 use crate::serve::call::{Call, Destination};
-use crate::serve::lock_waits::{LockWait, Turn};
+use crate::serve::lock_waits::{LockWait, WaitTicket};
 
 /// Maximum wait for a locked key, as in TiKV. Clients resolve the lock of a dead transaction only
 /// after the store has responded, and retry if they want to wait longer.
@@ -28,13 +28,13 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const WAIT_MIN: Duration = Duration::from_millis(2);
 
 /// A waiter gets its response this long before its client's deadline.
-const ANSWER_TIME: Duration = Duration::from_millis(200);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(200);
 
 /// Interval at which a waiter retries the key if it is not woken.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The outcome of a pessimistic lock request.
-enum Reservation {
+enum LockOutcome {
     /// The region granted or refused the locks.
     Decided(Outcome),
     /// The transaction is deadlocked in this cycle of waits.
@@ -49,16 +49,18 @@ impl MvccService {
         to: &Destination,
         lock: LockKeys,
         patience: Duration,
-    ) -> Result<Reservation, Failed> {
+    ) -> Result<LockOutcome, ServeError> {
         let platform = &self.shared.platform;
-        let until = (platform.now() + patience).min(to.deadline.saturating_sub(ANSWER_TIME));
+        let until = (platform.now() + patience).min(to.deadline.saturating_sub(RESPONSE_MARGIN));
         let keys = lock.keys.iter().map(|(key, _)| key.clone()).collect();
         // The response reveals the keys' values, so wait for open commits as a reader does.
-        self.await_commits(to, lock.for_update, &Wanted::Keys(keys))
+        self.await_commits(to, lock.for_update, &ReadKeys::Keys(keys))
             .await?;
-        let mut turn: Option<Turn> = None;
+        let mut turn: Option<WaitTicket> = None;
         loop {
-            let outcome = self.ask(to, Command::LockKeys(lock.clone())).await?;
+            let outcome = self
+                .propose_if_needed(to, Command::LockKeys(lock.clone()))
+                .await?;
             let locked = match &outcome {
                 Err(refusals) => refusals.iter().find_map(|refusal| match refusal {
                     Refusal::Locked { key, lock } => Some((key.clone(), lock.start)),
@@ -68,7 +70,7 @@ impl MvccService {
             };
             let now = platform.now();
             let Some((key, holder)) = locked.filter(|_| now + WAIT_MIN < until) else {
-                return Ok(Reservation::Decided(outcome));
+                return Ok(LockOutcome::Decided(outcome));
             };
             let waits = &self.state.lock_waits;
             let place = match turn.take().filter(|turn| *turn.key() == key) {
@@ -78,7 +80,7 @@ impl MvccService {
                 }
                 None => {
                     let waiter = lock.start;
-                    waits.enter(
+                    waits.enqueue(
                         LockWait {
                             waiter,
                             holder,
@@ -90,12 +92,12 @@ impl MvccService {
             };
             tokio::select! {
                 biased;
-                () = place.come() => {}
-                () = platform.sleep(LOOK_INTERVAL.min(until - now)) => {}
+                () = place.wait() => {}
+                () = platform.sleep(RETRY_INTERVAL.min(until - now)) => {}
             }
             let deadlock = place.deadlock();
             if !deadlock.is_empty() {
-                return Ok(Reservation::Deadlock(deadlock));
+                return Ok(LockOutcome::Deadlock(deadlock));
             }
             turn = Some(place);
         }
@@ -103,12 +105,12 @@ impl MvccService {
 
     /// Returns the newest values of keys that a transaction has locked, which therefore cannot
     /// change.
-    async fn reserved_values(
+    async fn locked_values(
         &self,
         to: &Destination,
         lock: &LockKeys,
         newest: Vec<Option<Version>>,
-    ) -> Result<Vec<Option<Bytes>>, Failed> {
+    ) -> Result<Vec<Option<Bytes>>, ServeError> {
         let mut values = Vec::new();
         for ((key, _), version) in lock.keys.iter().zip(newest) {
             values.push(match version.map(|version| version.change) {
@@ -119,9 +121,9 @@ impl MvccService {
                         version: lock.for_update,
                         ..Reader::default()
                     };
-                    match self.see(to, reader, key.clone()).await? {
-                        Shown::Value(value, _) => Some(value),
-                        Shown::Nothing | Shown::Locked(_) => None,
+                    match self.read_key(to, reader, key.clone()).await? {
+                        KeyRead::Value(value, _) => Some(value),
+                        KeyRead::Nothing | KeyRead::Locked(_) => None,
                     }
                 }
                 Some(Change::Delete) | None => None,
@@ -138,22 +140,22 @@ impl Call for pb::PessimisticLockRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::PessimisticLockResponse, Failed> {
+    ) -> Result<pb::PessimisticLockResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let patience = match self.wait_timeout {
             ..0 => Duration::ZERO,
             0 => WAIT_MAX,
             ms => Duration::from_millis(ms.unsigned_abs()).min(WAIT_MAX),
         };
-        let lock = lock_keys(&self)?;
+        let lock = lock_keys_command(&self)?;
         let is_forced = self.wake_up_mode() == pb::PessimisticLockWakeUpMode::WakeUpModeForceLock;
         let mut response = pb::PessimisticLockResponse::default();
         let mut result = pb::PessimisticLockKeyResult::default();
         match calls.lock_keys(&to, lock.clone(), patience).await? {
-            Reservation::Decided(Ok(Answer::Reserved(newest))) => {
+            LockOutcome::Decided(Ok(Answer::Reserved(newest))) => {
                 let values = match self.return_values {
-                    true => calls.reserved_values(&to, &lock, newest).await?,
-                    false => newest.into_iter().map(exists).collect(),
+                    true => calls.locked_values(&to, &lock, newest).await?,
+                    false => newest.into_iter().map(existence_marker).collect(),
                 };
                 result.existence = values.first().is_some_and(Option::is_some);
                 if self.return_values || self.check_existence {
@@ -165,13 +167,13 @@ impl Call for pb::PessimisticLockRequest {
                     result.value = response.values.first().cloned().unwrap_or_default();
                 }
             }
-            Reservation::Decided(Ok(other)) => unreachable!("keys are reserved, not {other:?}"),
-            Reservation::Deadlock(waits) => {
-                response.errors = vec![deadlock(&waits)];
+            LockOutcome::Decided(Ok(other)) => unreachable!("keys are reserved, not {other:?}"),
+            LockOutcome::Deadlock(waits) => {
+                response.errors = vec![deadlock_error(&waits)];
                 result.set_type(pb::PessimisticLockKeyResultType::LockResultFailed);
             }
-            Reservation::Decided(Err(refusals)) => {
-                let told = |refusal| error(refusal, lock.start, &lock.primary);
+            LockOutcome::Decided(Err(refusals)) => {
+                let told = |refusal| to_key_error(refusal, lock.start, &lock.primary);
                 response.errors = refusals.iter().map(told).collect();
                 result.set_type(pb::PessimisticLockKeyResultType::LockResultFailed);
             }
@@ -194,7 +196,7 @@ impl Call for pb::PessimisticRollbackRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::PessimisticRollbackResponse, Failed> {
+    ) -> Result<pb::PessimisticRollbackResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let start = Timestamp(self.start_version);
         let for_update = Timestamp(self.for_update_ts);
@@ -205,7 +207,7 @@ impl Call for pb::PessimisticRollbackRequest {
                     move |lock: &Lock| lock.start == start && lock.intent == Intent::Pessimistic;
                 let all = calls.locks(&to, KeyRange::ALL, usize::MAX, is_own);
                 let keys = all.await?.0.into_iter().map(|(key, _)| key);
-                keys.filter(|key| calls.may(tinykv_access::Level::Write, key))
+                keys.filter(|key| calls.has_access(tinykv_access::Level::Write, key))
                     .collect()
             }
         };
@@ -214,8 +216,8 @@ impl Call for pb::PessimisticRollbackRequest {
             for_update,
             keys,
         };
-        let refused = calls.percolate_in_parts(&to, &keys, unlock).await?;
-        let errors = refused.map(|refusal| error(&refusal, start, &Bytes::new()));
+        let refused = calls.propose_in_parts(&to, &keys, unlock).await?;
+        let errors = refused.map(|refusal| to_key_error(&refusal, start, &Bytes::new()));
         Ok(pb::PessimisticRollbackResponse {
             errors: errors.into_iter().collect(),
             ..pb::PessimisticRollbackResponse::default()
@@ -224,9 +226,9 @@ impl Call for pb::PessimisticRollbackRequest {
 }
 
 /// Converts a pessimistic lock request into a command.
-fn lock_keys(request: &pb::PessimisticLockRequest) -> Result<LockKeys, Refused> {
+fn lock_keys_command(request: &pb::PessimisticLockRequest) -> Result<LockKeys, RequestError> {
     if request.mutations.len() > limits::LOCKS_MAX {
-        return Err(Refused::TooManyLocks(request.mutations.len()));
+        return Err(RequestError::TooManyLocks(request.mutations.len()));
     }
     let key = |it: &pb::Mutation| {
         let assertion = match it.assertion() {
@@ -248,7 +250,7 @@ fn lock_keys(request: &pb::PessimisticLockRequest) -> Result<LockKeys, Refused> 
 }
 
 /// Returns an empty placeholder if the key has a value, for requests that only check existence.
-fn exists(version: Option<Version>) -> Option<Bytes> {
+fn existence_marker(version: Option<Version>) -> Option<Bytes> {
     match version?.change {
         Change::Put(_) => Some(Bytes::new()),
         Change::Delete => None,

@@ -30,9 +30,9 @@ use tinykv_transaction::{Command, Timestamp};
 
 use super::MvccService;
 use super::commands::Outcome;
-use super::errors::error;
+use super::errors::to_key_error;
 use crate::context::platform::{RegionAnswer, RegionCall};
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
 
@@ -58,8 +58,8 @@ enum Verdict {
 
 /// A transaction's status according to its primary key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
-    Over(Option<Timestamp>),
+enum PrimaryStatus {
+    Finished(Option<Timestamp>),
     Open,
 }
 
@@ -70,10 +70,10 @@ impl MvccService {
         &self,
         to: &Destination,
         mut check: CheckStatus,
-    ) -> Result<Outcome, Failed> {
-        if !self.may(Level::Write, &check.primary) {
+    ) -> Result<Outcome, ServeError> {
+        if !self.has_access(Level::Write, &check.primary) {
             // A caller without write access must not end a transaction before it expires.
-            check.now = check.now.min(self.draw(to).await?);
+            check.now = check.now.min(self.allocate_timestamp(to).await?);
             check.is_forced_sync = false;
             let age_ms = check
                 .now
@@ -81,7 +81,9 @@ impl MvccService {
                 .saturating_sub(check.start.physical_ms());
             check.rolls_back_missing &= age_ms > MISSING_PRIMARY_MS;
         }
-        let outcome = self.ask(to, Command::CheckStatus(check.clone())).await?;
+        let outcome = self
+            .propose_if_needed(to, Command::CheckStatus(check.clone()))
+            .await?;
         let Ok(Answer::Status(Status::Open { lock, .. })) = &outcome else {
             return Ok(outcome);
         };
@@ -94,13 +96,15 @@ impl MvccService {
         if !lock.is_async || check.is_forced_sync || !is_over {
             return Ok(outcome);
         }
-        let commit = match self.judge(to, lock).await? {
+        let commit = match self.check_secondaries(to, lock).await? {
             Verdict::Primary => {
                 let forced = CheckStatus {
                     is_forced_sync: true,
                     ..check
                 };
-                return self.ask(to, Command::CheckStatus(forced)).await;
+                return self
+                    .propose_if_needed(to, Command::CheckStatus(forced))
+                    .await;
             }
             Verdict::Commit(commit) => Some(commit),
             Verdict::RollBack if planted(Mutant::SettlingWaitsForItself) => {
@@ -109,21 +113,30 @@ impl MvccService {
             Verdict::RollBack => None,
         };
         let (space, lock) = (to.space, lock.clone());
-        self.decide(to, &check.primary, lock.start, commit).await?;
+        self.resolve_primary(to, &check.primary, lock.start, commit)
+            .await?;
         // Read the status again, because another caller may have decided first.
-        let outcome = self.ask(to, Command::CheckStatus(check)).await?;
+        let outcome = self
+            .propose_if_needed(to, Command::CheckStatus(check))
+            .await?;
         match &outcome {
             Ok(Answer::Status(Status::Committed(commit))) => {
-                self.finish(space, &lock, Some(*commit))
+                self.resolve_secondaries(space, &lock, Some(*commit))
             }
-            Ok(Answer::Status(Status::RolledBack(_))) => self.finish(space, &lock, None),
+            Ok(Answer::Status(Status::RolledBack(_))) => {
+                self.resolve_secondaries(space, &lock, None)
+            }
             _ => {}
         }
         Ok(outcome)
     }
 
     /// Derives the verdict on an asynchronous commit from all its secondary keys.
-    async fn judge(&self, to: &Destination, lock: &Lock) -> Result<Verdict, Failed> {
+    async fn check_secondaries(
+        &self,
+        to: &Destination,
+        lock: &Lock,
+    ) -> Result<Verdict, ServeError> {
         let mut latest = lock.min_commit;
         let ask = |key: &Bytes| {
             let request = pb::CheckSecondaryLocksRequest {
@@ -160,13 +173,13 @@ impl MvccService {
     }
 
     /// Commits or rolls back the primary key, which is in this region.
-    async fn decide(
+    async fn resolve_primary(
         &self,
         to: &Destination,
         primary: &Bytes,
         start: Timestamp,
         commit: Option<Timestamp>,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), ServeError> {
         let keys = vec![primary.clone()];
         if commit.is_some() {
             let resolve = Command::Resolve {
@@ -174,15 +187,13 @@ impl MvccService {
                 commit,
                 keys: keys.clone(),
             };
-            let refusals = self.percolate(to, resolve).await?.err();
+            let refusals = self.propose(to, resolve).await?.err();
             if !matches!(refusals.as_deref(), Some([Refusal::CommitTooEarly { .. }])) {
                 return Ok(());
             }
         }
         // A refusal means that the transaction was committed meanwhile.
-        let _decided = self
-            .percolate(to, Command::RollBack { start, keys })
-            .await?;
+        let _decided = self.propose(to, Command::RollBack { start, keys }).await?;
         Ok(())
     }
 
@@ -193,7 +204,7 @@ impl MvccService {
         to: &Destination,
         start: Timestamp,
         refusal: &Refusal,
-    ) -> Result<bool, Failed> {
+    ) -> Result<bool, ServeError> {
         let Refusal::CommitTooEarly { key, commit, .. } = refusal else {
             return Ok(false);
         };
@@ -202,7 +213,7 @@ impl MvccService {
         let Some((_, lock)) = locks.iter().find(|(_, lock)| lock.start == start) else {
             return Ok(true);
         };
-        if self.verify(to, lock).await? != Fate::Over(Some(*commit)) {
+        if self.verify(to, lock).await? != PrimaryStatus::Finished(Some(*commit)) {
             return Ok(false);
         }
         tracing::warn!(
@@ -210,14 +221,12 @@ impl MvccService {
             start = start.0,
             "rolling back a lock that is newer than its transaction's commit"
         );
-        let outcome = self
-            .percolate(to, Command::RollBack { start, keys })
-            .await?;
+        let outcome = self.propose(to, Command::RollBack { start, keys }).await?;
         Ok(outcome.is_ok())
     }
 
     /// Resolves the secondary keys in the background, according to the primary's outcome.
-    fn finish(&self, space: Space, lock: &Lock, commit: Option<Timestamp>) {
+    fn resolve_secondaries(&self, space: Space, lock: &Lock, commit: Option<Timestamp>) {
         let platform = Arc::clone(&self.shared.platform);
         let (start, secondaries) = (lock.start.0, lock.secondaries.clone());
         let deadline = self.shared.platform.now() + FINISH_TIME_MAX;
@@ -246,14 +255,15 @@ impl MvccService {
     }
 
     /// Checks a transaction's status at its primary key, for a caller whose claim is not trusted.
-    async fn verify(&self, to: &Destination, lock: &Lock) -> Result<Fate, Failed> {
-        let now = self.draw(to).await?;
+    async fn verify(&self, to: &Destination, lock: &Lock) -> Result<PrimaryStatus, ServeError> {
+        let now = self.allocate_timestamp(to).await?;
         let request = pb::CheckTxnStatusRequest {
             context: context(to.space),
             primary_key: lock.primary.clone(),
             lock_ts: lock.start.0,
             current_ts: now.0,
-            rollback_if_not_exist: self.may(Level::Write, &lock.primary) || lock.is_expired(now),
+            rollback_if_not_exist: self.has_access(Level::Write, &lock.primary)
+                || lock.is_expired(now),
             resolving_pessimistic_lock: lock.intent == Intent::Pessimistic,
             verify_is_primary: true,
             ..pb::CheckTxnStatusRequest::default()
@@ -271,14 +281,14 @@ impl MvccService {
             // The lock names a former primary key. A pessimistic lock holds no data, so it can be
             // released.
             Some(error) if error.primary_mismatch.is_some() => match lock.intent {
-                Intent::Pessimistic => Fate::Over(None),
-                _ => Fate::Open,
+                Intent::Pessimistic => PrimaryStatus::Finished(None),
+                _ => PrimaryStatus::Open,
             },
-            Some(_) => Fate::Open,
-            None if status.lock_ttl > 0 => Fate::Open,
+            Some(_) => PrimaryStatus::Open,
+            None if status.lock_ttl > 0 => PrimaryStatus::Open,
             None => {
                 let commit = Some(Timestamp(status.commit_version));
-                Fate::Over(commit.filter(|commit| *commit != Timestamp::ZERO))
+                PrimaryStatus::Finished(commit.filter(|commit| *commit != Timestamp::ZERO))
             }
         })
     }
@@ -291,7 +301,7 @@ impl Call for pb::ResolveLockRequest {
         self,
         calls: &MvccService,
         deadline: Duration,
-    ) -> Result<pb::ResolveLockResponse, Failed> {
+    ) -> Result<pb::ResolveLockResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let told: BTreeMap<u64, u64> = match self.txn_infos.is_empty() {
             true => BTreeMap::from([(self.start_version, self.commit_version)]),
@@ -315,15 +325,16 @@ impl Call for pb::ResolveLockRequest {
             }
         };
         let mut verified = BTreeMap::new();
-        let mut keys_by_fate: BTreeMap<(Timestamp, Fate, bool), Vec<Bytes>> = BTreeMap::new();
+        let mut keys_by_fate: BTreeMap<(Timestamp, PrimaryStatus, bool), Vec<Bytes>> =
+            BTreeMap::new();
         for (key, lock) in locks {
-            if !calls.may(Level::Read, &key) {
+            if !calls.has_access(Level::Read, &key) {
                 continue;
             }
             let is_reserved = lock.intent == Intent::Pessimistic;
             let commit = Timestamp(told.get(&lock.start.0).copied().unwrap_or_default());
-            let is_believed = calls.may(Level::Write, &key)
-                && calls.may(Level::Write, &lock.primary)
+            let is_believed = calls.has_access(Level::Write, &key)
+                && calls.has_access(Level::Write, &lock.primary)
                 && (commit != Timestamp::ZERO || lock.for_update == Timestamp::ZERO);
             let fate = match commit {
                 _ if !is_believed => {
@@ -337,8 +348,8 @@ impl Call for pb::ResolveLockRequest {
                         }
                     }
                 }
-                Timestamp::ZERO => Fate::Over(None),
-                commit => Fate::Over(Some(commit)),
+                Timestamp::ZERO => PrimaryStatus::Finished(None),
+                commit => PrimaryStatus::Finished(Some(commit)),
             };
             keys_by_fate
                 .entry((lock.start, fate, is_reserved))
@@ -347,7 +358,9 @@ impl Call for pb::ResolveLockRequest {
         }
         let mut response = pb::ResolveLockResponse::default();
         for ((start, fate, is_reserved), keys) in keys_by_fate {
-            let Fate::Over(commit) = fate else { continue };
+            let PrimaryStatus::Finished(commit) = fate else {
+                continue;
+            };
             // The verdict on a pessimistic lock is not final, and the lock may have been prewritten
             // since.
             let resolve = |keys| match is_reserved && !planted(Mutant::ReservationVerdictFinal) {
@@ -362,9 +375,9 @@ impl Call for pb::ResolveLockRequest {
                     keys,
                 },
             };
-            while let Some(refusal) = calls.percolate_in_parts(&to, &keys, resolve).await? {
+            while let Some(refusal) = calls.propose_in_parts(&to, &keys, resolve).await? {
                 if !Box::pin(calls.remove_late_lock(&to, start, &refusal)).await? {
-                    response.error = Some(error(&refusal, start, &Bytes::new()));
+                    response.error = Some(to_key_error(&refusal, start, &Bytes::new()));
                     return Ok(response);
                 }
             }

@@ -23,9 +23,9 @@ use crate::context::platform::Platform;
 #[derive(Debug, Default)]
 pub(super) struct Timestamps {
     /// The number of calls to placement started so far.
-    begun: AtomicU64,
+    calls_started: AtomicU64,
     /// The result of the latest call. The lock is held during a call.
-    last: tokio::sync::Mutex<Drawn>,
+    last: tokio::sync::Mutex<Allocation>,
     /// The physical time of the latest timestamp, and the monotonic time of its arrival.
     time: Mutex<Option<(u64, Duration)>>,
     /// For each region, the term and range version for which a timestamp was obtained.
@@ -33,7 +33,7 @@ pub(super) struct Timestamps {
 }
 
 #[derive(Debug, Default)]
-struct Drawn {
+struct Allocation {
     /// The sequence number of the call.
     number: u64,
     timestamp: Timestamp,
@@ -45,13 +45,13 @@ impl Timestamps {
     ///
     /// # Errors
     /// Fails if placement does not respond.
-    pub(super) async fn draw(&self, platform: &dyn Platform) -> Result<Timestamp, CallError> {
-        let begun = self.begun.load(Ordering::SeqCst);
+    pub(super) async fn allocate(&self, platform: &dyn Platform) -> Result<Timestamp, CallError> {
+        let begun = self.calls_started.load(Ordering::SeqCst);
         let mut last = self.last.lock().await;
         if last.number <= begun {
-            let number = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
+            let number = self.calls_started.fetch_add(1, Ordering::SeqCst) + 1;
             let timestamp = platform.timestamp().await?;
-            *last = Drawn { number, timestamp };
+            *last = Allocation { number, timestamp };
             *self.time.lock() = Some((timestamp.physical_ms(), platform.env().now()));
         }
         Ok(last.timestamp)
@@ -67,7 +67,7 @@ impl Timestamps {
 
     /// Returns whether a timestamp was obtained while leading the region in this term and range
     /// version.
-    pub(super) fn covers(&self, region: GroupId, leadership: (Term, u64)) -> bool {
+    pub(super) fn is_synced(&self, region: GroupId, leadership: (Term, u64)) -> bool {
         let known = self.leaderships.get(&region).map(|it| *it);
         known.is_some_and(|it| {
             it.0 == leadership.0
@@ -78,7 +78,7 @@ impl Timestamps {
     /// Records that a timestamp was obtained after this leadership began.
     ///
     /// Each time the number of regions has doubled, those that are not `is_local` are forgotten.
-    pub(super) fn cover(
+    pub(super) fn mark_synced(
         &self,
         region: GroupId,
         leadership: (Term, u64),
@@ -101,19 +101,19 @@ mod tests {
     #[test]
     fn an_election_and_a_merge_each_need_a_new_timestamp() {
         let (timestamps, region) = (Timestamps::default(), GroupId(1));
-        timestamps.cover(region, (Term(2), 5), |_| true);
-        assert!(timestamps.covers(region, (Term(2), 5)));
-        assert!(!timestamps.covers(region, (Term(3), 5)));
-        assert!(!timestamps.covers(region, (Term(2), 6)));
+        timestamps.mark_synced(region, (Term(2), 5), |_| true);
+        assert!(timestamps.is_synced(region, (Term(2), 5)));
+        assert!(!timestamps.is_synced(region, (Term(3), 5)));
+        assert!(!timestamps.is_synced(region, (Term(2), 6)));
     }
 
     #[test]
     fn regions_that_have_left_the_store_are_forgotten() {
         let timestamps = Timestamps::default();
         for id in 1..1_000 {
-            timestamps.cover(GroupId(id), (Term(1), 1), |it| it.0 == 1 || it.0 == id);
+            timestamps.mark_synced(GroupId(id), (Term(1), 1), |it| it.0 == 1 || it.0 == id);
         }
         assert!(timestamps.leaderships.len() <= 4);
-        assert!(timestamps.covers(GroupId(1), (Term(1), 1)));
+        assert!(timestamps.is_synced(GroupId(1), (Term(1), 1)));
     }
 }

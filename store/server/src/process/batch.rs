@@ -40,21 +40,21 @@ const CALLS_MAX: usize = 2048;
 /// Fixed cost of a call in bytes, added to its length.
 const CALL_OVERHEAD: usize = 512;
 /// Assumed size of a response with many pairs, in bytes.
-const LONG_ANSWER: usize = 512 << 10;
+const LARGE_RESPONSE_BYTES: usize = 512 << 10;
 /// Maximum number of responses, and approximate maximum bytes, that are sent together.
 const GROUP_CALLS_MAX: usize = 256;
 const GROUP_BYTES_MAX: usize = 1 << 20;
 /// Calls in flight are answered in about `GROUPS` groups of at least `GROUP_CALLS_MIN`, so that the
 /// client processes one group while the store produces the next. With a single group, the two would
 /// take turns.
-const GROUPS: usize = 4;
+const RESPONSE_GROUPS: usize = 4;
 const GROUP_CALLS_MIN: usize = 16;
 
 /// Time for which a stopping store reads the stream of a client that does not close it, such as TiKV's.
 const CLOSING_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Receives the next message, first waiting while memory is short.
-async fn message(
+async fn receive_message(
     services: &Services,
     requests: &mut Streaming<BatchCommandsRequest>,
 ) -> Result<Option<BatchCommandsRequest>, Status> {
@@ -74,31 +74,31 @@ pub(crate) struct Batch {
     is_group_full: bool,
     /// Calls that were received but not yet started.
     waiting: VecDeque<(u64, Option<Asked>)>,
-    running: FuturesUnordered<Running>,
+    running: FuturesUnordered<RunningCall>,
     /// Total cost of the running calls.
     cost: usize,
 }
 
 /// A call in flight.
-struct Running {
+struct RunningCall {
     id: u64,
     cost: usize,
     answer: BoxFuture<'static, Option<Answer>>,
 }
 
-impl Future for Running {
-    type Output = Done;
+impl Future for RunningCall {
+    type Output = CompletedCall;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Done> {
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<CompletedCall> {
         let (id, cost) = (self.id, self.cost);
         self.answer
             .poll_unpin(context)
-            .map(|answer| Done { id, cost, answer })
+            .map(|answer| CompletedCall { id, cost, answer })
     }
 }
 
 /// A completed call.
-struct Done {
+struct CompletedCall {
     id: u64,
     cost: usize,
     answer: Option<Answer>,
@@ -120,7 +120,9 @@ impl Batch {
 
     /// Returns the stream of responses, which ends once the client has closed its side and every
     /// call is answered.
-    pub(crate) fn answers(self) -> impl Stream<Item = Result<BatchCommandsResponse, Status>> {
+    pub(crate) fn into_responses(
+        self,
+    ) -> impl Stream<Item = Result<BatchCommandsResponse, Status>> {
         futures::stream::unfold(self, async |mut batch| {
             batch.next().await.map(|answers| (answers, batch))
         })
@@ -152,8 +154,8 @@ impl Batch {
             }
             tokio::select! {
                 biased;
-                Some(done) = self.running.next() => return Some(Ok(self.group(done))),
-                message = message(&self.services, &mut self.requests), if self.open && self.waiting.is_empty() => {
+                Some(done) = self.running.next() => return Some(Ok(self.group_responses(done))),
+                message = receive_message(&self.services, &mut self.requests), if self.open && self.waiting.is_empty() => {
                     if let Err(status) = self.receive(message) {
                         self.open = false;
                         return Some(Err(status));
@@ -198,14 +200,15 @@ impl Batch {
                 Some(asked) => Arc::clone(&self.services).execute(asked),
                 None => std::future::ready(None).boxed(),
             };
-            self.running.push(Running { id, cost, answer });
+            self.running.push(RunningCall { id, cost, answer });
         }
     }
 
     /// Groups `first` with the other responses that are ready.
-    fn group(&mut self, first: Done) -> BatchCommandsResponse {
+    fn group_responses(&mut self, first: CompletedCall) -> BatchCommandsResponse {
         let mut group = BatchCommandsResponse::default();
-        let calls_max = (self.running.len() / GROUPS).clamp(GROUP_CALLS_MIN, GROUP_CALLS_MAX);
+        let calls_max =
+            (self.running.len() / RESPONSE_GROUPS).clamp(GROUP_CALLS_MIN, GROUP_CALLS_MAX);
         let expected = calls_max.min(self.running.len() + 1);
         group.responses.reserve_exact(expected);
         group.request_ids.reserve_exact(expected);
@@ -236,7 +239,7 @@ fn cost(asked: Option<&Asked>) -> usize {
             | Asked::Scan(_)
             | Asked::BatchGet(_)
             | Asked::ScanLock(_),
-        ) => LONG_ANSWER,
+        ) => LARGE_RESPONSE_BYTES,
         _ => 0,
     };
     let bytes = asked.map_or(0, |asked| asked.encoded_len());

@@ -15,10 +15,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tinykv_env::Env;
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::{Birth, Peer, Region, RegionEpoch, RegionState, StoreId};
+use tinykv_replica::{BirthParams, Peer, Region, RegionEpoch, RegionState, StoreId};
 
-const PLAN: &str = "BOOTSTRAP";
-const PLAN_NEW: &str = "BOOTSTRAP.new";
+const PLAN_FILE: &str = "BOOTSTRAP";
+const PLAN_TEMP_FILE: &str = "BOOTSTRAP.new";
 const FORMAT: u32 = 1;
 
 /// Maximum size of the plan file. Real plans are far smaller, so a longer file is invalid.
@@ -29,12 +29,12 @@ const PLAN_BYTES_MAX: u64 = 64 << 10;
 #[serde(deny_unknown_fields)]
 pub(crate) struct Plan {
     format: u32,
-    regions: Vec<Planned>,
+    regions: Vec<PlannedRegion>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Planned {
+struct PlannedRegion {
     region: u64,
     peer: u64,
     start: Vec<u8>,
@@ -54,7 +54,7 @@ impl Plan {
     pub(crate) fn new(mut ids: RangeInclusive<u64>) -> Plan {
         let mut next = || ids.next().expect("as many ids as were asked for");
         let regions = tinykv_keys::bootstrap_regions().into_iter();
-        let regions = regions.map(|bounds| Planned {
+        let regions = regions.map(|bounds| PlannedRegion {
             region: next(),
             peer: next(),
             start: bounds.start,
@@ -68,7 +68,7 @@ impl Plan {
 
     /// Returns the planned regions, each with one peer on `store`.
     pub(crate) fn regions(&self, store: StoreId) -> Vec<Region> {
-        let region = |planned: &Planned| Region {
+        let region = |planned: &PlannedRegion| Region {
             id: GroupId(planned.region),
             start: Bytes::copy_from_slice(&planned.start),
             end: Bytes::copy_from_slice(&planned.end),
@@ -80,8 +80,8 @@ impl Plan {
 
     /// Returns the peers to create on `store`. The regions acknowledge no writes until they are
     /// open (F4).
-    pub(crate) fn births(&self, store: StoreId) -> Vec<Birth> {
-        let birth = |region: Region| Birth {
+    pub(crate) fn peers_to_create(&self, store: StoreId) -> Vec<BirthParams> {
+        let birth = |region: Region| BirthParams {
             peer: region.peers[0],
             state: RegionState {
                 region,
@@ -95,7 +95,7 @@ impl Plan {
 
     /// Loads the plan that an earlier start left in the data directory, if any.
     pub(crate) fn load(env: &dyn Env, dir: &Path) -> io::Result<Option<Plan>> {
-        let path = dir.join(PLAN);
+        let path = dir.join(PLAN_FILE);
         if !env.exists(&path)? {
             return Ok(None);
         }
@@ -116,20 +116,20 @@ impl Plan {
 
     /// Persists the plan in the data directory.
     pub(crate) fn save(&self, env: &dyn Env, dir: &Path) -> io::Result<()> {
-        let new = dir.join(PLAN_NEW);
+        let new = dir.join(PLAN_TEMP_FILE);
         if env.exists(&new)? {
             env.remove_file(&new)?;
         }
         let file = env.create(&new)?;
         file.write_at(&serde_json::to_vec_pretty(self)?, 0)?;
         file.sync_data()?;
-        env.rename(&new, &dir.join(PLAN))?;
+        env.rename(&new, &dir.join(PLAN_FILE))?;
         env.sync_dir(dir)
     }
 
     /// Durably removes the plan from the data directory.
     pub(crate) fn remove(env: &dyn Env, dir: &Path) -> io::Result<()> {
-        env.remove_file(&dir.join(PLAN))?;
+        env.remove_file(&dir.join(PLAN_FILE))?;
         env.sync_dir(dir)
     }
 }
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_corrupt_plan_file_is_named_in_the_error() {
         let temp = tempfile::tempdir().expect("temp dir");
-        std::fs::write(temp.path().join(PLAN), "{").expect("write");
+        std::fs::write(temp.path().join(PLAN_FILE), "{").expect("write");
         let env = OsEnv::shared();
         let error = Plan::load(env.as_ref(), temp.path()).expect_err("damaged");
         assert!(

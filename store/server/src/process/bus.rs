@@ -42,7 +42,7 @@ pub(super) fn start(
 ) -> BusServer<BusService> {
     registry.register_collector(Box::new(hub.clone()));
     let (hub, stop, network) = (hub.clone(), stop.clone(), Box::new(GrpcNetwork(stores)));
-    tasks.spawn_lasting("bus", hub.clone().run(network, stop.clone()));
+    tasks.spawn_long_running("bus", hub.clone().run(network, stop.clone()));
     BusServer::new(BusService { hub, stop }).max_decoding_message_size(FRAME_BYTES_MAX)
 }
 

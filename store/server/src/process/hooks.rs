@@ -4,18 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_command::value::PlacementTime;
+use tinykv_keys::cluster_version::SUPPORT_FROM;
 use tinykv_node::hooks::Hooks;
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::{Observed, RegionChange};
+use tinykv_replica::{ObservedEntry, RegionChange};
 
 use crate::context::clock::PlacementClock;
 use crate::context::cluster::ClusterState;
 use crate::feed::Tails;
-use crate::feed::stream::Watchers;
+use crate::feed::legacy::Watchers;
 use crate::regions::changed::ChangedRegions;
-
-/// The cluster version from which stores support each other's leaders.
-const SUPPORT_VERSION: u32 = 6;
 
 /// The receivers of a store's node events.
 pub(super) struct StoreHooks {
@@ -39,24 +37,24 @@ impl StoreHooks {
 }
 
 impl Hooks for StoreHooks {
-    fn region_changed(&self, change: &RegionChange) {
-        self.changed_regions.region_changed(change);
-        self.tails.region_changed(change);
+    fn on_region_changed(&self, change: &RegionChange) {
+        self.changed_regions.on_region_changed(change);
+        self.tails.on_region_changed(change);
     }
 
-    fn damaged(&self, group: GroupId, peer: PeerId) {
-        Hooks::damaged(self.changed_regions.as_ref(), group, peer);
+    fn on_damaged(&self, group: GroupId, peer: PeerId) {
+        Hooks::on_damaged(self.changed_regions.as_ref(), group, peer);
     }
 
     fn uses_support(&self) -> bool {
-        self.cluster.cluster_version() >= SUPPORT_VERSION
+        self.cluster.cluster_version() >= SUPPORT_FROM
     }
 
     fn time_ms(&self, now: Duration) -> u64 {
         self.clock.at(now).0
     }
 
-    fn heard_time(&self, time_ms: u64, now: Duration) {
+    fn on_peer_time(&self, time_ms: u64, now: Duration) {
         self.clock.inherit(PlacementTime(time_ms), now);
     }
 
@@ -64,8 +62,8 @@ impl Hooks for StoreHooks {
         !self.watchers.is_empty()
     }
 
-    fn observed(&self, observed: &Observed) {
-        self.tails.observed(observed);
+    fn on_observed(&self, observed: &ObservedEntry) {
+        self.tails.on_observed(observed);
         self.watchers.on_applied(observed);
     }
 }

@@ -12,9 +12,9 @@ use tinykv_node::handle::NodeHandle;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::DataDir;
 use tinykv_process::process::Stop;
-use tinykv_process::reachable::warn_if_chosen;
+use tinykv_process::reachable::warn_if_wildcard;
 use tinykv_proto::{metapb, pdpb};
-use tinykv_replica::{Birth, StoreId};
+use tinykv_replica::{BirthParams, StoreId};
 
 use super::bootstrap::Plan;
 use super::config::Settings;
@@ -23,20 +23,20 @@ use crate::context::convert::region_to_proto;
 use crate::context::placement::{CallError, Placement, call_failure, directory_failure};
 
 /// Interval at which the first regions are polled for a leader.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Gives a new data directory a store identity in placement's cluster. Returns false if a stop is
 /// requested first.
-pub(super) async fn establish(
+pub(super) async fn create_identity(
     dir: &mut DataDir,
     placement: &Placement,
     stop: &Stop,
 ) -> Result<bool, Failure> {
-    let Some(cluster_id) = placement.insist(stop, || placement.cluster_id()).await else {
+    let Some(cluster_id) = placement.retry(stop, || placement.cluster_id()).await else {
         return Ok(false);
     };
     let cluster_id = cluster_id.map_err(call_failure)?;
-    let Some(ids) = placement.insist(stop, || placement.allocate(1)).await else {
+    let Some(ids) = placement.retry(stop, || placement.allocate(1)).await else {
         return Ok(false);
     };
     let store_id = *ids.map_err(call_failure)?.start();
@@ -56,7 +56,7 @@ pub(super) async fn establish(
 ///
 /// # Errors
 /// Fails if placement rejects the store.
-pub(super) async fn come_back(
+pub(super) async fn rejoin(
     placement: &Placement,
     card: &metapb::Store,
     data_dir: &Path,
@@ -74,7 +74,7 @@ pub(super) async fn come_back(
 }
 
 /// Builds the description with which the store registers.
-pub(super) fn card(
+pub(super) fn store_descriptor(
     settings: &Settings,
     listening_on: SocketAddr,
     store: StoreId,
@@ -82,7 +82,7 @@ pub(super) fn card(
 ) -> metapb::Store {
     let address = settings.advertised(listening_on);
     if settings.advertise_addr.is_none() {
-        warn_if_chosen(settings.addr, &address);
+        warn_if_wildcard(settings.addr, &address);
     }
     let labels = settings.labels.iter().map(|label| metapb::StoreLabel {
         key: label.key.clone(),
@@ -101,7 +101,7 @@ pub(super) fn card(
 }
 
 /// Bootstraps the cluster unless another store has. Returns false if a stop is requested first.
-pub(super) async fn found(
+pub(super) async fn maybe_bootstrap(
     placement: &Placement,
     card: &metapb::Store,
     node: &NodeHandle<StoreMachine>,
@@ -109,23 +109,23 @@ pub(super) async fn found(
     data_dir: &Path,
     stop: &Stop,
 ) -> Result<bool, Failure> {
-    let founding = Founding {
+    let founding = Bootstrapper {
         placement,
-        card,
+        descriptor: card,
         node,
         env,
         data_dir,
         stop,
     };
-    match founding.found().await {
+    match founding.maybe_bootstrap().await {
         None => Ok(false),
         Some(founded) => founded.map(|()| true),
     }
 }
 
-struct Founding<'a> {
+struct Bootstrapper<'a> {
     placement: &'a Placement,
-    card: &'a metapb::Store,
+    descriptor: &'a metapb::Store,
     node: &'a NodeHandle<StoreMachine>,
     env: &'a dyn Env,
     data_dir: &'a Path,
@@ -135,21 +135,27 @@ struct Founding<'a> {
 /// The result of a step, or `None` if a stop was requested.
 type Outcome<T> = Option<Result<T, Failure>>;
 
-impl Founding<'_> {
-    async fn found(&self) -> Outcome<()> {
-        match cloning::births(self.env, self.data_dir) {
+impl Bootstrapper<'_> {
+    async fn maybe_bootstrap(&self) -> Outcome<()> {
+        match cloning::peers_to_create(self.env, self.data_dir) {
             Err(failure) => return Some(Err(failure)),
             Ok(None) => {}
             Ok(Some(births)) => {
                 self.execute(births).await?;
-                return Some(cloning::forget_births(self.env, self.data_dir).map_err(storage));
+                return Some(
+                    cloning::remove_inherited_file(self.env, self.data_dir)
+                        .map_err(storage_failure),
+                );
             }
         }
         match Plan::load(self.env, self.data_dir) {
-            Err(error) => Some(Err(storage(error))),
+            Err(error) => Some(Err(storage_failure(error))),
             Ok(Some(plan)) => self.offer(&plan).await,
             Ok(None) if !self.node.directory().all().is_empty() => Some(Ok(())),
-            Ok(None) => match self.ask(|| self.placement.is_bootstrapped()).await? {
+            Ok(None) => match self
+                .call_placement(|| self.placement.is_bootstrapped())
+                .await?
+            {
                 Err(failure) => Some(Err(failure)),
                 Ok(true) => Some(Ok(())),
                 Ok(false) => self.plan().await,
@@ -159,57 +165,57 @@ impl Founding<'_> {
 
     async fn plan(&self) -> Outcome<()> {
         let ids = self
-            .ask(|| self.placement.allocate(Plan::ids_needed()))
+            .call_placement(|| self.placement.allocate(Plan::ids_needed()))
             .await?;
         let plan = match ids {
             Ok(ids) => Plan::new(ids),
             Err(failure) => return Some(Err(failure)),
         };
         if let Err(error) = plan.save(self.env, self.data_dir) {
-            return Some(Err(storage(error)));
+            return Some(Err(storage_failure(error)));
         }
         self.offer(&plan).await
     }
 
     /// Offers the plan to placement, and executes it if it is accepted.
     async fn offer(&self, plan: &Plan) -> Outcome<()> {
-        let store = StoreId(self.card.id);
+        let store = StoreId(self.descriptor.id);
         let regions = plan.regions(store);
         let shown = regions
             .iter()
             .filter_map(|region| region_to_proto(region, KeyView::Stored));
         let shown: Vec<metapb::Region> = shown.collect();
-        match self.ask(|| self.is_accepted(&shown)).await? {
+        match self.call_placement(|| self.is_accepted(&shown)).await? {
             Err(failure) => return Some(Err(failure)),
             Ok(true) => {
-                self.execute(plan.births(store)).await?;
+                self.execute(plan.peers_to_create(store)).await?;
                 tracing::info!(regions = shown.len(), "founded the cluster");
             }
             Ok(false) => tracing::info!("another store founded the cluster"),
         }
         let removed = Plan::remove(self.env, self.data_dir);
-        Some(removed.map_err(storage))
+        Some(removed.map_err(storage_failure))
     }
 
     /// Offers the regions to placement, and returns whether they are the cluster's first regions.
     async fn is_accepted(&self, planned: &[metapb::Region]) -> Result<bool, CallError> {
         let offered = self
             .placement
-            .bootstrap(self.card.clone(), planned.to_vec())
+            .bootstrap(self.descriptor.clone(), planned.to_vec())
             .await;
         match offered {
             Ok(()) => Ok(true),
             Err(CallError::Refused {
                 kind: pdpb::ErrorType::AlreadyBootstrapped,
                 ..
-            }) => self.is_ours(planned).await,
+            }) => self.was_accepted_earlier(planned).await,
             Err(error) => Err(error),
         }
     }
 
     /// Returns whether this plan bootstrapped the cluster in an earlier attempt whose response was
     /// lost.
-    async fn is_ours(&self, planned: &[metapb::Region]) -> Result<bool, CallError> {
+    async fn was_accepted_earlier(&self, planned: &[metapb::Region]) -> Result<bool, CallError> {
         let Some(first) = planned.first() else {
             return Ok(false);
         };
@@ -219,7 +225,7 @@ impl Founding<'_> {
 
     /// Creates the peers and waits until each is a leader, which implies that its creation is
     /// durable.
-    async fn execute(&self, births: Vec<Birth>) -> Option<()> {
+    async fn execute(&self, births: Vec<BirthParams>) -> Option<()> {
         let directory = self.node.directory();
         let groups: Vec<_> = births.iter().map(|birth| birth.state.region.id).collect();
         for birth in births {
@@ -233,22 +239,22 @@ impl Founding<'_> {
         };
         while !groups.iter().copied().all(led) {
             tokio::select! {
-                () = tokio::time::sleep(LOOK_INTERVAL) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
                 () = self.stop.requested() => return None,
             }
         }
         Some(())
     }
 
-    async fn ask<T, F>(&self, call: impl Fn() -> F) -> Outcome<T>
+    async fn call_placement<T, F>(&self, call: impl Fn() -> F) -> Outcome<T>
     where
         F: Future<Output = Result<T, CallError>> + Send,
     {
-        let answer = self.placement.insist(self.stop, call).await?;
+        let answer = self.placement.retry(self.stop, call).await?;
         Some(answer.map_err(call_failure))
     }
 }
 
-fn storage(error: io::Error) -> Failure {
+fn storage_failure(error: io::Error) -> Failure {
     Failure::storage(format!("data directory: {error}"))
 }

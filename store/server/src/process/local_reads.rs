@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_client::Expiry;
-use tinykv_machine::raw::read::string;
+use tinykv_machine::raw::read::require_string;
 use tinykv_proto::kvrpcpb::RawGetRequest;
 use tinykv_proto::store::RawGetExpiryRequest;
 use tinykv_redis::{LocalReads, WouldWait};
@@ -33,7 +33,9 @@ impl fmt::Debug for LeaseReads {
 impl LocalReads for LeaseReads {
     fn get(&self, key: &Bytes) -> Result<Option<Bytes>, WouldWait> {
         let found = self.0.get_at_once::<RawGetRequest>(key);
-        let found = found.ok_or(WouldWait)?.map(|(value, _)| string(value));
+        let found = found
+            .ok_or(WouldWait)?
+            .map(|(value, _)| require_string(value));
         found.transpose().map_err(|_| WouldWait)
     }
 

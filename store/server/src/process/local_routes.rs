@@ -61,7 +61,7 @@ impl RouteFallback for OwnRegions {
     fn address(&self, store: StoreId) -> Option<String> {
         match store.0 == self.node.identity().member_id {
             true => Some(self.stores.own_address()),
-            false => self.stores.remembered(replica::StoreId(store.0)),
+            false => self.stores.cached_address(replica::StoreId(store.0)),
         }
     }
 

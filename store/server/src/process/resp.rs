@@ -11,7 +11,7 @@ use tinykv_lua::Scripts;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::transport::Resolver;
-use tinykv_process::memory::{Memory, Shares};
+use tinykv_process::memory::{MemoryMonitor, Shares};
 use tinykv_process::process::Stop;
 use tinykv_process::spawn::Tasks;
 use tinykv_proto::store::bus_server::BusServer;
@@ -22,7 +22,7 @@ use super::bus::{self, BusService};
 use super::config::{Settings, Switch};
 use super::local_reads::LeaseReads;
 use super::local_routes::OwnRegions;
-use super::members;
+use super::placement_addresses;
 use super::services::Services;
 use crate::context::StoreContext;
 use crate::context::cluster::ClusterState;
@@ -39,7 +39,7 @@ pub(super) struct RespHost<'a> {
     pub(super) context: &'a StoreContext,
     pub(super) stores: Arc<Stores>,
     pub(super) env: &'a Arc<dyn Env>,
-    pub(super) memory: (&'a Shares, &'a Memory),
+    pub(super) memory: (&'a Shares, &'a MemoryMonitor),
 }
 
 impl RespHost<'_> {
@@ -56,7 +56,7 @@ impl RespHost<'_> {
         server.register(registry);
         tracing::info!(address = %listener.address(), "listening for RESP");
         let serve = Arc::new(server).serve(listener, tasks.clone(), stop.clone());
-        tasks.spawn_lasting("resp", serve);
+        tasks.spawn_long_running("resp", serve);
         bus
     }
 
@@ -102,7 +102,7 @@ impl RespHost<'_> {
         };
         RawClient::beside_with(
             Arc::new(known),
-            &members(self.settings),
+            &placement_addresses(self.settings),
             Options::default(),
             self.stores.credentials(),
         )

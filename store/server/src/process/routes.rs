@@ -20,7 +20,7 @@ use super::services::Services;
 use crate::backup::cloning;
 use crate::backup::grpc::Backups;
 use crate::context::StoreContext;
-use crate::feed::stream::Feed;
+use crate::feed::legacy::Feed;
 use crate::serve::activity::{Activity, ActivityOptions, Samples};
 use crate::serve::call::Service;
 
@@ -52,7 +52,7 @@ pub(super) fn routes(
         .add_service(ActivityServer::new(Samples::new(activity, context.clone())))
         .add_service(ChangesServer::new(feed));
     let link = Link::new_with(
-        &super::members(settings),
+        &super::placement_addresses(settings),
         CALL_TIME_MAX,
         credentials.clone(),
     );

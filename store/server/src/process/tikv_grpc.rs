@@ -229,7 +229,7 @@ impl Tikv for Services {
                 .context
                 .as_ref()
                 .map_or(0, |it| it.region_id);
-            session.changed(&format!("ask for a split of region {region}"), None);
+            session.record_change(&format!("ask for a split of region {region}"), None);
         }
         Ok(Response::new(
             split_region(self.calls(), &self.splitter, request.get_ref()).await,
@@ -244,6 +244,6 @@ impl Tikv for Services {
             self.on_behalf_of(request.extensions_mut().remove()),
             request.into_inner(),
         );
-        Ok(Response::new(Box::pin(batch.answers())))
+        Ok(Response::new(Box::pin(batch.into_responses())))
     }
 }

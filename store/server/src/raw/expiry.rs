@@ -29,7 +29,7 @@ use tinykv_lsm::{CompactionFilter, Lsm, LsmError, Snapshot};
 use tinykv_machine::apply::{MachineState, is_obsolete};
 use tinykv_machine::space;
 use tinykv_mutants::{Mutant, planted};
-use tinykv_node::handle::Target;
+use tinykv_node::handle::RequestTarget;
 use tinykv_raft::GroupId;
 use tinykv_replica::RegionState;
 
@@ -55,8 +55,8 @@ struct Cutoffs {
 }
 
 impl Cutoffs {
-    fn gather(flushed: &Snapshot) -> Result<Cutoffs, LsmError> {
-        let all = space::region_states();
+    fn load(flushed: &Snapshot) -> Result<Cutoffs, LsmError> {
+        let all = space::region_state_range();
         let mut iter = flushed.iter(&all.start, &all.end)?;
         let mut cutoffs = Cutoffs::default();
         while iter.next()? {
@@ -82,7 +82,7 @@ impl Cutoffs {
         Ok(cutoffs)
     }
 
-    fn of(&self, key: &[u8]) -> Option<MachineState> {
+    fn for_key(&self, key: &[u8]) -> Option<MachineState> {
         let upto = (Bound::Unbounded, Bound::Included(key));
         let (_, (end, machine)) = self.ranges.range::<[u8], _>(upto).next_back()?;
         (key < end.as_ref()).then_some(*machine)
@@ -101,7 +101,7 @@ impl Expiry {
     /// # Errors
     /// Fails on an I/O error or a corrupt table, and leaves the cutoffs unchanged.
     pub fn refresh(&self, lsm: &Lsm) -> Result<(), LsmError> {
-        let cutoffs = Cutoffs::gather(&match planted(Mutant::CollectedBeforeFlushed) {
+        let cutoffs = Cutoffs::load(&match planted(Mutant::CollectedBeforeFlushed) {
             false => lsm.flushed_snapshot(),
             true => lsm.snapshot(),
         })?;
@@ -117,7 +117,7 @@ impl Expiry {
 
 impl CompactionFilter for Expiry {
     fn drops(&self, key: &[u8], value: &[u8]) -> bool {
-        is_obsolete(key, value, || self.cutoffs.read().of(key))
+        is_obsolete(key, value, || self.cutoffs.read().for_key(key))
     }
 }
 
@@ -143,7 +143,7 @@ pub(crate) async fn run(context: StoreContext, expiry: Arc<Expiry>) {
         if now >= advanced + ADVANCE_INTERVAL {
             advanced = now;
             for group in &regions {
-                move_time(&context, *group).await;
+                advance_time(&context, *group).await;
             }
         }
         if now >= revisited + REVISIT_INTERVAL && !regions.is_empty() {
@@ -159,7 +159,7 @@ pub(crate) async fn run(context: StoreContext, expiry: Arc<Expiry>) {
 }
 
 /// Advances a region's time if this store leads it.
-pub(crate) async fn move_time(context: &StoreContext, group: GroupId) {
+pub(crate) async fn advance_time(context: &StoreContext, group: GroupId) {
     let platform = context.platform.as_ref();
     let led = platform.directory().group(group).and_then(|entry| {
         let view = entry.view();
@@ -169,7 +169,7 @@ pub(crate) async fn move_time(context: &StoreContext, group: GroupId) {
     let now = context.clock.at(platform.now());
     if let Some(epoch) = led.filter(|_| now > PlacementTime(0)) {
         let deadline = platform.now() + ADVANCE_TIME_MAX;
-        let target = Target {
+        let target = RequestTarget {
             group,
             peer: None,
             term: None,
@@ -180,10 +180,10 @@ pub(crate) async fn move_time(context: &StoreContext, group: GroupId) {
             now,
             operation: Operation::AdvanceTime,
         };
-        let envelope = context.cluster.entry(epoch, &command);
+        let envelope = context.cluster.encode_entry(epoch, &command);
         let envelope = envelope.expect("every cluster version can advance the time");
         let outcome = platform.propose(target, envelope).await;
-        tracing::debug!(%group, ?outcome, "moved the time by which values expire");
+        tracing::debug!(%group, ?outcome, "advanced the expiry clock");
     }
 }
 

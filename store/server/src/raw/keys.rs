@@ -7,9 +7,9 @@ use bytes::Bytes;
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Operation, Reply, Swap};
 use tinykv_machine::batch::Progress;
-use tinykv_machine::limits::{self, Refused};
-use tinykv_machine::raw::ranges::{Checksum, Each, Range};
-use tinykv_machine::raw::read::{Counted, Order, Scan, Scanned, Unanswered, Values, View};
+use tinykv_machine::limits::{self, RequestError};
+use tinykv_machine::raw::ranges::{BatchScanOptions, Checksum, Range};
+use tinykv_machine::raw::read::{CountResult, Order, Scan, ScanResult, Values, View, ViewError};
 use tinykv_machine::space::Space;
 use tinykv_node::regions::traffic::Traffic;
 use tinykv_proto::kvrpcpb as pb;
@@ -18,16 +18,16 @@ use tinykv_replica::Region;
 use super::RawService;
 use crate::serve::blocked::Waiter;
 use crate::serve::call::{Call, Destination};
-use crate::serve::read::First;
+use crate::serve::read::FirstAttempt;
 use crate::serve::routing::RegionError;
-use crate::serve::{Failed, load};
+use crate::serve::{ServeError, load};
 
 /// A key's value and the time at which it was read, or `None` if the key does not exist.
 pub(crate) type TimedValue = Option<(StoredValue, PlacementTime)>;
 
 /// The parameters of a client's scan request.
 #[derive(Clone, Debug)]
-pub(crate) struct Scanning {
+pub(crate) struct ScanParams {
     /// The start of the scan. In a reverse scan, this is the exclusive upper bound.
     pub(crate) start: Bytes,
     /// The end of the scan. In a reverse scan, this is the inclusive lower bound.
@@ -41,15 +41,15 @@ pub(crate) struct Scanning {
 }
 
 impl RawService {
-    pub(crate) async fn get(&self, to: &Destination, key: Bytes) -> Result<TimedValue, Failed> {
+    pub(crate) async fn get(&self, to: &Destination, key: Bytes) -> Result<TimedValue, ServeError> {
         let space = to.space;
         space.check_key(&key)?;
         let (inside, asked) = (key.clone(), key.clone());
         self.read(
             &to.target,
             to.deadline,
-            First::Memory,
-            move |region| inside_region(space, region, [&inside]),
+            FirstAttempt::Memory,
+            move |region| check_in_region(space, region, [&inside]),
             move |view| timed_value(view, space, &key),
             |found, traffic| count_get(traffic, space, &asked, found),
         )
@@ -63,7 +63,7 @@ impl RawService {
         space.check_key(key).ok()?;
         self.read_at_once::<C, _>(
             key,
-            |region| inside_region(space, region, [key]),
+            |region| check_in_region(space, region, [key]),
             |view| timed_value(view, space, key),
             |found, traffic| count_get(traffic, space, key, found),
         )
@@ -73,7 +73,7 @@ impl RawService {
         &self,
         to: &Destination,
         keys: Vec<Bytes>,
-    ) -> Result<Vec<(Bytes, Bytes)>, Failed> {
+    ) -> Result<Vec<(Bytes, Bytes)>, ServeError> {
         let space = to.space;
         for key in &keys {
             space.check_key(key)?;
@@ -83,8 +83,8 @@ impl RawService {
         self.read(
             &to.target,
             to.deadline,
-            First::Memory,
-            move |region| inside_region(space, region, &inside),
+            FirstAttempt::Memory,
+            move |region| check_in_region(space, region, &inside),
             move |view| view.resume_batch_get(space, &keys, &progress),
             |found, traffic| load::on_batch_get(traffic, space, &asked, found),
         )
@@ -98,7 +98,7 @@ impl RawService {
         keys.iter().try_for_each(|key| space.check_key(key)).ok()?;
         self.read_at_once::<pb::RawBatchGetRequest, _>(
             keys.first()?,
-            |region| inside_region(space, region, keys),
+            |region| check_in_region(space, region, keys),
             |view| view.batch_get(space, keys),
             |found, traffic| load::on_batch_get(traffic, space, keys, found),
         )
@@ -107,8 +107,8 @@ impl RawService {
     pub(crate) async fn scan(
         &self,
         to: &Destination,
-        scanning: Scanning,
-    ) -> Result<Scanned, Failed> {
+        scanning: ScanParams,
+    ) -> Result<ScanResult, ServeError> {
         let space = to.space;
         space.check_bound(&scanning.start)?;
         space.check_bound(&scanning.end)?;
@@ -119,7 +119,7 @@ impl RawService {
         self.read(
             &to.target,
             to.deadline,
-            First::Disk,
+            FirstAttempt::Disk,
             |_| Ok(()),
             move |view| {
                 let scan = Scan {
@@ -141,14 +141,14 @@ impl RawService {
         &self,
         to: &Destination,
         asked: &[pb::KeyRange],
-        each: Each,
-    ) -> Result<Vec<(Bytes, Bytes)>, Failed> {
+        each: BatchScanOptions,
+    ) -> Result<Vec<(Bytes, Bytes)>, ServeError> {
         let space = to.space;
         let ranges = ranges(space, asked, each.order)?;
         self.read(
             &to.target,
             to.deadline,
-            First::Disk,
+            FirstAttempt::Disk,
             |_| Ok(()),
             move |view| view.batch_scan(space, &ranges, each),
             |found, traffic| load::on_scan(traffic, space, found),
@@ -160,17 +160,17 @@ impl RawService {
         &self,
         to: &Destination,
         asked: &[pb::KeyRange],
-    ) -> Result<Checksum, Failed> {
+    ) -> Result<Checksum, ServeError> {
         let space = to.space;
         let ranges = ranges(space, asked, Order::Forward)?;
         let asked = ranges.clone();
         self.read(
             &to.target,
             to.deadline,
-            First::Disk,
+            FirstAttempt::Disk,
             |_| Ok(()),
             move |view| view.checksum(space, &ranges),
-            |sum, traffic| load::on_sum(traffic, space, &asked, sum.pairs, sum.bytes),
+            |sum, traffic| load::on_aggregate(traffic, space, &asked, sum.pairs, sum.bytes),
         )
         .await
     }
@@ -179,7 +179,7 @@ impl RawService {
         &self,
         to: &Destination,
         range: Range,
-    ) -> Result<Counted, Failed> {
+    ) -> Result<CountResult, ServeError> {
         let space = to.space;
         space.check_bound(&range.lower)?;
         space.check_bound(&range.upper)?;
@@ -187,20 +187,20 @@ impl RawService {
         self.read(
             &to.target,
             to.deadline,
-            First::Disk,
+            FirstAttempt::Disk,
             |_| Ok(()),
             move |view| view.count(space, &range.lower, &range.upper),
-            |counted, traffic| load::on_sum(traffic, space, &asked, counted.count, 0),
+            |counted, traffic| load::on_aggregate(traffic, space, &asked, counted.count, 0),
         )
         .await
     }
 
     /// Executes a write, attaching the placement time if needed and waiting for locked keys.
-    pub(crate) async fn change(
+    pub(crate) async fn execute_write(
         &self,
         to: &Destination,
         mut operation: Operation,
-    ) -> Result<Reply, Failed> {
+    ) -> Result<Reply, ServeError> {
         if operation.is_nothing() {
             return Ok(Reply::Done);
         }
@@ -208,20 +208,20 @@ impl RawService {
         let (target, mut waiter) = (&to.target, Waiter::default());
         loop {
             if acquires {
-                self.give_way(target.region).await;
+                self.yield_to_waiters(target.region).await;
             }
             let now = self.time_for(&operation)?;
             let blocker;
             (blocker, operation) = match self.write(target, operation, now, to.deadline).await? {
                 Reply::Blocked(blocked) => *blocked,
-                Reply::Unreadable(error) => return Err(Failed::Broken(error.to_string())),
-                Reply::WrongType(kind) => return Err(Refused::WrongType(kind).into()),
+                Reply::Unreadable(error) => return Err(ServeError::Storage(error.to_string())),
+                Reply::WrongType(kind) => return Err(RequestError::WrongType(kind).into()),
                 reply => return Ok(reply),
             };
             match acquires {
                 true => {
                     waiter
-                        .wait_in_turn(self, target, &blocker, to.deadline)
+                        .wait_in_queue(self, target, &blocker, to.deadline)
                         .await?
                 }
                 false => waiter.wait(self, target, &blocker, to.deadline).await?,
@@ -230,7 +230,7 @@ impl RawService {
     }
 
     /// Returns the time to attach to an operation's command.
-    pub(crate) fn time_for(&self, operation: &Operation) -> Result<PlacementTime, Failed> {
+    pub(crate) fn time_for(&self, operation: &Operation) -> Result<PlacementTime, ServeError> {
         match needs_time(operation) {
             NeedsTime::Never => Ok(PlacementTime(0)),
             NeedsTime::IfKnown => Ok(self.time()),
@@ -242,7 +242,7 @@ impl RawService {
     }
 }
 
-fn timed_value(view: &View<'_>, space: Space, key: &[u8]) -> Result<TimedValue, Unanswered> {
+fn timed_value(view: &View<'_>, space: Space, key: &[u8]) -> Result<TimedValue, ViewError> {
     Ok(view.get(space, key)?.map(|value| (value, view.now)))
 }
 
@@ -253,7 +253,9 @@ fn count_get(traffic: &Traffic, space: Space, key: &Bytes, found: &TimedValue) {
 
 /// Returns a value's remaining time to live when it was read, in milliseconds (at least 1), or
 /// `None` if it never expires.
-pub(crate) fn time_left((value, now): (StoredValue, PlacementTime)) -> Result<Option<u64>, Failed> {
+pub(crate) fn time_left(
+    (value, now): (StoredValue, PlacementTime),
+) -> Result<Option<u64>, ServeError> {
     match (value.expires_at, now) {
         (None, _) => Ok(None),
         (Some(_), PlacementTime(0)) => Err(time_unknown()),
@@ -274,9 +276,9 @@ fn range(start: &Bytes, end: &Bytes, order: Order) -> Range {
     }
 }
 
-fn ranges(space: Space, asked: &[pb::KeyRange], order: Order) -> Result<Vec<Range>, Refused> {
+fn ranges(space: Space, asked: &[pb::KeyRange], order: Order) -> Result<Vec<Range>, RequestError> {
     if asked.len() > limits::RANGES_MAX {
-        return Err(Refused::TooManyRanges(asked.len()));
+        return Err(RequestError::TooManyRanges(asked.len()));
     }
     let checked = asked.iter().map(|asked| {
         space.check_bound(&asked.start_key)?;
@@ -286,8 +288,8 @@ fn ranges(space: Space, asked: &[pb::KeyRange], order: Order) -> Result<Vec<Rang
     checked.collect()
 }
 
-pub(crate) fn time_unknown() -> Failed {
-    Failed::Region(RegionError::Busy {
+pub(crate) fn time_unknown() -> ServeError {
+    ServeError::Region(RegionError::Busy {
         reason: "placement's time, by which values expire, is not known yet",
         wait: Duration::from_millis(500),
     })
@@ -344,7 +346,7 @@ fn needs_time(operation: &Operation) -> NeedsTime {
     }
 }
 
-pub(crate) fn inside_region<'a>(
+pub(crate) fn check_in_region<'a>(
     space: Space,
     region: &Arc<Region>,
     keys: impl IntoIterator<Item = &'a Bytes>,

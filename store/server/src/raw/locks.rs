@@ -22,7 +22,7 @@ use tinykv_proto::store::RawLockingRequest;
 
 use super::RawService;
 use crate::context::platform::Platform;
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::routing::RegionError;
 
 /// Maximum number of regions that one transaction contacts concurrently.
@@ -37,7 +37,7 @@ const COMMAND_BYTES_MAX: usize = 4 << 20;
 /// Timeout for releasing the locks of a decided transaction. After that, the sweeper retries.
 pub(crate) const FINISH_TIME_MAX: Duration = Duration::from_secs(10);
 
-pub(crate) const UNANSWERED: RegionError = RegionError::Busy {
+pub(crate) const NO_RESPONSE: RegionError = RegionError::Busy {
     reason: "a region of the transaction is locked, full or without a leader",
     wait: Duration::from_millis(50),
 };
@@ -49,7 +49,7 @@ pub(crate) const LOCK_LOST: RegionError = RegionError::Busy {
 
 /// The transactions of units that this store is coordinating. Its sweeper leaves them alone, however
 /// long they take.
-pub(crate) type Coordinated = Arc<Mutex<BTreeSet<Owner>>>;
+pub(crate) type ActiveTransactions = Arc<Mutex<BTreeSet<Owner>>>;
 
 /// Sends commands to the leaders of a transaction's keys.
 pub(crate) struct Participants {
@@ -65,14 +65,16 @@ impl Participants {
     /// still have been applied.
     pub(crate) async fn call(&self, command: Locking) -> Result<Answer, RegionError> {
         if let Some(own) = &self.own {
-            match Box::pin(own.locking_here(&command, self.deadline)).await {
+            match Box::pin(own.execute_locking_if_leader(&command, self.deadline)).await {
                 Some(Ok(answer)) => return Ok(answer),
-                Some(Err(Failed::Region(full @ RegionError::DiskFull { .. }))) => return Err(full),
+                Some(Err(ServeError::Region(full @ RegionError::DiskFull { .. }))) => {
+                    return Err(full);
+                }
                 _ => {}
             }
         }
         if self.platform.now() >= self.deadline {
-            return Err(UNANSWERED);
+            return Err(NO_RESPONSE);
         }
         let key = command.keys()[0].clone();
         let request = RawLockingRequest {
@@ -80,13 +82,13 @@ impl Participants {
             command: Operation::Locking(command).encode(),
         };
         let response = self.platform.call_raw_leader(key, request, self.deadline);
-        let answer = response.await.ok_or(UNANSWERED)?.answer;
-        Answer::decode(&answer).map_err(|_| UNANSWERED)
+        let answer = response.await.ok_or(NO_RESPONSE)?.answer;
+        Answer::decode(&answer).map_err(|_| NO_RESPONSE)
     }
 
     /// Sends commands until every item of every group is processed. Each group was originally
     /// within one region, and needs more calls if that region has been split.
-    pub(crate) async fn serve<T: Sync>(
+    pub(crate) async fn process_groups<T: Sync>(
         &self,
         groups: &[Vec<T>],
         command: impl Fn(&[T]) -> Locking + Sync,
@@ -98,7 +100,7 @@ impl Participants {
                 let mut rest = &group[..];
                 while !rest.is_empty() {
                     match self.call(command(rest)).await? {
-                        Answer::Served(count) => rest = rest.get(count..).ok_or(UNANSWERED)?,
+                        Answer::Served(count) => rest = rest.get(count..).ok_or(NO_RESPONSE)?,
                         _ => return Err(LOCK_LOST),
                     }
                 }
@@ -119,7 +121,7 @@ impl Participants {
     ) -> Result<Status, RegionError> {
         match self.call(Locking::Decide(owner.clone(), decision)).await? {
             Answer::Status(status) => Ok(status),
-            _ => Err(UNANSWERED),
+            _ => Err(NO_RESPONSE),
         }
     }
 
@@ -134,11 +136,11 @@ impl Participants {
         let finish = |keys: &[Bytes]| Locking::Finish {
             owner: owner.clone(),
             is_committed: status == Status::Committed,
-            keys: fitting(keys, Bytes::len).to_vec(),
+            keys: fitting_prefix(keys, Bytes::len).to_vec(),
         };
         match status {
             Status::Open => Ok(()),
-            Status::Committed | Status::Over => self.serve(groups, finish).await,
+            Status::Committed | Status::Over => self.process_groups(groups, finish).await,
         }
     }
 
@@ -165,7 +167,7 @@ impl Participants {
 }
 
 /// Returns the leading items that fit into one command; at least one.
-pub(crate) fn fitting<T>(items: &[T], size: impl Fn(&T) -> usize) -> &[T] {
+pub(crate) fn fitting_prefix<T>(items: &[T], size: impl Fn(&T) -> usize) -> &[T] {
     let mut bytes = 0;
     let fitting = items.iter().take(KEYS_MAX).take_while(|item| {
         bytes += size(item);
@@ -176,5 +178,5 @@ pub(crate) fn fitting<T>(items: &[T], size: impl Fn(&T) -> usize) -> &[T] {
 
 /// Returns the leading locks that one command can prepare.
 pub(crate) fn fitting_locks(locks: &[Preparation]) -> Vec<Preparation> {
-    fitting(locks, |lock| lock.key.len() + lock.intent.encoded_len()).to_vec()
+    fitting_prefix(locks, |lock| lock.key.len() + lock.intent.encoded_len()).to_vec()
 }

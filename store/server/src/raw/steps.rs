@@ -7,14 +7,14 @@ use bytes::Bytes;
 use tinykv_command::Reply;
 use tinykv_command::steps::{StepList, StepOutcome, StepsOutcome};
 use tinykv_command::value::{PlacementTime, StoredValue};
-use tinykv_machine::limits::Refused;
+use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
 use tinykv_proto::kvrpcpb::ApiVersion;
 use tinykv_proto::store as pb;
 
 use super::RawService;
 use crate::serve::call::{Call, Destination};
-use crate::serve::{Failed, request};
+use crate::serve::{ServeError, request};
 
 impl Call for pb::RawTransactRequest {
     type Service = RawService;
@@ -23,13 +23,15 @@ impl Call for pb::RawTransactRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawTransactResponse, Failed> {
+    ) -> Result<pb::RawTransactResponse, ServeError> {
         let mut context = self.context.unwrap_or_default();
         if self.has_keyspaces {
             context.set_api_version(ApiVersion::V2);
         }
         let to = Destination::new(Some(&context), "", deadline)?;
-        let outcome = calls.transact(&to, request::steps(&self.command)?).await?;
+        let outcome = calls
+            .transact(&to, request::decode_steps(&self.command)?)
+            .await?;
         Ok(pb::RawTransactResponse {
             outcome: outcome.encode(),
             ..pb::RawTransactResponse::default()
@@ -42,33 +44,36 @@ impl RawService {
         &self,
         to: &Destination,
         list: StepList,
-    ) -> Result<StepsOutcome, Failed> {
+    ) -> Result<StepsOutcome, ServeError> {
         if let (true, [], [step]) = (list.only_reads(), &list.expected[..], &list.steps[..]) {
             let found = self.get(to, step.key.clone()).await?;
             if let Some(head) = found.as_ref().and_then(|(value, _)| value.collection)
                 && step.returns_payload
             {
-                return Err(Refused::WrongType(head.kind).into());
+                return Err(RequestError::WrongType(head.kind).into());
             }
-            return Ok(read(found, step.returns_payload));
+            return Ok(read_outcome(found, step.returns_payload));
         }
         let mut operation = plan::steps(to.space, list)?;
         if !self.shared.cluster.allows(&operation) {
-            operation = plan::swap_of(&operation).unwrap_or(operation);
+            operation = plan::to_compare_and_swap(&operation).unwrap_or(operation);
         }
-        match self.change(to, operation).await? {
+        match self.execute_write(to, operation).await? {
             Reply::Steps(outcome) => Ok(outcome),
             Reply::Swapped {
                 succeeded,
                 previous,
-            } => Ok(swapped(succeeded, previous.is_some())),
+            } => Ok(swap_outcome(succeeded, previous.is_some())),
             _ => unreachable!("a transaction is answered by its outcome"),
         }
     }
 }
 
 /// Builds the outcome of a step list that reads one value.
-fn read(found: Option<(StoredValue, PlacementTime)>, returns_payload: bool) -> StepsOutcome {
+fn read_outcome(
+    found: Option<(StoredValue, PlacementTime)>,
+    returns_payload: bool,
+) -> StepsOutcome {
     let (mut previous, now) = found.unzip();
     let mut left = 0;
     if let (Some(value), Some(now)) = (&mut previous, now) {
@@ -87,7 +92,7 @@ fn read(found: Option<(StoredValue, PlacementTime)>, returns_payload: bool) -> S
 
 /// Builds the outcome of a step list that was executed as a compare-and-swap, without the
 /// payload.
-fn swapped(done: bool, existed: bool) -> StepsOutcome {
+fn swap_outcome(done: bool, existed: bool) -> StepsOutcome {
     let previous = StoredValue {
         collection: None,
         expires_at: None,

@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_command::Reply;
-use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::raw::plan::{self, Pair};
-use tinykv_machine::raw::ranges::Each;
+use tinykv_machine::raw::ranges::BatchScanOptions;
 use tinykv_machine::raw::read::Values;
-use tinykv_machine::raw::read::string;
+use tinykv_machine::raw::read::require_string;
 use tinykv_proto::kvrpcpb as pb;
 
 use super::RawService;
-use super::keys::{Scanning, time_left};
-use crate::serve::Failed;
+use super::keys::{ScanParams, time_left};
+use crate::serve::ServeError;
 use crate::serve::call::{Call, Destination};
-use crate::serve::request::{bounded, order};
+use crate::serve::request::{complete_ranges, scan_order};
 
 impl Call for pb::RawGetRequest {
     type Service = RawService;
@@ -26,10 +26,10 @@ impl Call for pb::RawGetRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawGetResponse, Failed> {
+    ) -> Result<pb::RawGetResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let found = calls.get(&to, self.key).await?;
-        let found = found.map(|(value, _)| string(value)).transpose()?;
+        let found = found.map(|(value, _)| require_string(value)).transpose()?;
         Ok(pb::RawGetResponse {
             not_found: found.is_none(),
             value: found.unwrap_or_default(),
@@ -47,12 +47,12 @@ impl Call for pb::RawBatchGetRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawBatchGetResponse, Failed> {
+    ) -> Result<pb::RawBatchGetResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let found = calls.batch_get(&to, self.keys).await?;
         Ok(pb::RawBatchGetResponse {
             region_error: None,
-            pairs: pairs(found),
+            pairs: pairs_to_proto(found),
         })
     }
 }
@@ -66,14 +66,14 @@ impl Call for pb::RawScanRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawScanResponse, Failed> {
+    ) -> Result<pb::RawScanResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
-        let scanning = Scanning {
+        let scanning = ScanParams {
             start: self.start_key,
             end: self.end_key,
-            order: order(self.reverse),
+            order: scan_order(self.reverse),
             keys_max: limits::scan_keys_max(self.limit),
-            values: values(self.key_only),
+            values: values_mode(self.key_only),
             bytes_max: (self.bytes_max > 0).then_some(self.bytes_max as usize),
             with_ttls: self.with_ttls,
         };
@@ -81,7 +81,7 @@ impl Call for pb::RawScanRequest {
         limits::check_scan(self.limit, scanned.pairs.len())?;
         Ok(pb::RawScanResponse {
             region_error: None,
-            kvs: pairs(scanned.pairs),
+            kvs: pairs_to_proto(scanned.pairs),
             resume_key: scanned.resume.unwrap_or_default(),
             ttls_ms: match self.with_ttls {
                 true => scanned.ttls_ms,
@@ -100,20 +100,20 @@ impl Call for pb::RawBatchScanRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawBatchScanResponse, Failed> {
+    ) -> Result<pb::RawBatchScanResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
-        let each = Each {
-            order: order(self.reverse),
+        let each = BatchScanOptions {
+            order: scan_order(self.reverse),
             keys_max: limits::scan_keys_max(self.each_limit),
-            values: values(self.key_only),
+            values: values_mode(self.key_only),
         };
         let found = calls
-            .batch_scan(&to, &bounded(&self.ranges, each.order), each)
+            .batch_scan(&to, &complete_ranges(&self.ranges, each.order), each)
             .await?;
         limits::check_scan(self.each_limit, found.len())?;
         Ok(pb::RawBatchScanResponse {
             region_error: None,
-            kvs: pairs(found),
+            kvs: pairs_to_proto(found),
         })
     }
 }
@@ -127,10 +127,10 @@ impl Call for pb::RawChecksumRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawChecksumResponse, Failed> {
+    ) -> Result<pb::RawChecksumResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         if self.algorithm != pb::ChecksumAlgorithm::Crc64Xor as i32 {
-            return Err(Refused::ChecksumAlgorithm(self.algorithm).into());
+            return Err(RequestError::ChecksumAlgorithm(self.algorithm).into());
         }
         let sum = calls.checksum(&to, &self.ranges).await?;
         Ok(pb::RawChecksumResponse {
@@ -151,7 +151,7 @@ impl Call for pb::RawGetKeyTtlRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawGetKeyTtlResponse, Failed> {
+    ) -> Result<pb::RawGetKeyTtlResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let found = calls.get(&to, self.key).await?;
         let left = found.map(time_left).transpose()?;
@@ -170,14 +170,14 @@ impl Call for pb::RawPutRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawPutResponse, Failed> {
+    ) -> Result<pb::RawPutResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let pair = Pair {
             key: &self.key,
             value: &self.value,
             ttl_ms: limits::ttl_ms(self.ttl)?,
         };
-        calls.change(&to, plan::put(to.space, pair)?).await?;
+        calls.execute_write(&to, plan::put(to.space, pair)?).await?;
         Ok(pb::RawPutResponse::default())
     }
 }
@@ -189,7 +189,7 @@ impl Call for pb::RawBatchPutRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawBatchPutResponse, Failed> {
+    ) -> Result<pb::RawBatchPutResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let count = self.pairs.len();
         let ttls = match self.ttls_ms.len() == count {
@@ -205,7 +205,7 @@ impl Call for pb::RawBatchPutRequest {
             ttl_ms,
         });
         let operation = plan::batch_put(to.space, pairs)?;
-        calls.change(&to, operation).await?;
+        calls.execute_write(&to, operation).await?;
         Ok(pb::RawBatchPutResponse::default())
     }
 }
@@ -217,10 +217,10 @@ impl Call for pb::RawDeleteRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawDeleteResponse, Failed> {
+    ) -> Result<pb::RawDeleteResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         calls
-            .change(&to, plan::delete(to.space, &self.key)?)
+            .execute_write(&to, plan::delete(to.space, &self.key)?)
             .await?;
         Ok(pb::RawDeleteResponse::default())
     }
@@ -233,10 +233,10 @@ impl Call for pb::RawBatchDeleteRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawBatchDeleteResponse, Failed> {
+    ) -> Result<pb::RawBatchDeleteResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let operation = plan::batch_delete(to.space, self.keys.iter().map(Bytes::as_ref))?;
-        calls.change(&to, operation).await?;
+        calls.execute_write(&to, operation).await?;
         Ok(pb::RawBatchDeleteResponse::default())
     }
 }
@@ -248,10 +248,10 @@ impl Call for pb::RawDeleteRangeRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawDeleteRangeResponse, Failed> {
+    ) -> Result<pb::RawDeleteRangeResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let operation = plan::delete_range(to.space, &self.start_key, &self.end_key)?;
-        calls.change(&to, operation).await?;
+        calls.execute_write(&to, operation).await?;
         Ok(pb::RawDeleteRangeResponse::default())
     }
 }
@@ -263,13 +263,13 @@ impl Call for pb::RawCasRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawCasResponse, Failed> {
+    ) -> Result<pb::RawCasResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let expected = (!self.previous_not_exist).then_some(&*self.previous_value);
         let ttl_ms = limits::ttl_ms(self.ttl)?;
         let new = (!self.delete).then_some((&*self.value, ttl_ms));
         let operation = plan::compare_and_swap(to.space, &self.key, expected, new)?;
-        match calls.change(&to, operation).await? {
+        match calls.execute_write(&to, operation).await? {
             Reply::Swapped {
                 succeeded,
                 previous,
@@ -284,14 +284,14 @@ impl Call for pb::RawCasRequest {
     }
 }
 
-fn values(key_only: bool) -> Values {
+fn values_mode(key_only: bool) -> Values {
     match key_only {
         false => Values::Included,
-        true => Values::LeftOut,
+        true => Values::Omitted,
     }
 }
 
-fn pairs(found: Vec<(Bytes, Bytes)>) -> Vec<pb::KvPair> {
+fn pairs_to_proto(found: Vec<(Bytes, Bytes)>) -> Vec<pb::KvPair> {
     let pair = |(key, value)| pb::KvPair {
         error: None,
         key,

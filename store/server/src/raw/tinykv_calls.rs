@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_command::{Condition, Conflict, Expiry, NewExpiry, Reply};
-use tinykv_machine::limits::Refused;
+use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
 use tinykv_machine::raw::ranges::Range;
 use tinykv_proto::store as pb;
 
 use super::RawService;
 use super::keys::time_left;
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::{Call, Destination};
 
 impl Call for pb::RawCountRequest {
@@ -23,7 +23,7 @@ impl Call for pb::RawCountRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawCountResponse, Failed> {
+    ) -> Result<pb::RawCountResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let range = Range {
             lower: self.start_key,
@@ -45,15 +45,15 @@ impl Call for pb::RawIncrementRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawIncrementResponse, Failed> {
+    ) -> Result<pb::RawIncrementResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let operation = plan::increment(to.space, &self.key, self.delta)?;
         let mut response = pb::RawIncrementResponse::default();
-        match calls.change(&to, operation).await? {
+        match calls.execute_write(&to, operation).await? {
             Reply::Sum(sum) => response.value = sum,
             Reply::Conflict(conflict) => {
                 response.error = conflict.to_string();
-                response.set_conflict(named(conflict));
+                response.set_conflict(conflict_to_proto(conflict));
             }
             _ => unreachable!("an increment is answered by the sum or a conflict"),
         }
@@ -68,15 +68,15 @@ impl Call for pb::RawAppendRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawAppendResponse, Failed> {
+    ) -> Result<pb::RawAppendResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let operation = plan::append(to.space, &self.key, &self.value)?;
         let mut response = pb::RawAppendResponse::default();
-        match calls.change(&to, operation).await? {
+        match calls.execute_write(&to, operation).await? {
             Reply::Length(length) => response.length = length,
             Reply::Conflict(conflict) => {
                 response.error = conflict.to_string();
-                response.set_conflict(named(conflict));
+                response.set_conflict(conflict_to_proto(conflict));
             }
             _ => unreachable!("an append is answered by the length or a conflict"),
         }
@@ -91,16 +91,16 @@ impl Call for pb::RawPutIfRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawPutIfResponse, Failed> {
+    ) -> Result<pb::RawPutIfResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
-        let condition = condition(self.condition)?;
+        let condition = parse_condition(self.condition)?;
         let expiry = match (self.keep_expiry, self.ttl_ms) {
             (false, ttl_ms) => NewExpiry::After { ttl_ms },
             (true, 0) => NewExpiry::Kept,
-            (true, ttl_ms) => return Err(Refused::TtlAndKept(ttl_ms).into()),
+            (true, ttl_ms) => return Err(RequestError::TtlWithKeepTtl(ttl_ms).into()),
         };
         let operation = plan::put_if(to.space, &self.key, &self.value, condition, expiry)?;
-        match calls.change(&to, operation).await? {
+        match calls.execute_write(&to, operation).await? {
             Reply::Stored(succeed) => Ok(pb::RawPutIfResponse {
                 succeed,
                 ..pb::RawPutIfResponse::default()
@@ -117,10 +117,10 @@ impl Call for pb::RawRemoveRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawRemoveResponse, Failed> {
+    ) -> Result<pb::RawRemoveResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let operation = plan::remove(to.space, self.keys.iter().map(Bytes::as_ref))?;
-        let removed = match calls.change(&to, operation).await? {
+        let removed = match calls.execute_write(&to, operation).await? {
             Reply::Removed(removed) => removed,
             // No keys, so nothing was proposed.
             Reply::Done => 0,
@@ -140,11 +140,11 @@ impl Call for pb::RawExpireRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawExpireResponse, Failed> {
+    ) -> Result<pb::RawExpireResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let operation = plan::expire(to.space, &self.key, self.ttl_ms)?;
         let mut response = pb::RawExpireResponse::default();
-        match calls.change(&to, operation).await? {
+        match calls.execute_write(&to, operation).await? {
             Reply::Expiry(Expiry::NotFound) => response.not_found = true,
             Reply::Expiry(Expiry::Changed { had_expiry }) => response.had_expiry = had_expiry,
             _ => unreachable!("a new expiry is answered by what it replaced"),
@@ -162,7 +162,7 @@ impl Call for pb::RawGetExpiryRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawGetExpiryResponse, Failed> {
+    ) -> Result<pb::RawGetExpiryResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
         let found = calls.get(&to, self.key).await?;
         let left = found.map(time_left).transpose()?;
@@ -174,16 +174,16 @@ impl Call for pb::RawGetExpiryRequest {
     }
 }
 
-fn condition(number: i32) -> Result<Condition, Refused> {
+fn parse_condition(number: i32) -> Result<Condition, RequestError> {
     match pb::Condition::try_from(number) {
         Ok(pb::Condition::Always) => Ok(Condition::Always),
         Ok(pb::Condition::IfAbsent) => Ok(Condition::IfAbsent),
         Ok(pb::Condition::IfPresent) => Ok(Condition::IfPresent),
-        Err(_) => Err(Refused::Condition(number)),
+        Err(_) => Err(RequestError::Condition(number)),
     }
 }
 
-fn named(conflict: Conflict) -> pb::Conflict {
+fn conflict_to_proto(conflict: Conflict) -> pb::Conflict {
     match conflict {
         Conflict::NotAnInteger => pb::Conflict::NotAnInteger,
         Conflict::Overflow => pb::Conflict::Overflow,

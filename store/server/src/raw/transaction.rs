@@ -8,8 +8,9 @@ use bytes::Bytes;
 use tinykv_command::locking::{Answer, Locking, Status};
 use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_command::{Command, CommandError, Operation, Reply};
+use tinykv_keys::cluster_version::PERCOLATOR_FROM;
 use tinykv_keys::engine;
-use tinykv_machine::limits::Refused;
+use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
 use tinykv_machine::space::Space;
 use tinykv_proto::store as pb;
@@ -19,7 +20,7 @@ use super::RawService;
 use super::locks::{KEYS_MAX, Participants, coordinator};
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
-use crate::serve::{Failed, request};
+use crate::serve::{ServeError, request};
 
 impl Call for pb::RawWriteRequest {
     type Service = RawService;
@@ -28,23 +29,23 @@ impl Call for pb::RawWriteRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawWriteResponse, Failed> {
+    ) -> Result<pb::RawWriteResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         let mut response = pb::RawWriteResponse::default();
         if self.command.is_empty() {
-            let steps = self.mutations.into_iter().map(step).collect();
+            let steps = self.mutations.into_iter().map(mutation_to_step).collect();
             let expected = Vec::new();
             calls
-                .transact_anywhere(&to, StepList { expected, steps })
+                .transact_across_regions(&to, StepList { expected, steps })
                 .await?;
             return Ok(response);
         }
         match calls
-            .transact_anywhere(&to, request::steps(&self.command)?)
+            .transact_across_regions(&to, request::decode_steps(&self.command)?)
             .await
         {
-            Err(Failed::Refused(Refused::ClusterVersion {
-                needed: Operation::PERCOLATOR_FROM,
+            Err(ServeError::Refused(RequestError::ClusterVersion {
+                needed: PERCOLATOR_FROM,
                 ..
             })) => {}
             outcome => response.outcome = outcome?.encode(),
@@ -60,21 +61,21 @@ impl Call for pb::RawLockingRequest {
         self,
         calls: &RawService,
         deadline: Duration,
-    ) -> Result<pb::RawLockingResponse, Failed> {
+    ) -> Result<pb::RawLockingResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), "", deadline)?;
         calls.check_locks_allowed(&to)?;
-        let decoded = Command::decode(&self.command).map_err(Refused::Malformed)?;
-        let command = match plan::within_limit(decoded.operation)? {
+        let decoded = Command::decode(&self.command).map_err(RequestError::Malformed)?;
+        let command = match plan::check_size(decoded.operation)? {
             Operation::Locking(command) if !matches!(command, Locking::Clear(_)) => command,
-            _ => return Err(Refused::Malformed(CommandError::Operation(0)).into()),
+            _ => return Err(RequestError::Malformed(CommandError::Operation(0)).into()),
         };
         let keys = command.keys();
         if keys.len() > KEYS_MAX {
-            return Err(Refused::TooManySteps(keys.len()).into());
+            return Err(RequestError::TooManySteps(keys.len()).into());
         }
         keys.iter().try_for_each(|key| to.space.check_key(key))?;
-        match calls.locking(&to, command).await {
-            Err(Failed::Region(RegionError::Undetermined { .. })) => {
+        match calls.execute_locking(&to, command).await {
+            Err(ServeError::Region(RegionError::Undetermined { .. })) => {
                 Err(RegionError::StaleCommand.into())
             }
             answer => Ok(pb::RawLockingResponse {
@@ -86,12 +87,12 @@ impl Call for pb::RawLockingRequest {
 }
 
 impl RawService {
-    async fn transact_anywhere(
+    async fn transact_across_regions(
         &self,
         to: &Destination,
         transaction: StepList,
-    ) -> Result<StepsOutcome, Failed> {
-        let view = self.check_here(&to.target)?.view();
+    ) -> Result<StepsOutcome, ServeError> {
+        let view = self.check_local_leader(&to.target)?.view();
         let is_here = |key: &Bytes| {
             view.state
                 .iter()
@@ -116,33 +117,37 @@ impl RawService {
         outcome.await.unwrap_or(Err(coordinator::IN_DOUBT.into()))
     }
 
-    fn check_locks_allowed(&self, to: &Destination) -> Result<(), Refused> {
+    fn check_locks_allowed(&self, to: &Destination) -> Result<(), RequestError> {
         match to.space {
-            Space::Keyspace => Err(Refused::NotServed("locks on raw keys of a keyspace")),
-            Space::Plain => self.shared.cluster.require(Operation::PERCOLATOR_FROM),
+            Space::Keyspace => Err(RequestError::Unsupported("locks on raw keys of a keyspace")),
+            Space::Plain => self.shared.cluster.require(PERCOLATOR_FROM),
         }
     }
 
     /// Executes a command if this store leads the region of its first key.
-    pub(crate) async fn locking_here(
+    pub(crate) async fn execute_locking_if_leader(
         &self,
         command: &Locking,
         deadline: Duration,
-    ) -> Option<Result<Answer, Failed>> {
+    ) -> Option<Result<Answer, ServeError>> {
         let directory = self.shared.platform.directory();
-        let target = self.target_if_led(&*directory.find(command.keys().first()?)?)?;
+        let target = self.target_if_leader(&*directory.find(command.keys().first()?)?)?;
         let to = Destination {
             target,
             space: Space::Plain,
             deadline,
         };
-        Some(self.locking(&to, command.clone()).await)
+        Some(self.execute_locking(&to, command.clone()).await)
     }
 
     /// Executes a command, and wakes the requests that wait for the locks it released.
-    async fn locking(&self, to: &Destination, command: Locking) -> Result<Answer, Failed> {
+    async fn execute_locking(
+        &self,
+        to: &Destination,
+        command: Locking,
+    ) -> Result<Answer, ServeError> {
         let operation = Operation::Locking(command.clone());
-        let Reply::Locking(answer) = self.change(to, operation).await? else {
+        let Reply::Locking(answer) = self.execute_write(to, operation).await? else {
             unreachable!("a command about locks is answered in kind");
         };
         let released: Vec<Bytes> = match (&command, &answer) {
@@ -161,7 +166,7 @@ impl RawService {
     }
 }
 
-fn step(mutation: pb::RawMutation) -> Step {
+fn mutation_to_step(mutation: pb::RawMutation) -> Step {
     let expiry = match mutation.ttl_ms {
         0 => NextExpiry::Never,
         ttl_ms => NextExpiry::After(ttl_ms),

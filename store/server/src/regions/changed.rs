@@ -18,7 +18,7 @@ pub struct ChangedRegions {
 
 impl ChangedRegions {
     /// Marks a region as changed.
-    pub fn note(&self, group: GroupId) {
+    pub fn mark_changed(&self, group: GroupId) {
         self.changed.lock().insert(group);
         self.wake.notify_one();
     }
@@ -29,7 +29,7 @@ impl ChangedRegions {
     }
 
     /// Resolves once a region may have changed.
-    pub async fn arrived(&self) {
+    pub async fn wait_for_change(&self) {
         self.wake.notified().await;
     }
 
@@ -40,19 +40,19 @@ impl ChangedRegions {
 }
 
 impl Hooks for ChangedRegions {
-    fn region_changed(&self, change: &RegionChange) {
+    fn on_region_changed(&self, change: &RegionChange) {
         match change {
-            RegionChange::Region { state, .. } => self.note(state.region.id),
+            RegionChange::Region { state, .. } => self.mark_changed(state.region.id),
             RegionChange::Machine(_) => {}
-            RegionChange::Leader { group, .. } => self.note(*group),
+            RegionChange::Leader { group, .. } => self.mark_changed(*group),
             RegionChange::Gone { group, .. } => {
                 self.damaged.lock().remove(group);
-                self.note(*group);
+                self.mark_changed(*group);
             }
         }
     }
 
-    fn damaged(&self, group: GroupId, _peer: PeerId) {
+    fn on_damaged(&self, group: GroupId, _peer: PeerId) {
         self.damaged.lock().insert(group);
     }
 }

@@ -31,7 +31,7 @@ use prometheus_client::registry::Registry;
 use tinykv_env::Env;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
-use tinykv_node::regions::checksum::Sum;
+use tinykv_node::regions::checksum::ReplicaChecksum;
 use tinykv_node::transport::Resolver;
 use tinykv_proto::check as pb;
 use tinykv_proto::check::check_client::CheckClient;
@@ -42,18 +42,18 @@ use tinykv_replica::{
 use tinykv_tls::Recipient;
 use tonic::Request;
 
-use compare::Compared;
-use metrics::{Ended, Figures};
+use compare::Comparison;
+use metrics::{CheckOutcome, Metrics};
 
 /// Maximum number of checks that a store leads concurrently.
 pub const CHECKS_MAX: usize = 2;
 
 /// The part of a check's timeout that is reserved for returning the response.
-const WAY_BACK: Duration = Duration::from_millis(200);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(200);
 
 /// The reason a region was not checked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotChecked {
+pub enum CheckError {
     /// This store does not lead the region.
     #[error("this store does not lead region {0}; ask the store of its leader")]
     NotLeader(GroupId),
@@ -68,7 +68,7 @@ pub enum NotChecked {
     UnknownRegion(GroupId),
     /// The leader did not accept the check entry.
     #[error("region {group} rejected the consistency check: {reason}; try again")]
-    NotTaken {
+    ProposalRefused {
         /// The region.
         group: GroupId,
         /// The reason given by the leader.
@@ -82,7 +82,7 @@ pub struct ReplicaReport {
     /// The replica.
     pub peer: Peer,
     /// The replica's checksum, or the reason it reported none.
-    pub sum: Result<Sum, String>,
+    pub sum: Result<ReplicaChecksum, String>,
 }
 
 /// Checks the regions that this store leads, and reports the checksums of local replicas.
@@ -96,16 +96,16 @@ struct Shared {
     env: Arc<dyn Env>,
     stores: Arc<dyn Resolver>,
     in_progress: Mutex<BTreeSet<GroupId>>,
-    figures: Figures,
+    metrics: Metrics,
 }
 
 /// A guard that marks a region's check as in progress.
-struct InProgress<'a> {
+struct CheckGuard<'a> {
     checker: &'a Checker,
     group: GroupId,
 }
 
-impl Drop for InProgress<'_> {
+impl Drop for CheckGuard<'_> {
     fn drop(&mut self) {
         self.checker.shared.in_progress.lock().remove(&self.group);
     }
@@ -124,14 +124,14 @@ impl Checker {
                 env,
                 stores,
                 in_progress: Mutex::default(),
-                figures: Figures::default(),
+                metrics: Metrics::default(),
             }),
         }
     }
 
     /// Registers the checker's metrics.
     pub fn register(&self, registry: &mut Registry) {
-        self.shared.figures.register(registry);
+        self.shared.metrics.register(registry);
     }
 
     /// Compares all replicas of a region that this store leads, within `time`. Returns the region
@@ -143,20 +143,20 @@ impl Checker {
         &self,
         group: GroupId,
         time: Duration,
-    ) -> Result<(Arc<Region>, Compared), NotChecked> {
+    ) -> Result<(Arc<Region>, Comparison), CheckError> {
         let checked = self.try_check(group, time).await;
         let outcome = match &checked {
-            Err(_) => Ended::Refused,
-            Ok((_, compared)) if compared.differs() => Ended::Different,
-            Ok((_, compared)) if compared.is_complete() => Ended::Same,
-            Ok(_) => Ended::Incomplete,
+            Err(_) => CheckOutcome::Refused,
+            Ok((_, compared)) if compared.differs() => CheckOutcome::Different,
+            Ok((_, compared)) if compared.is_complete() => CheckOutcome::Same,
+            Ok(_) => CheckOutcome::Incomplete,
         };
-        self.shared.figures.count(outcome);
+        self.shared.metrics.count(outcome);
         if let Ok((_, compared)) = &checked
             && compared.differs()
         {
             let replicas = &compared.replicas;
-            tracing::error!(%group, ?replicas, "REPLICAS DIFFER: {}", compared.sentence());
+            tracing::error!(%group, ?replicas, "REPLICAS DIFFER: {}", compared.describe());
         }
         checked
     }
@@ -165,17 +165,18 @@ impl Checker {
         &self,
         group: GroupId,
         time: Duration,
-    ) -> Result<(Arc<Region>, Compared), NotChecked> {
+    ) -> Result<(Arc<Region>, Comparison), CheckError> {
         let _under_way = self.begin(group)?;
         let node = &self.shared.node;
-        let time = time.saturating_sub(WAY_BACK);
+        let time = time.saturating_sub(RESPONSE_MARGIN);
         let deadline = node.now() + time;
-        let epoch = self.led_epoch(group)?;
+        let epoch = self.epoch_if_leader(group)?;
         let id = self.shared.env.random_u64();
         let region = self.propose(group, epoch, id, deadline).await?;
         let told = region.peers.iter().map(|peer| async move {
             let left = deadline.saturating_sub(node.now());
-            let sum = tokio::time::timeout(left, self.sum_of(*peer, group, id, left)).await;
+            let sum =
+                tokio::time::timeout(left, self.replica_checksum(*peer, group, id, left)).await;
             ReplicaReport {
                 peer: *peer,
                 sum: sum.unwrap_or_else(|_| Err("no answer in time".to_owned())),
@@ -185,27 +186,27 @@ impl Checker {
         Ok((region, compare::compare(told)))
     }
 
-    fn begin(&self, group: GroupId) -> Result<InProgress<'_>, NotChecked> {
+    fn begin(&self, group: GroupId) -> Result<CheckGuard<'_>, CheckError> {
         let mut in_progress = self.shared.in_progress.lock();
         if in_progress.contains(&group) {
-            return Err(NotChecked::InProgress(group));
+            return Err(CheckError::InProgress(group));
         }
         if in_progress.len() >= CHECKS_MAX {
-            return Err(NotChecked::Busy);
+            return Err(CheckError::Busy);
         }
         in_progress.insert(group);
-        Ok(InProgress {
+        Ok(CheckGuard {
             checker: self,
             group,
         })
     }
 
-    fn led_epoch(&self, group: GroupId) -> Result<RegionEpoch, NotChecked> {
+    fn epoch_if_leader(&self, group: GroupId) -> Result<RegionEpoch, CheckError> {
         let entry = self.shared.node.directory().group(group);
-        let view = entry.ok_or(NotChecked::UnknownRegion(group))?.view();
+        let view = entry.ok_or(CheckError::UnknownRegion(group))?.view();
         match &view.state {
             Some(state) if view.leads => Ok(state.region.epoch),
-            _ => Err(NotChecked::NotLeader(group)),
+            _ => Err(CheckError::NotLeader(group)),
         }
     }
 
@@ -216,28 +217,28 @@ impl Checker {
         epoch: RegionEpoch,
         id: u64,
         deadline: Duration,
-    ) -> Result<Arc<Region>, NotChecked> {
+    ) -> Result<Arc<Region>, CheckError> {
         let command = AdminCommand::Check { id };
         let action = AdminAction::Command { epoch, command };
-        let not_taken = |reason| Err(NotChecked::NotTaken { group, reason });
+        let not_taken = |reason| Err(CheckError::ProposalRefused { group, reason });
         match self.shared.node.admin(group, action, deadline).await {
             Outcome::Ok(Answer::Changed(region)) => Ok(region),
             Outcome::Ok(_) => unreachable!("a check is answered by its region"),
-            Outcome::DefinitelyNot(Refusal::NotLeader { .. }) => Err(NotChecked::NotLeader(group)),
+            Outcome::DefinitelyNot(Refusal::NotLeader { .. }) => Err(CheckError::NotLeader(group)),
             Outcome::DefinitelyNot(refusal) => not_taken(format!("{refusal:?}")),
             Outcome::Undetermined(doubt) => not_taken(format!("{doubt:?}")),
         }
     }
 
-    async fn sum_of(
+    async fn replica_checksum(
         &self,
         peer: Peer,
         group: GroupId,
         id: u64,
         time: Duration,
-    ) -> Result<Sum, String> {
+    ) -> Result<ReplicaChecksum, String> {
         if peer.store.0 == self.shared.node.identity().member_id {
-            return self.sum_here(group, id).await;
+            return self.local_checksum(group, id).await;
         }
         let store = self.shared.stores.resolve(peer.store).await;
         let store = store.ok_or("the address of its store is unknown")?;
@@ -258,7 +259,7 @@ impl Checker {
         let answer = answer.map_err(|status| status.message().to_owned())?;
         let pb::ReplicaSumResponse { sum, error } = answer.into_inner();
         let sum = sum.ok_or(error)?;
-        Ok(Sum {
+        Ok(ReplicaChecksum {
             entry: EntryId {
                 index: LogIndex(sum.index),
                 term: Term(sum.term),
@@ -270,7 +271,11 @@ impl Checker {
     }
 
     /// Waits for a local replica's checksum and returns it.
-    pub async fn sum_here(&self, group: GroupId, check: u64) -> Result<Sum, String> {
+    pub async fn local_checksum(
+        &self,
+        group: GroupId,
+        check: u64,
+    ) -> Result<ReplicaChecksum, String> {
         let sums = self.shared.node.checksums();
         sums.wait(group, check)
             .await

@@ -35,13 +35,13 @@ use tinykv_raft::GroupId;
 use tinykv_replica::Region;
 
 use super::RegionsContext;
-use super::reporting::flows::Found;
-use super::splitting::{Places, SplitReason};
-use divide::NotDivided;
+use super::reporting::flows::FlowUpdate;
+use super::splitting::{SplitPoints, SplitReason};
+use divide::DivideError;
 use watch::{Rate, Step, Thresholds, Watch};
 
 /// Interval at which the traffic of all regions is checked.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of sampled requests from which a boundary is chosen.
 const SAMPLES_MAX: usize = 512;
 /// Maximum number of splits started in one check. Other busy regions are watched for longer.
@@ -49,7 +49,7 @@ const SPLITS_MAX: usize = 4;
 
 /// Counters of load splits, and of the reasons why busy regions were not split.
 #[derive(Clone, Debug, Default)]
-pub struct Figures {
+pub struct Metrics {
     outcomes: Family<Labels, Counter>,
 }
 
@@ -65,28 +65,28 @@ enum Outcome {
     Split,
     /// A boundary was found, but the split failed.
     Failed,
-    /// See [`NotDivided::OneKey`].
+    /// See [`DivideError::OneKey`].
     OneKey,
-    /// See [`NotDivided::ScansSpan`].
+    /// See [`DivideError::ScansSpan`].
     ScansSpan,
-    /// See [`NotDivided::Moves`].
+    /// See [`DivideError::MovingHotspot`].
     Moves,
-    /// See [`NotDivided::TooFewSamples`].
+    /// See [`DivideError::TooFewSamples`].
     TooFewSamples,
 }
 
-impl From<NotDivided> for Outcome {
-    fn from(reason: NotDivided) -> Outcome {
+impl From<DivideError> for Outcome {
+    fn from(reason: DivideError) -> Outcome {
         match reason {
-            NotDivided::OneKey { .. } => Outcome::OneKey,
-            NotDivided::ScansSpan { .. } => Outcome::ScansSpan,
-            NotDivided::Moves => Outcome::Moves,
-            NotDivided::TooFewSamples(_) => Outcome::TooFewSamples,
+            DivideError::OneKey { .. } => Outcome::OneKey,
+            DivideError::ScansSpan { .. } => Outcome::ScansSpan,
+            DivideError::MovingHotspot => Outcome::Moves,
+            DivideError::TooFewSamples(_) => Outcome::TooFewSamples,
         }
     }
 }
 
-impl Figures {
+impl Metrics {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let help = "Busy regions: how often they were split, or why not";
@@ -99,48 +99,50 @@ impl Figures {
 }
 
 /// Monitors the traffic of all regions and splits the busy ones, until the store stops.
-pub async fn run(context: RegionsContext, thresholds: Thresholds, figures: Figures) {
-    let mut looker = Looker {
+pub async fn run(context: RegionsContext, thresholds: Thresholds, figures: Metrics) {
+    let mut looker = LoadSplitter {
         context,
         thresholds,
-        figures,
+        metrics: figures,
         watches: BTreeMap::new(),
     };
     while !looker.context.stop.is_requested() {
-        looker.look();
+        looker.poll();
         tokio::select! {
             biased;
             () = looker.context.stop.requested() => return,
-            () = looker.context.platform.sleep(LOOK_INTERVAL) => {}
+            () = looker.context.platform.sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
-struct Looker {
+struct LoadSplitter {
     context: RegionsContext,
     thresholds: Thresholds,
-    figures: Figures,
+    metrics: Metrics,
     /// Regions that are busy, or recently were.
     watches: BTreeMap<GroupId, Watch>,
 }
 
-impl Looker {
-    fn look(&mut self) {
+impl LoadSplitter {
+    fn poll(&mut self) {
         let now = self.context.platform.now();
         let entries = self.context.platform.directory().all();
-        let found = self.context.flows.look(entries, now);
-        self.watches.retain(|_, watch| !watch.is_over(now));
+        let found = self.context.flows.poll(entries, now);
+        self.watches.retain(|_, watch| !watch.is_idle(now));
         let mut begun = 0;
         for found in found {
             if found.has_become_busy {
-                self.context.changed_regions.note(found.entry.group());
+                self.context
+                    .changed_regions
+                    .mark_changed(found.entry.group());
             }
             begun += usize::from(self.step(&found, now, begun < SPLITS_MAX));
         }
     }
 
     /// Advances the watch on one region, and returns whether a split was started.
-    fn step(&mut self, found: &Found, now: Duration, may_split: bool) -> bool {
+    fn step(&mut self, found: &FlowUpdate, now: Duration, may_split: bool) -> bool {
         let entry = &found.entry;
         let rate = Rate {
             requests_per_s: found.added.requests_per_s(),
@@ -165,12 +167,12 @@ impl Looker {
             }
             Step::Choose => {
                 let samples = entry.traffic().unwatch().unwrap_or_default();
-                self.divide(entry, &samples, rate)
+                self.maybe_split(entry, &samples, rate)
             }
         }
     }
 
-    fn divide(&self, entry: &RegionEntry, samples: &[Sample], rate: Rate) -> bool {
+    fn maybe_split(&self, entry: &RegionEntry, samples: &[Sample], rate: Rate) -> bool {
         let view = entry.view();
         let Some(state) = &view.state else {
             return false;
@@ -182,7 +184,7 @@ impl Looker {
                 true
             }
             Err(reason) => {
-                self.figures.count(reason.into());
+                self.metrics.count(reason.into());
                 tracing::info!(group = %region.id, ?rate, "busy, but not split: {reason}");
                 false
             }
@@ -191,17 +193,17 @@ impl Looker {
 
     fn split(&self, region: Arc<Region>, boundary: RoutingKey, rate: Rate) {
         let splitter = Arc::clone(&self.context.splitter);
-        let figures = self.figures.clone();
+        let figures = self.metrics.clone();
         let split = async move {
             let group = region.id;
             tracing::info!(%group, ?rate, "the region is busy");
-            let places = Places::Beside(boundary);
+            let places = SplitPoints::Near(boundary);
             let split = splitter.split(group, Some(region.epoch), places, SplitReason::Load);
             match split.await {
                 Ok(_) => figures.count(Outcome::Split),
                 Err(problem) => {
                     figures.count(Outcome::Failed);
-                    splitter.complain(group, &problem);
+                    splitter.log_failure(group, &problem);
                 }
             }
         };

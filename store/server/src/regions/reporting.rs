@@ -14,7 +14,7 @@ mod order;
 pub mod orphans;
 pub(crate) mod regions;
 mod registration;
-mod rhythm;
+mod schedule;
 pub(crate) mod store;
 mod tombstones;
 mod version;

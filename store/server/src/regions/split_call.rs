@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use tinykv_keys::RoutingKey;
-use tinykv_machine::limits::Refused;
+use tinykv_machine::limits::RequestError;
 use tinykv_machine::space::Space;
 use tinykv_proto::kvrpcpb as pb;
 use tinykv_replica::{Refusal, Region};
 
 use super::splitting::Splitter;
-use super::splitting::{NotSplit, Places, SplitReason};
+use super::splitting::{SplitError, SplitPoints, SplitReason};
 use crate::context::convert::region_to_proto;
 use crate::serve::routing::{RegionError, Target};
 use crate::serve::{Calls, convert, outcome};
@@ -20,15 +20,17 @@ pub(crate) async fn split_region(
     request: &pb::SplitRegionRequest,
 ) -> pb::SplitRegionResponse {
     let context = request.context.as_ref();
-    let target = convert::target(context);
-    let key_view = convert::space(context).unwrap_or(Space::Plain).key_view();
+    let target = convert::request_target(context);
+    let key_view = convert::request_space(context)
+        .unwrap_or(Space::Plain)
+        .key_view();
     let told = |error| pb::SplitRegionResponse {
         region_error: Some(error),
         ..pb::SplitRegionResponse::default()
     };
     if let Err(error) = calls
         .check_recipient(context)
-        .and_then(|()| calls.check_here(&target))
+        .and_then(|()| calls.check_local_leader(&target))
     {
         return told(convert::error_to_proto(&error, key_view));
     }
@@ -37,7 +39,7 @@ pub(crate) async fn split_region(
         Err(refused) => return told(convert::refusal_to_proto(refused.to_string())),
     };
 
-    let places = Places::At(keys);
+    let places = SplitPoints::At(keys);
     let split = splitter.split(target.region, None, places, SplitReason::Admin);
     let parts = match split.await {
         Ok(parts) => parts,
@@ -58,21 +60,21 @@ pub(crate) async fn split_region(
 }
 
 /// Converts a split failure into a region error that clients can act on, if there is one.
-fn region_error(calls: &Calls, problem: &NotSplit, target: &Target) -> Option<RegionError> {
+fn region_error(calls: &Calls, problem: &SplitError, target: &Target) -> Option<RegionError> {
     match problem {
-        NotSplit::NotLed => calls.check_here(target).err(),
-        NotSplit::EpochNotMatch(region) => Some(calls.epoch_not_match(target, region)),
+        SplitError::NotLeader => calls.check_local_leader(target).err(),
+        SplitError::EpochNotMatch(region) => Some(calls.epoch_not_match(target, region)),
         // This refusal has its own message.
-        NotSplit::Refused(Refusal::Split(_)) => None,
-        NotSplit::Refused(refusal) => Some(calls.refused(refusal.clone(), target)),
-        NotSplit::Undetermined(doubt) => Some(outcome::undetermined(*doubt)),
+        SplitError::Refused(Refusal::Split(_)) => None,
+        SplitError::Refused(refusal) => Some(calls.refusal_to_error(refusal.clone(), target)),
+        SplitError::Undetermined(doubt) => Some(outcome::undetermined_error(*doubt)),
         _ => None,
     }
 }
 
 /// Converts the request's split keys from user keys to region boundaries.
-fn routing_keys(request: &pb::SplitRegionRequest) -> Result<Vec<Bytes>, Refused> {
-    let space = convert::space(request.context.as_ref())?;
+fn routing_keys(request: &pb::SplitRegionRequest) -> Result<Vec<Bytes>, RequestError> {
+    let space = convert::request_space(request.context.as_ref())?;
     let older = Some(&request.split_key).filter(|key| !key.is_empty());
     let keys = request.split_keys.iter().chain(older).map(|key| {
         let boundary = match (space, request.is_raw_kv) {

@@ -27,7 +27,9 @@ use tinykv_machine::space;
 use tinykv_proto::metapb;
 use tinykv_proto::pdpb::{self, SplitRefusal};
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::{AdminAction, Answer, Doubt, Outcome, Refusal, Region, RegionEpoch, SplitIds};
+use tinykv_replica::{
+    AdminAction, Answer, Outcome, Refusal, Region, RegionEpoch, SplitIds, UndeterminedReason,
+};
 
 use super::changed::ChangedRegions;
 use crate::context::convert::region_to_proto;
@@ -41,11 +43,11 @@ pub const KEYS_MAX: usize = 64;
 
 /// The points at which to split a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Places {
+pub enum SplitPoints {
     /// Before these routing keys, in any order.
     At(Vec<Bytes>),
     /// Before this routing key or, if that would divide a tag, at the edge of the tag.
-    Beside(RoutingKey),
+    Near(RoutingKey),
     /// Near the middle of the region by size.
     Middle,
     /// Like `Middle`, but not if Redis units often cross that boundary.
@@ -54,8 +56,8 @@ pub enum Places {
 
 /// The reason a region was not split.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum NotSplit {
-    /// See [`Places::UncrossedMiddle`].
+pub enum SplitError {
+    /// See [`SplitPoints::UncrossedMiddle`].
     #[error("Redis commands use keys on both sides of its middle")]
     Crossed,
     /// An earlier split of the region is still in progress.
@@ -63,7 +65,7 @@ pub enum NotSplit {
     InProgress,
     /// This store does not lead the region.
     #[error("this store does not lead the region")]
-    NotLed,
+    NotLeader,
     /// The region has changed since the split was requested.
     #[error("the region has changed since the request")]
     EpochNotMatch(Arc<Region>),
@@ -104,13 +106,13 @@ pub enum NotSplit {
     #[error(
         "a split there would separate keys that must stay together; the nearest possible one is at `{0}`"
     )]
-    Kept(RoutingKey),
+    KeptTogether(RoutingKey),
     /// Placement did not allocate ids.
     #[error("{0}")]
     Placement(CallError),
     /// Placement returned the wrong number of ids.
     #[error("the placement driver gave ids for {given} new regions instead of {asked}")]
-    Ids {
+    WrongIdCount {
         /// The number of new regions requested.
         asked: usize,
         /// The number of new regions for which ids were returned.
@@ -121,27 +123,27 @@ pub enum NotSplit {
     Refused(Refusal),
     /// The split may or may not have happened. Later heartbeats will show which.
     #[error("the split is undetermined: {0:?}")]
-    Undetermined(Doubt),
+    Undetermined(UndeterminedReason),
     /// The process is shutting down.
     #[error("the store is being shut down")]
-    GoingDown,
+    ShuttingDown,
 }
 
-impl NotSplit {
+impl SplitError {
     /// Returns whether the request can never succeed, and so deserves an operator's attention.
-    fn is_hopeless(&self) -> bool {
+    fn is_permanent(&self) -> bool {
         matches!(
             self,
-            NotSplit::NoKey
-                | NotSplit::TooManyKeys(_)
-                | NotSplit::KeyOutside { .. }
-                | NotSplit::KeyAtBorder { .. }
-                | NotSplit::NoMiddle
-                | NotSplit::OneTag
-                | NotSplit::Kept(_)
-                | NotSplit::Engine(_)
-                | NotSplit::Ids { .. }
-                | NotSplit::Refused(Refusal::Split(_))
+            SplitError::NoKey
+                | SplitError::TooManyKeys(_)
+                | SplitError::KeyOutside { .. }
+                | SplitError::KeyAtBorder { .. }
+                | SplitError::NoMiddle
+                | SplitError::OneTag
+                | SplitError::KeptTogether(_)
+                | SplitError::Engine(_)
+                | SplitError::WrongIdCount { .. }
+                | SplitError::Refused(Refusal::Split(_))
         )
     }
 }
@@ -155,18 +157,18 @@ pub struct Splitter {
     time_max: Duration,
     in_progress: Mutex<BTreeSet<GroupId>>,
     /// The last permanent failure of each region, so that a repeated order is logged only once.
-    complained: Mutex<BTreeMap<GroupId, String>>,
+    logged_failures: Mutex<BTreeMap<GroupId, String>>,
     /// Refusals of placement's orders that no heartbeat has reported yet.
     refused: Mutex<BTreeMap<GroupId, SplitRefusal>>,
 }
 
 /// A guard that marks a region's split as in progress.
-struct InProgress<'a> {
+struct SplitGuard<'a> {
     splitter: &'a Splitter,
     group: GroupId,
 }
 
-impl Drop for InProgress<'_> {
+impl Drop for SplitGuard<'_> {
     fn drop(&mut self) {
         self.splitter.in_progress.lock().remove(&self.group);
     }
@@ -185,7 +187,7 @@ impl Splitter {
             changed_regions,
             time_max,
             in_progress: Mutex::default(),
-            complained: Mutex::default(),
+            logged_failures: Mutex::default(),
             refused: Mutex::default(),
         }
     }
@@ -196,29 +198,35 @@ impl Splitter {
         &self,
         group: GroupId,
         epoch: Option<RegionEpoch>,
-        places: Places,
+        places: SplitPoints,
         reason: SplitReason,
-    ) -> Result<Vec<Arc<Region>>, NotSplit> {
+    ) -> Result<Vec<Arc<Region>>, SplitError> {
         let _under_way = self.begin(group)?;
-        let region = self.led_region(group)?;
+        let region = self.region_if_leader(group)?;
         if epoch.is_some_and(|epoch| epoch != region.epoch) {
-            return Err(NotSplit::EpochNotMatch(region));
+            return Err(SplitError::EpochNotMatch(region));
         }
-        let is_named = matches!(places, Places::At(_));
-        let avoids_units = places == Places::UncrossedMiddle;
+        let is_named = matches!(places, SplitPoints::At(_));
+        let avoids_units = places == SplitPoints::UncrossedMiddle;
         let keys = match places {
-            Places::At(keys) => checked(&region, keys)?,
-            Places::Beside(key) => vec![beside(&region, key)?],
-            Places::Middle | Places::UncrossedMiddle => {
-                vec![beside(&region, self.middle(&region).await?)?]
+            SplitPoints::At(keys) => validate_keys(&region, keys)?,
+            SplitPoints::Near(key) => vec![align_to_tag(&region, key)?],
+            SplitPoints::Middle | SplitPoints::UncrossedMiddle => {
+                vec![align_to_tag(&region, self.middle(&region).await?)?]
             }
         };
-        if avoids_units && self.unit_spans.cross(group, &keys[0], self.platform.now()) {
-            return Err(NotSplit::Crossed);
+        if avoids_units
+            && self
+                .unit_spans
+                .is_often_crossed(group, &keys[0], self.platform.now())
+        {
+            return Err(SplitError::Crossed);
         }
-        let (ids, places) = self.ids(&region, &keys, reason).await?;
+        let (ids, places) = self.allocate_ids(&region, &keys, reason).await?;
         if is_named && let Some(moved) = places.iter().find(|place| !keys.contains(place)) {
-            return Err(NotSplit::Kept(RoutingKey::from_stored(moved.as_ref())));
+            return Err(SplitError::KeptTogether(RoutingKey::from_stored(
+                moved.as_ref(),
+            )));
         }
         let keys = places;
         let action = AdminAction::Split {
@@ -230,28 +238,28 @@ impl Splitter {
         let parts = match self.platform.admin(group, action, deadline).await {
             Outcome::Ok(Answer::Split(parts)) => parts,
             Outcome::Ok(_) => unreachable!("a split is answered by its parts"),
-            Outcome::DefinitelyNot(refusal) => return Err(NotSplit::Refused(refusal)),
+            Outcome::DefinitelyNot(refusal) => return Err(SplitError::Refused(refusal)),
             Outcome::Undetermined(doubt) => {
-                self.changed_regions.note(group);
-                return Err(NotSplit::Undetermined(doubt));
+                self.changed_regions.mark_changed(group);
+                return Err(SplitError::Undetermined(doubt));
             }
         };
         tracing::info!(%group, parts = parts.len(), ?reason, "split");
-        self.complained.lock().remove(&group);
+        self.logged_failures.lock().remove(&group);
         self.report(&parts).await;
         Ok(parts)
     }
 
     /// Reports the refusal to placement in the region's next heartbeat, if the region has no usable
     /// split point.
-    pub fn refuse_order(&self, group: GroupId, problem: &NotSplit) {
+    pub fn refuse_order(&self, group: GroupId, problem: &SplitError) {
         let refusal = match problem {
-            NotSplit::NoMiddle => SplitRefusal::TooSmall,
-            NotSplit::OneTag | NotSplit::Kept(_) => SplitRefusal::KeptTogether,
+            SplitError::NoMiddle => SplitRefusal::TooSmall,
+            SplitError::OneTag | SplitError::KeptTogether(_) => SplitRefusal::KeptTogether,
             _ => return,
         };
         self.refused.lock().insert(group, refusal);
-        self.changed_regions.note(group);
+        self.changed_regions.mark_changed(group);
     }
 
     /// Takes the refusal to report in a heartbeat. Also schedules another heartbeat, so that the
@@ -259,64 +267,66 @@ impl Splitter {
     pub fn take_refusal(&self, group: GroupId) -> SplitRefusal {
         let refusal = self.refused.lock().remove(&group);
         refusal
-            .inspect(|_| self.changed_regions.note(group))
+            .inspect(|_| self.changed_regions.mark_changed(group))
             .unwrap_or_default()
     }
 
     /// Logs the reason a region was not split. A permanent failure is logged once, however often it
     /// repeats.
-    pub fn complain(&self, group: GroupId, problem: &NotSplit) {
+    pub fn log_failure(&self, group: GroupId, problem: &SplitError) {
         let sentence = problem.to_string();
-        if !problem.is_hopeless() {
+        if !problem.is_permanent() {
             tracing::debug!(%group, "not split: {sentence}");
             return;
         }
-        let before = self.complained.lock().insert(group, sentence.clone());
+        let before = self.logged_failures.lock().insert(group, sentence.clone());
         if before.as_ref() != Some(&sentence) {
             tracing::warn!(%group, "not split: {sentence}");
         }
     }
 
-    fn begin(&self, group: GroupId) -> Result<InProgress<'_>, NotSplit> {
+    fn begin(&self, group: GroupId) -> Result<SplitGuard<'_>, SplitError> {
         match self.in_progress.lock().insert(group) {
-            true => Ok(InProgress {
+            true => Ok(SplitGuard {
                 splitter: self,
                 group,
             }),
-            false => Err(NotSplit::InProgress),
+            false => Err(SplitError::InProgress),
         }
     }
 
-    fn led_region(&self, group: GroupId) -> Result<Arc<Region>, NotSplit> {
+    fn region_if_leader(&self, group: GroupId) -> Result<Arc<Region>, SplitError> {
         let entry = self.platform.directory().group(group);
-        let entry = entry.ok_or(NotSplit::NotLed)?;
+        let entry = entry.ok_or(SplitError::NotLeader)?;
         let view = entry.view();
         match &view.state {
             Some(state) if view.leads => Ok(Arc::new(state.region.clone())),
-            _ => Err(NotSplit::NotLed),
+            _ => Err(SplitError::NotLeader),
         }
     }
 
-    async fn middle(&self, region: &Arc<Region>) -> Result<RoutingKey, NotSplit> {
+    async fn middle(&self, region: &Arc<Region>) -> Result<RoutingKey, SplitError> {
         let (lsm, region) = (self.platform.lsm().clone(), Arc::clone(region));
-        let found = self.platform.on_pool(move || middle::key(&lsm, &region));
+        let found = self
+            .platform
+            .on_pool(move || middle::find_split_key(&lsm, &region));
         match found.await {
             Ok(Ok(Some(key))) => Ok(key),
-            Ok(Ok(None)) => Err(NotSplit::NoMiddle),
-            Ok(Err(error)) => Err(NotSplit::Engine(error)),
-            Err(_closed) => Err(NotSplit::GoingDown),
+            Ok(Ok(None)) => Err(SplitError::NoMiddle),
+            Ok(Err(error)) => Err(SplitError::Engine(error)),
+            Err(_closed) => Err(SplitError::ShuttingDown),
         }
     }
 
-    async fn ids(
+    async fn allocate_ids(
         &self,
         region: &Region,
         keys: &[Bytes],
         reason: SplitReason,
-    ) -> Result<(Vec<SplitIds>, Vec<Bytes>), NotSplit> {
-        let shown = shown(region);
+    ) -> Result<(Vec<SplitIds>, Vec<Bytes>), SplitError> {
+        let shown = to_proto(region);
         let answer = self.platform.ask_batch_split(shown, keys, reason).await;
-        let (given, places) = answer.map_err(NotSplit::Placement)?;
+        let (given, places) = answer.map_err(SplitError::Placement)?;
         // Placement members of the first release return no split keys.
         let places = if places.is_empty() {
             keys.to_vec()
@@ -324,7 +334,7 @@ impl Splitter {
             places
         };
         if given.len() != places.len() {
-            return Err(NotSplit::Ids {
+            return Err(SplitError::WrongIdCount {
                 asked: places.len(),
                 given: given.len(),
             });
@@ -339,33 +349,33 @@ impl Splitter {
     /// Reports all parts to placement. If the report is lost, heartbeats deliver the same
     /// information.
     async fn report(&self, parts: &[Arc<Region>]) {
-        let regions = parts.iter().map(|part| shown(part)).collect();
+        let regions = parts.iter().map(|part| to_proto(part)).collect();
         if let Err(error) = self.platform.report_batch_split(regions).await {
             tracing::debug!("cannot report a split to placement: {error}");
         }
         for part in parts {
-            self.changed_regions.note(part.id);
+            self.changed_regions.mark_changed(part.id);
         }
     }
 }
 
-fn shown(region: &Region) -> metapb::Region {
+fn to_proto(region: &Region) -> metapb::Region {
     region_to_proto(region, KeyView::Stored).expect("as it is stored no region is empty")
 }
 
 /// Moves a boundary so that it divides no tag.
-fn beside(region: &Region, boundary: RoutingKey) -> Result<Bytes, NotSplit> {
-    let edge = tag::beside(region, boundary).ok_or(NotSplit::OneTag)?;
+fn align_to_tag(region: &Region, boundary: RoutingKey) -> Result<Bytes, SplitError> {
+    let edge = tag::align_boundary(region, boundary).ok_or(SplitError::OneTag)?;
     Ok(Bytes::from(edge.into_bytes()))
 }
 
 /// Sorts and deduplicates the split keys, and checks that each is strictly inside the region.
-fn checked(region: &Region, keys: Vec<Bytes>) -> Result<Vec<Bytes>, NotSplit> {
+fn validate_keys(region: &Region, keys: Vec<Bytes>) -> Result<Vec<Bytes>, SplitError> {
     let keys: Vec<Bytes> = BTreeSet::from_iter(keys).into_iter().collect();
     match keys.len() {
-        0 => return Err(NotSplit::NoKey),
+        0 => return Err(SplitError::NoKey),
         1..=KEYS_MAX => {}
-        count => return Err(NotSplit::TooManyKeys(count)),
+        count => return Err(SplitError::TooManyKeys(count)),
     }
     let bounds = space::bounds(region);
     for key in &keys {
@@ -376,8 +386,8 @@ fn checked(region: &Region, keys: Vec<Bytes>) -> Result<Vec<Bytes>, NotSplit> {
         let at_border = key.as_bytes() == bounds.start || key.as_bytes() == bounds.end;
         let bounds = bounds.to_string();
         return Err(match at_border {
-            true => NotSplit::KeyAtBorder { key, bounds },
-            false => NotSplit::KeyOutside { key, bounds },
+            true => SplitError::KeyAtBorder { key, bounds },
+            false => SplitError::KeyOutside { key, bounds },
         });
     }
     Ok(keys)
@@ -398,10 +408,10 @@ mod tests {
 
     fn sentence(start: &'static [u8], end: &'static [u8], keys: &[&'static [u8]]) -> String {
         let keys = keys.iter().map(|key| Bytes::from_static(key)).collect();
-        match checked(&region(start, end), keys) {
+        match validate_keys(&region(start, end), keys) {
             Ok(keys) => format!("{keys:?}"),
             Err(refused) => {
-                assert!(refused.is_hopeless(), "{refused}");
+                assert!(refused.is_permanent(), "{refused}");
                 refused.to_string()
             }
         }
@@ -438,7 +448,7 @@ mod tests {
             .map(|byte| Bytes::from(vec![b'c', byte]))
             .collect();
         assert_eq!(
-            checked(&region(b"b", b"d"), many)
+            validate_keys(&region(b"b", b"d"), many)
                 .expect_err("too many")
                 .to_string(),
             "65 split keys are named, 64 are allowed at once"

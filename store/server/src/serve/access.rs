@@ -11,11 +11,11 @@ use tinykv_machine::space::Space;
 use tinykv_process::security::{Denial, Session};
 use tinykv_proto::{backup, feed, kvrpcpb as pb, store};
 
-use super::request::{self, bounded, order};
+use super::request::{self, complete_ranges, scan_order};
 use super::{Calls, convert};
 
 /// A request whose caller can be authorized before anything is read or proposed.
-pub trait Guarded {
+pub trait Authorize {
     /// The request's name in the audit log.
     const NAME: &'static str;
 
@@ -24,18 +24,18 @@ pub trait Guarded {
 }
 
 impl Calls {
-    pub(crate) fn authorize<G: Guarded>(&self, request: &G) -> Result<(), Denial> {
+    pub(crate) fn authorize<G: Authorize>(&self, request: &G) -> Result<(), Denial> {
         match &self.session {
             Some(session) if !session.guard().is_open() => request
                 .check(session)
-                .map_err(|denial| session.refused(G::NAME, denial)),
+                .map_err(|denial| session.record_denial(G::NAME, denial)),
             _ => Ok(()),
         }
     }
 
     /// Returns whether the caller has `level` access to a transactional key that its request does
     /// not name.
-    pub(crate) fn may(&self, level: Level, key: &[u8]) -> bool {
+    pub(crate) fn has_access(&self, level: Level, key: &[u8]) -> bool {
         self.session
             .iter()
             .all(|it| it.check_keys(level, Transactional, [key]).is_ok())
@@ -43,9 +43,9 @@ impl Calls {
 }
 
 /// A caller, and the key family of its request.
-struct Needs<'a>(&'a Session, Family);
+struct AccessCheck<'a>(&'a Session, Family);
 
-impl Needs<'_> {
+impl AccessCheck<'_> {
     fn keys<'k>(
         &self,
         level: Level,
@@ -68,7 +68,7 @@ impl Needs<'_> {
     /// Authorizes a transaction's reads and writes. An undecodable command is refused later, as
     /// malformed.
     fn transaction(&self, command: &Bytes) -> Result<(), Denial> {
-        request::steps(command).map_or(self.0.check_known(), |transaction| {
+        request::decode_steps(command).map_or(self.0.check_authenticated(), |transaction| {
             self.keys(Read, transaction.keys())?;
             self.keys(
                 Write,
@@ -82,7 +82,7 @@ impl Needs<'_> {
 }
 
 fn raw(context: Option<&pb::Context>) -> Family {
-    match convert::space(context) {
+    match convert::request_space(context) {
         Ok(Space::Keyspace) => Family::KeyspaceRaw,
         Ok(Space::Plain) | Err(_) => Family::Raw,
     }
@@ -96,16 +96,16 @@ fn keys_of(mutations: &[pb::Mutation]) -> impl Iterator<Item = &Bytes> {
     mutations.iter().map(|mutation| &mutation.key)
 }
 
-/// Implements `Guarded` for requests. A macro is needed because the messages share fields but no
+/// Implements `Authorize` for requests. A macro is needed because the messages share fields but no
 /// type.
 macro_rules! guarded {
     ($family:ident, |$it:ident, $needs:ident| $($package:ident::$request:ident => $check:expr,)*) => {$(
-        impl Guarded for $package::$request {
+        impl Authorize for $package::$request {
             const NAME: &'static str = stringify!($request);
 
             fn check(&self, session: &Session) -> Result<(), Denial> {
                 let $it = self;
-                let $needs = Needs(session, $family($it.context.as_ref()));
+                let $needs = AccessCheck(session, $family($it.context.as_ref()));
                 $check
             }
         }
@@ -117,7 +117,7 @@ guarded! { raw, |it, needs|
     pb::RawGetKeyTtlRequest => needs.keys(Read, [&it.key]),
     pb::RawBatchGetRequest => needs.keys(Read, &it.keys),
     pb::RawScanRequest => needs.scan(&it.start_key, &it.end_key, it.reverse),
-    pb::RawBatchScanRequest => bounded(&it.ranges, order(it.reverse))
+    pb::RawBatchScanRequest => complete_ranges(&it.ranges, scan_order(it.reverse))
         .iter()
         .try_for_each(|range| needs.scan(&range.start_key, &range.end_key, it.reverse)),
     pb::RawChecksumRequest => it.ranges
@@ -137,7 +137,7 @@ guarded! { raw, |it, needs|
     store::RawRemoveRequest => needs.keys(Write, &it.keys),
     store::RawExpireRequest => needs.keys(Write, [&it.key]),
     store::RawTransactRequest => match it.has_keyspaces {
-        true => Needs(needs.0, Family::KeyspaceRaw).transaction(&it.command),
+        true => AccessCheck(needs.0, Family::KeyspaceRaw).transaction(&it.command),
         false => needs.transaction(&it.command),
     },
     store::RawWriteRequest => needs
@@ -145,9 +145,9 @@ guarded! { raw, |it, needs|
         .and_then(|()| needs.transaction(&it.command)),
     store::RawLockingRequest => needs.0.check_process(),
     // Each key is checked when a command accesses it.
-    store::RawUnitsRequest => needs.0.check_known(),
+    store::RawUnitsRequest => needs.0.check_authenticated(),
     // The range is checked before and after the read waits.
-    feed::ReadFeedRequest => needs.0.check_known(),
+    feed::ReadFeedRequest => needs.0.check_authenticated(),
     backup::ExportRegionRequest => needs.0.check_grant(&Grant::EVERYTHING),
     backup::RestoreFileRequest => needs.0.check_grant(&Grant::EVERYTHING),
 }
@@ -172,6 +172,6 @@ guarded! { transactional, |it, needs|
     // A reader must be able to resolve locks, whose primary keys may be anywhere. `resolve` does
     // not trust the outcome that such a caller claims.
     pb::ResolveLockRequest => needs.keys(Read, &it.keys),
-    pb::CheckTxnStatusRequest => needs.0.check_known(),
-    pb::CleanupRequest => needs.0.check_known(),
+    pb::CheckTxnStatusRequest => needs.0.check_authenticated(),
+    pb::CleanupRequest => needs.0.check_authenticated(),
 }

@@ -30,9 +30,9 @@ pub(crate) use samples::Samples;
 const SLOW_LINES_MAX: u64 = 20;
 
 /// Number of calls after each sample whose caller is always recorded. After that, one call in
-/// [`CALLER_ONE_IN`] is recorded.
-const CALLERS_AT_FIRST: u64 = 1_000;
-const CALLER_ONE_IN: u64 = 61;
+/// [`CALLER_SAMPLE_PERIOD`] is recorded.
+const ALWAYS_RECORDED_CALLS: u64 = 1_000;
+const CALLER_SAMPLE_PERIOD: u64 = 61;
 
 /// Maximum number of (region, caller) pairs recorded between two samples. Further pairs are
 /// dropped.
@@ -42,7 +42,7 @@ const CALLERS_MAX: usize = 10_000;
 pub(crate) struct Activity {
     latencies: Arc<Latencies>,
     slow: Duration,
-    slow_lines: Mutex<SlowLines>,
+    slow_lines: Mutex<SlowLogLimiter>,
     traces: Option<Traces>,
     /// Number of calls since the last sample.
     calls: AtomicU64,
@@ -51,14 +51,14 @@ pub(crate) struct Activity {
 }
 
 #[derive(Debug, Default)]
-struct SlowLines {
+struct SlowLogLimiter {
     second: u64,
     written: u64,
-    left_out: u64,
+    omitted: u64,
 }
 
 /// A call in progress. It is recorded on drop, so a call whose client disconnected is recorded too.
-pub(crate) struct Served<'a> {
+pub(crate) struct CallGuard<'a> {
     pub(crate) activity: &'a Activity,
     pub(crate) env: &'a dyn Env,
     pub(crate) session: Option<&'a Session>,
@@ -98,7 +98,7 @@ impl Activity {
         registry.register_collector(Box::new(Arc::clone(&self.latencies)));
     }
 
-    fn record(&self, call: &Served<'_>) {
+    fn record(&self, call: &CallGuard<'_>) {
         let now = call.env.now();
         let took = now.saturating_sub(call.begun);
         self.latencies.count(took, call.is_read);
@@ -106,7 +106,7 @@ impl Activity {
             self.failed.fetch_add(1, Ordering::Relaxed);
         }
         let number = self.calls.fetch_add(1, Ordering::Relaxed);
-        if number < CALLERS_AT_FIRST || number.is_multiple_of(CALLER_ONE_IN) {
+        if number < ALWAYS_RECORDED_CALLS || number.is_multiple_of(CALLER_SAMPLE_PERIOD) {
             let mut callers = self.callers.lock();
             if callers.len() < CALLERS_MAX {
                 *callers.entry((call.region, call.client())).or_default() += 1;
@@ -134,14 +134,14 @@ impl Activity {
         if let Some(traces) = self
             .traces
             .as_ref()
-            .filter(|it| is_slow || it.samples(call.id, number))
+            .filter(|it| is_slow || it.should_sample(call.id, number))
         {
             traces.record(call, took);
         }
     }
 }
 
-impl SlowLines {
+impl SlowLogLimiter {
     /// Returns the number of lines omitted before this one, or `None` if this line must be omitted
     /// too.
     fn admit(&mut self, now: Duration) -> Option<u64> {
@@ -149,22 +149,22 @@ impl SlowLines {
             (self.second, self.written) = (now.as_secs(), 0);
         }
         if self.written == SLOW_LINES_MAX {
-            self.left_out += 1;
+            self.omitted += 1;
             return None;
         }
         self.written += 1;
-        Some(std::mem::take(&mut self.left_out))
+        Some(std::mem::take(&mut self.omitted))
     }
 }
 
-impl Served<'_> {
+impl CallGuard<'_> {
     fn client(&self) -> String {
         self.session
             .map_or_else(|| "Redis clients".to_owned(), Session::to_string)
     }
 }
 
-impl Drop for Served<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         self.activity.record(self);
     }

@@ -12,7 +12,7 @@ use tinykv_command::steps::Change;
 use tinykv_command::{Operation, Percolator, Shorthand};
 use tinykv_lsm::{Lsm, Pressure, PressureCause};
 use tinykv_machine::limits::COMMAND_BYTES_MAX;
-use tinykv_process::memory::{Memory, Room, Shares};
+use tinykv_process::memory::{MemoryMonitor, MemoryPermit, Shares};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::routing::RegionError;
@@ -22,16 +22,16 @@ use crate::context::platform::PlatformFuture;
 const COMMAND_OVERHEAD: usize = 512;
 
 /// Size of one unit of the budget, in bytes.
-const UNIT: usize = 1 << 10;
+const BUDGET_UNIT_BYTES: usize = 1 << 10;
 
 /// Maximum time a command waits for admission.
 const WAIT_MAX: Duration = Duration::from_millis(800);
 
 /// Interval at which the engine's pressure is polled while it admits no writes.
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Retry delay suggested in a refusal.
-const COME_BACK: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The reason reported when a request is refused for lack of memory.
 const MEMORY_IS_SHORT: &str = "the store is short of memory";
@@ -42,20 +42,20 @@ pub struct Admission {
     lsm: Lsm,
     /// The unused part of [`Shares::commands`].
     budget: Arc<Semaphore>,
-    memory: Memory,
+    memory: MemoryMonitor,
 }
 
 /// A reservation of budget and memory, held while a command is in flight.
 #[derive(Debug)]
 pub struct Permit {
     _budget: OwnedSemaphorePermit,
-    _room: Room,
+    _room: MemoryPermit,
 }
 
 impl Admission {
     /// Creates an admission controller with its full budget available.
-    pub fn new(lsm: Lsm, shares: &Shares, memory: Memory) -> Admission {
-        let units = usize::try_from(shares.commands).unwrap_or(usize::MAX) / UNIT;
+    pub fn new(lsm: Lsm, shares: &Shares, memory: MemoryMonitor) -> Admission {
+        let units = usize::try_from(shares.commands).unwrap_or(usize::MAX) / BUDGET_UNIT_BYTES;
         Admission {
             lsm,
             budget: Arc::new(Semaphore::new(units.min(Semaphore::MAX_PERMITS))),
@@ -65,24 +65,28 @@ impl Admission {
 
     /// Waits while memory is short. The wait is bounded, so the caller always makes progress.
     pub async fn wait_for_memory(&self) {
-        self.memory.settled(WAIT_MAX).await;
+        self.memory.wait_while_low(WAIT_MAX).await;
     }
 
     /// Waits up to `patience` for enough memory to serve a read.
-    pub async fn admit_read(&self, patience: Duration) -> Result<Room, RegionError> {
-        self.room(None, patience).await
+    pub async fn admit_read(&self, patience: Duration) -> Result<MemoryPermit, RegionError> {
+        self.reserve_memory(None, patience).await
     }
 
     /// Returns whether a read would be admitted without waiting and without a reservation.
     pub(crate) fn admits_all_reads(&self) -> bool {
-        !self.memory.is_short()
+        !self.memory.is_low()
     }
 
-    async fn room(&self, bytes: Option<usize>, patience: Duration) -> Result<Room, RegionError> {
-        let room = self.memory.room(bytes, patience.min(WAIT_MAX)).await;
+    async fn reserve_memory(
+        &self,
+        bytes: Option<usize>,
+        patience: Duration,
+    ) -> Result<MemoryPermit, RegionError> {
+        let room = self.memory.acquire(bytes, patience.min(WAIT_MAX)).await;
         room.ok_or(RegionError::Busy {
             reason: MEMORY_IS_SHORT,
-            wait: COME_BACK,
+            wait: RETRY_DELAY,
         })
     }
 
@@ -94,16 +98,16 @@ impl Admission {
         sleep: impl Fn(Duration) -> PlatformFuture<'a, ()>,
     ) -> Result<Permit, RegionError> {
         debug_assert!(bytes <= COMMAND_BYTES_MAX, "refused by limits before");
-        let units = (bytes + COMMAND_OVERHEAD).div_ceil(UNIT);
+        let units = (bytes + COMMAND_OVERHEAD).div_ceil(BUDGET_UNIT_BYTES);
         let units = u32::try_from(units).expect("commands are limited");
         let admitted = async {
             while self.lsm.pressure().fraction >= 1.0 {
-                sleep(LOOK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
             let permit = Arc::clone(&self.budget).acquire_many_owned(units).await;
             permit.expect("the budget is never closed")
         };
-        let room = self.room(Some(bytes), patience).await?;
+        let room = self.reserve_memory(Some(bytes), patience).await?;
         tokio::select! {
             biased;
             permit = admitted => Ok(Permit {
@@ -112,8 +116,8 @@ impl Admission {
             }),
             // The block defers the timer's allocation until the command has to wait.
             () = async { sleep(patience.min(WAIT_MAX)).await } => Err(RegionError::Busy {
-                reason: shortage(self.lsm.pressure()),
-                wait: COME_BACK,
+                reason: pressure_reason(self.lsm.pressure()),
+                wait: RETRY_DELAY,
             }),
         }
     }
@@ -151,7 +155,7 @@ pub fn frees_space(operation: &Operation) -> bool {
     }
 }
 
-fn shortage(pressure: Pressure) -> &'static str {
+fn pressure_reason(pressure: Pressure) -> &'static str {
     match pressure.cause {
         PressureCause::None => "too many bytes are being written to this store",
         PressureCause::Memtables => "flushing to disk is behind",
@@ -174,8 +178,8 @@ mod tests {
     async fn permits_return_their_budget_and_waiters_time_out() {
         let dir = tempfile::tempdir().expect("temp dir");
         let lsm = Lsm::open(OsEnv::shared(), dir.path(), LsmOptions::default()).expect("open");
-        let shares = Shares::of(1 << 30);
-        let admission = Admission::new(lsm, &shares, Memory::new(&shares));
+        let shares = Shares::from_budget(1 << 30);
+        let admission = Admission::new(lsm, &shares, MemoryMonitor::new(&shares));
         let large = COMMAND_BYTES_MAX;
         let patience = Duration::from_secs(10);
         let mut permits = Vec::new();

@@ -16,15 +16,15 @@ use tinykv_transaction::Timestamp;
 
 use super::Calls;
 use super::key_waits::KeyWaits;
-use super::lock_waits::{LockWait, LockWaits, Turn};
+use super::lock_waits::{LockWait, LockWaits, WaitTicket};
 use super::routing::{RegionError, Target};
 
 /// Interval at which a waiter polls the lock if it is not woken.
-const LOOK_INTERVAL: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A waiter is refused this long before its deadline, because a write proposed later would end as
 /// undetermined.
-pub(crate) const ANSWER_TIME: Duration = Duration::from_millis(100);
+pub(crate) const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
 
 /// Maximum time for which new locks yield to a request with precedence, and the polling interval
 /// meanwhile.
@@ -33,12 +33,12 @@ const YIELD_INTERVAL: Duration = Duration::from_millis(2);
 
 pub(crate) const LOCKED: RegionError = RegionError::Busy {
     reason: "a transaction over several regions has locked the key",
-    wait: LOOK_INTERVAL,
+    wait: POLL_INTERVAL,
 };
 
 /// The blocked requests of a store.
 #[derive(Debug, Default)]
-pub(crate) struct Blocked {
+pub(crate) struct BlockedRequests {
     /// The wait queues, keyed by the engine key of the lock or record.
     pub(crate) waits: Arc<LockWaits>,
     /// The blocked Redis clients, and the units that wait for a lock.
@@ -50,7 +50,7 @@ pub(crate) struct Blocked {
 /// The waiting state of one request across all its attempts.
 #[derive(Debug, Default)]
 pub(crate) struct Waiter {
-    turn: Option<Turn>,
+    ticket: Option<WaitTicket>,
     precedence: Option<Arc<()>>,
 }
 
@@ -63,18 +63,18 @@ impl Waiter {
         blocker: &Blocker,
         deadline: Duration,
     ) -> Result<(), RegionError> {
-        if self.turn.is_some() && self.precedence.is_none() {
+        if self.ticket.is_some() && self.precedence.is_none() {
             let mut regions = calls.shared.blocked.precedence.lock();
             regions.retain(|_, token| token.strong_count() > 0);
             let token = regions.get(&target.region).and_then(Weak::upgrade);
             let token = self.precedence.insert(token.unwrap_or_default());
             regions.insert(target.region, Arc::downgrade(token));
         }
-        self.wait_in_turn(calls, target, blocker, deadline).await
+        self.wait_in_queue(calls, target, blocker, deadline).await
     }
 
     /// Like `wait`, but without precedence, for a request that acquires locks itself.
-    pub(crate) async fn wait_in_turn(
+    pub(crate) async fn wait_in_queue(
         &mut self,
         calls: &Calls,
         target: &Target,
@@ -82,17 +82,17 @@ impl Waiter {
         deadline: Duration,
     ) -> Result<(), RegionError> {
         let (platform, key) = (&calls.shared.platform, &blocker.engine_key);
-        self.turn.take_if(|turn| turn.key() != key);
-        let turn = self.turn.get_or_insert_with(|| {
+        self.ticket.take_if(|turn| turn.key() != key);
+        let turn = self.ticket.get_or_insert_with(|| {
             let wait = LockWait {
                 waiter: Timestamp::ZERO,
                 holder: Timestamp::ZERO,
                 key: key.clone(),
             };
-            calls.shared.blocked.waits.enter(wait, platform.now())
+            calls.shared.blocked.waits.enqueue(wait, platform.now())
         });
         loop {
-            if platform.now() + ANSWER_TIME >= deadline {
+            if platform.now() + RESPONSE_MARGIN >= deadline {
                 return Err(LOCKED);
             }
             let found = platform.lsm().snapshot().get_cached(key);
@@ -101,10 +101,10 @@ impl Waiter {
             }
             tokio::select! {
                 biased;
-                () = turn.come() => {}
-                () = platform.sleep(LOOK_INTERVAL) => {}
+                () = turn.wait() => {}
+                () = platform.sleep(POLL_INTERVAL) => {}
             }
-            calls.check_here(target)?;
+            calls.check_local_leader(target)?;
             match found {
                 Ok(Cached::Found(stored))
                     if Blocker::decode(key, &stored).as_ref() == Ok(blocker) => {}
@@ -116,7 +116,7 @@ impl Waiter {
 
 impl Calls {
     /// Waits for a bounded time while a request has precedence in the region.
-    pub(crate) async fn give_way(&self, region: GroupId) {
+    pub(crate) async fn yield_to_waiters(&self, region: GroupId) {
         let platform = &self.shared.platform;
         let until = platform.now() + YIELD_TIME_MAX;
         let has_precedence = || {

@@ -8,7 +8,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use tinykv_keys::KeyView;
-use tinykv_machine::limits::{self, Refused};
+use tinykv_machine::limits::{self, RequestError};
 use tinykv_machine::space::Space;
 use tinykv_process::security::Session;
 use tinykv_proto::kvrpcpb::Context;
@@ -17,10 +17,10 @@ use tinykv_raft::GroupId;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use super::access::Guarded;
-use super::activity::Served;
+use super::access::Authorize;
+use super::activity::CallGuard;
 use super::routing::Target;
-use super::{Calls, ErrorFields, Failed, convert, deadline};
+use super::{Calls, ErrorFields, ServeError, convert, deadline};
 
 /// A request message, with its routing context and a response type that can carry a failure.
 pub trait Message {
@@ -33,7 +33,7 @@ pub trait Message {
     /// Returns the form in which the client sees region bounds. It is defined even for a refused
     /// request.
     fn key_view(&self) -> KeyView {
-        convert::space(self.context())
+        convert::request_space(self.context())
             .unwrap_or(Space::Plain)
             .key_view()
     }
@@ -49,7 +49,7 @@ pub trait Service: Sync + 'static {
 }
 
 /// A request that the store serves.
-pub trait Call: Message + Guarded {
+pub trait Call: Message + Authorize {
     /// The feature that executes the call.
     type Service: Service;
 
@@ -69,7 +69,7 @@ pub trait Call: Message + Guarded {
         self,
         service: &Self::Service,
         deadline: Duration,
-    ) -> impl Future<Output = Result<Self::Response, Failed>> + Send;
+    ) -> impl Future<Output = Result<Self::Response, ServeError>> + Send;
 }
 
 /// Serves a unary gRPC call.
@@ -78,7 +78,7 @@ pub(crate) async fn serve<C: Call>(
     mut request: Request<C>,
 ) -> Result<Response<C::Response>, Status> {
     let execution_ms = execution_ms(request.get_ref().context());
-    let patience = deadline::patience(request.metadata(), execution_ms);
+    let patience = deadline::request_timeout(request.metadata(), execution_ms);
     let deadline = service.calls().deadline(patience);
     let service = service.on_behalf_of(request.extensions_mut().remove());
     let response = respond(&service, request.into_inner(), deadline).await;
@@ -91,7 +91,7 @@ pub(crate) async fn serve<C: Call>(
 /// Returns a status for a failure that the response cannot carry, such as unreadable data.
 pub(crate) async fn answer<C: Call>(service: &C::Service, call: C) -> Result<C::Response, Status> {
     // Without metadata, only the context can supply the client's timeout.
-    let patience = deadline::patience(&MetadataMap::new(), execution_ms(call.context()));
+    let patience = deadline::request_timeout(&MetadataMap::new(), execution_ms(call.context()));
     respond(service, call, service.calls().deadline(patience)).await
 }
 
@@ -105,7 +105,7 @@ async fn respond<C: Call>(
     calls.authorize(&call)?;
     let key_view = call.key_view();
     if let Err(error) = calls.check_recipient(call.context()) {
-        return Failed::Region(error)
+        return ServeError::Region(error)
             .into_fields(key_view)
             .map(C::Response::from);
     }
@@ -115,11 +115,11 @@ async fn respond<C: Call>(
     let platform = &calls.shared.platform;
     let mut served = match call.is_long_poll() {
         true => None,
-        false => served::<C>(calls, id, region, platform.now()),
+        false => call_guard::<C>(calls, id, region, platform.now()),
     };
     let outcome = call.execute(service, deadline).await;
     if let Some(served) = &mut served {
-        served.failure = outcome.as_ref().err().map(Failed::summary);
+        served.failure = outcome.as_ref().err().map(ServeError::summary);
     }
     outcome.or_else(|failed| {
         if platform.directory().group(region).is_some() {
@@ -136,14 +136,14 @@ async fn respond<C: Call>(
 
 /// Returns the guard that records a call of type `C` when it is dropped, if such calls are
 /// recorded. The call counts as abandoned until its outcome is set.
-pub(super) fn served<C: Call>(
+pub(super) fn call_guard<C: Call>(
     calls: &Calls,
     id: u64,
     region: GroupId,
     begun: Duration,
-) -> Option<Served<'_>> {
+) -> Option<CallGuard<'_>> {
     let activity = calls.shared.activity.get().filter(|_| C::IS_TIMED)?;
-    Some(Served {
+    Some(CallGuard {
         activity,
         env: calls.shared.platform.env(),
         session: calls.session.as_ref(),
@@ -174,11 +174,11 @@ impl Destination {
         context: Option<&Context>,
         column_family: &str,
         deadline: Duration,
-    ) -> Result<Destination, Refused> {
+    ) -> Result<Destination, RequestError> {
         limits::check_column_family(column_family)?;
         Ok(Destination {
-            target: convert::target(context),
-            space: convert::space(context)?,
+            target: convert::request_target(context),
+            space: convert::request_space(context)?,
             deadline,
         })
     }

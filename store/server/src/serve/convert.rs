@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use tinykv_keys::KeyView;
-use tinykv_machine::limits::Refused;
+use tinykv_machine::limits::RequestError;
 use tinykv_machine::space::Space;
 use tinykv_node::convert::peer_to_proto;
 use tinykv_proto::{errorpb, kvrpcpb};
@@ -12,17 +12,17 @@ use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Region, StoreId};
 
 use super::routing::{RegionError, Target};
-use crate::context::convert::{epoch, region_to_proto};
+use crate::context::convert::{epoch_from_proto, region_to_proto};
 
 /// Extracts a request's target from its context. Missing fields become 0, which matches nothing.
-pub fn target(context: Option<&kvrpcpb::Context>) -> Target {
+pub fn request_target(context: Option<&kvrpcpb::Context>) -> Target {
     let Some(context) = context else {
         return Target::default();
     };
     let peer = context.peer.unwrap_or_default();
     Target {
         region: GroupId(context.region_id),
-        epoch: epoch(context.region_epoch),
+        epoch: epoch_from_proto(context.region_epoch),
         peer: PeerId(peer.id),
         store: StoreId(peer.store_id),
         term: Term(context.term),
@@ -30,14 +30,14 @@ pub fn target(context: Option<&kvrpcpb::Context>) -> Target {
 }
 
 /// Returns the key space that a request's API version selects.
-pub fn space(context: Option<&kvrpcpb::Context>) -> Result<Space, Refused> {
+pub fn request_space(context: Option<&kvrpcpb::Context>) -> Result<Space, RequestError> {
     const V1: i32 = kvrpcpb::ApiVersion::V1 as i32;
     const V1_TTL: i32 = kvrpcpb::ApiVersion::V1ttl as i32;
     const V2: i32 = kvrpcpb::ApiVersion::V2 as i32;
     match context.map_or(V1, |context| context.api_version) {
         V1 | V1_TTL => Ok(Space::Plain),
         V2 => Ok(Space::Keyspace),
-        other => Err(Refused::ApiVersion(other)),
+        other => Err(RequestError::ApiVersion(other)),
     }
 }
 
@@ -141,7 +141,7 @@ pub fn error_to_proto(error: &RegionError, key_view: KeyView) -> errorpb::Error 
 
 /// Returns the text for a response's error field, next to the region error. A client that does not
 /// know the region error's field shows this text to its user.
-pub fn text(error: &RegionError) -> String {
+pub fn error_text(error: &RegionError) -> String {
     match error {
         RegionError::Undetermined { reason } => undetermined_text(reason),
         RegionError::Refused { reason } => (*reason).to_owned(),

@@ -6,10 +6,10 @@ use tinykv_process::grpc_timeout;
 use tonic::metadata::MetadataMap;
 
 /// Timeout for a request whose client specifies none.
-const TIME_DEFAULT: Duration = Duration::from_secs(10);
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Maximum timeout, regardless of what the client specifies.
-const TIME_MAX: Duration = Duration::from_secs(600);
+const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// Maximum time reserved for the response to reach the client.
 const MARGIN_MAX: Duration = Duration::from_millis(25);
@@ -17,20 +17,20 @@ const MARGIN_MAX: Duration = Duration::from_millis(25);
 /// Maximum time reserved for the response if a request has only gRPC's timeout, as those of
 /// client-rust do. That client retries after its timeout and reports the last error, so a late
 /// "undetermined" would end as a definite failure.
-const MARGIN_OF_TIMEOUT_MAX: Duration = Duration::from_millis(250);
+const GRPC_MARGIN_MAX: Duration = Duration::from_millis(250);
 
 /// Returns the client's timeout minus a margin for the response to arrive, because a timely
 /// "undetermined" is better than no response.
-pub(crate) fn patience(metadata: &MetadataMap, max_execution_ms: u64) -> Duration {
-    let timeout = grpc_timeout::of(metadata.as_ref());
+pub(crate) fn request_timeout(metadata: &MetadataMap, max_execution_ms: u64) -> Duration {
+    let timeout = grpc_timeout::from_headers(metadata.as_ref());
     let execution = Duration::from_millis(max_execution_ms);
     let (time, margin_max) = match (timeout, max_execution_ms) {
-        (Some(timeout), 0) => (timeout, MARGIN_OF_TIMEOUT_MAX),
+        (Some(timeout), 0) => (timeout, GRPC_MARGIN_MAX),
         (Some(timeout), _) => (timeout.min(execution), MARGIN_MAX),
-        (None, 0) => (TIME_DEFAULT, MARGIN_MAX),
+        (None, 0) => (TIMEOUT_DEFAULT, MARGIN_MAX),
         (None, _) => (execution, MARGIN_MAX),
     };
-    time.min(TIME_MAX) - (time / 10).min(margin_max)
+    time.min(TIMEOUT_MAX) - (time / 10).min(margin_max)
 }
 
 #[cfg(test)]
@@ -42,7 +42,7 @@ mod tests {
         if let Some(header) = header {
             metadata.insert("grpc-timeout", header.parse().expect("ascii"));
         }
-        patience(&metadata, max_execution_ms).as_millis()
+        request_timeout(&metadata, max_execution_ms).as_millis()
     }
 
     #[test]

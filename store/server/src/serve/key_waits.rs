@@ -14,12 +14,12 @@ use tokio::sync::Notify;
 pub(crate) struct KeyWaits {
     keys: Mutex<BTreeMap<Bytes, BTreeMap<Ticket, Arc<Notify>>>>,
     /// The number of waiters so far.
-    entered: AtomicU64,
+    registered: AtomicU64,
 }
 
 /// Decides which waiters a change wakes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Rank {
+pub(crate) enum WakeMode {
     /// Every change wakes the waiter.
     Shared,
     /// A change wakes only the exclusive waiter with the earliest time. Its pop then wakes the next.
@@ -27,7 +27,7 @@ pub(crate) enum Rank {
 }
 
 /// A waiter's place in its queues.
-type Ticket = (Rank, u64);
+type Ticket = (WakeMode, u64);
 
 /// A registered waiter. Dropping it ends the registration.
 pub(crate) struct KeyWaiter<'a> {
@@ -39,8 +39,8 @@ pub(crate) struct KeyWaiter<'a> {
 
 impl KeyWaits {
     /// Registers a waiter. It must read its keys afterwards, so that it misses no change.
-    pub(crate) fn enter(&self, keys: Vec<Bytes>, rank: Rank) -> KeyWaiter<'_> {
-        let ticket = (rank, self.entered.fetch_add(1, Ordering::Relaxed));
+    pub(crate) fn register(&self, keys: Vec<Bytes>, rank: WakeMode) -> KeyWaiter<'_> {
+        let ticket = (rank, self.registered.fetch_add(1, Ordering::Relaxed));
         let notify = Arc::new(Notify::new());
         let mut all = self.keys.lock();
         for key in &keys {
@@ -62,7 +62,7 @@ impl KeyWaits {
         for waiters in keys.iter().filter_map(|key| all.get(key)) {
             for ((rank, _), notify) in waiters {
                 notify.notify_one();
-                if *rank != Rank::Shared {
+                if *rank != WakeMode::Shared {
                     break;
                 }
             }
@@ -72,7 +72,7 @@ impl KeyWaits {
 
 impl KeyWaiter<'_> {
     /// Waits until the waiter is woken or `timer` ends.
-    pub(crate) async fn woken_or(&self, timer: impl Future<Output = ()>) {
+    pub(crate) async fn wait_until(&self, timer: impl Future<Output = ()>) {
         tokio::select! {
             biased;
             () = self.notify.notified() => {}
@@ -104,11 +104,15 @@ mod tests {
     #[test]
     fn a_change_wakes_all_shared_waiters_and_the_oldest_exclusive_waiter() {
         let (waits, keys) = (KeyWaits::default(), vec![Bytes::from("queue")]);
-        let since = |ms| Rank::Exclusive(PlacementTime(ms));
-        let ranks = [since(2), Rank::Shared, since(1), Rank::Shared];
-        let waiters = ranks.map(|rank| waits.enter(keys.clone(), rank));
+        let since = |ms| WakeMode::Exclusive(PlacementTime(ms));
+        let ranks = [since(2), WakeMode::Shared, since(1), WakeMode::Shared];
+        let waiters = ranks.map(|rank| waits.register(keys.clone(), rank));
         waits.wake(&keys);
-        let woken = waiters.map(|it| it.woken_or(std::future::pending()).now_or_never().is_some());
+        let woken = waiters.map(|it| {
+            it.wait_until(std::future::pending())
+                .now_or_never()
+                .is_some()
+        });
         assert_eq!(woken, [false, true, true, true]);
         assert!(waits.keys.lock().is_empty());
     }

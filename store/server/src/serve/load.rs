@@ -49,7 +49,13 @@ pub(crate) fn on_scan(traffic: &Traffic, space: Space, found: &[(Bytes, Bytes)])
 }
 
 /// Records a call that read all keys of some ranges and returned an aggregate.
-pub(crate) fn on_sum(traffic: &Traffic, space: Space, ranges: &[Range], keys: u64, bytes: u64) {
+pub(crate) fn on_aggregate(
+    traffic: &Traffic,
+    space: Space,
+    ranges: &[Range],
+    keys: u64,
+    bytes: u64,
+) {
     traffic.on_read(1, keys, bytes);
     if traffic.is_watched() {
         let span = |range: &Range| {

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 
 /// A position in the queues: the key, the waiting transaction, and a sequence number, since a
 /// transaction may request a key twice.
-type Place = (Bytes, Timestamp, u64);
+type QueuePosition = (Bytes, Timestamp, u64);
 
 /// A transaction that waits for another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,12 +35,12 @@ pub struct LockWait {
 pub struct LockWaits {
     state: Mutex<State>,
     /// Notified when a transaction starts to wait.
-    entered: Notify,
+    waiter_added: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    waiting: BTreeMap<Place, Waiter>,
+    waiting: BTreeMap<QueuePosition, Waiter>,
     last_number: u64,
 }
 
@@ -56,15 +56,15 @@ struct Waiter {
 
 /// A place in the queue for a key. Dropping it wakes the next waiter.
 #[derive(Debug)]
-pub struct Turn {
+pub struct WaitTicket {
     waits: Arc<LockWaits>,
-    place: Place,
+    place: QueuePosition,
     wake: Arc<Notify>,
 }
 
 impl LockWaits {
     /// Queues a transaction for a locked key, ordered by its start timestamp.
-    pub fn enter(self: &Arc<Self>, wait: LockWait, now: Duration) -> Turn {
+    pub fn enqueue(self: &Arc<Self>, wait: LockWait, now: Duration) -> WaitTicket {
         let wake = Arc::new(Notify::new());
         let mut state = self.state.lock();
         state.last_number += 1;
@@ -77,8 +77,8 @@ impl LockWaits {
         };
         state.waiting.insert(place.clone(), waiter);
         drop(state);
-        self.entered.notify_one();
-        Turn {
+        self.waiter_added.notify_one();
+        WaitTicket {
             waits: Arc::clone(self),
             place,
             wake,
@@ -91,13 +91,13 @@ impl LockWaits {
     }
 
     /// Resolves once a transaction has started to wait. Only one task may await this.
-    pub async fn entered(&self) {
-        self.entered.notified().await;
+    pub async fn waiter_added(&self) {
+        self.waiter_added.notified().await;
     }
 
     /// Returns up to `count_max` waits that have been blocked by the same holder since `begun` or
     /// earlier.
-    pub fn lasting(&self, begun: Duration, count_max: usize) -> Vec<LockWait> {
+    pub fn waiting_since(&self, begun: Duration, count_max: usize) -> Vec<LockWait> {
         let state = self.state.lock();
         let lasting = state.waiting.iter().filter(|(_, it)| it.since <= begun);
         let waits = lasting.map(|((key, waiter, _), it)| LockWait {
@@ -141,9 +141,9 @@ impl LockWaits {
     }
 }
 
-impl Turn {
+impl WaitTicket {
     /// Waits until the key may be free.
-    pub async fn come(&self) {
+    pub async fn wait(&self) {
         self.wake.notified().await;
     }
 
@@ -171,7 +171,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for WaitTicket {
     fn drop(&mut self) {
         self.waits.state.lock().waiting.remove(&self.place);
         self.waits.on_released([&self.place.0]);
@@ -192,14 +192,14 @@ mod tests {
         }
     }
 
-    fn has_come(turn: &Turn) -> bool {
-        turn.come().now_or_never().is_some()
+    fn has_come(turn: &WaitTicket) -> bool {
+        turn.wait().now_or_never().is_some()
     }
 
     #[test]
     fn waiting_transactions_are_woken_oldest_first() {
         let waits = Arc::new(LockWaits::default());
-        let turn = |start, key| waits.enter(wait(start, 99, key), Duration::ZERO);
+        let turn = |start, key| waits.enqueue(wait(start, 99, key), Duration::ZERO);
         let [young, old, elsewhere] = [turn(9, "k"), turn(5, "k"), turn(1, "k2")];
         waits.on_released([young.key()]);
         assert_eq!(
@@ -214,11 +214,11 @@ mod tests {
     fn a_deadlock_aborts_a_wait_only_if_the_holder_is_unchanged() {
         let waits = Arc::new(LockWaits::default());
         let now = Duration::from_millis;
-        let turn = waits.enter(wait(5, 3, "k"), now(0));
-        let other = waits.enter(wait(7, 3, "k"), now(60));
-        assert_eq!(waits.lasting(now(50), 10), [wait(5, 3, "k")]);
+        let turn = waits.enqueue(wait(5, 3, "k"), now(0));
+        let other = waits.enqueue(wait(7, 3, "k"), now(60));
+        assert_eq!(waits.waiting_since(now(50), 10), [wait(5, 3, "k")]);
         turn.on_held(Timestamp(4), now(100));
-        assert_eq!(waits.lasting(now(50), 10), []);
+        assert_eq!(waits.waiting_since(now(50), 10), []);
         waits.on_deadlock(&[wait(5, 3, "k"), wait(3, 5, "j")]);
         assert!(!has_come(&turn) && turn.deadlock().is_empty());
         let deadlock = [wait(5, 4, "k"), wait(4, 5, "j")];

@@ -7,14 +7,14 @@ use prometheus_client::registry::Registry;
 
 /// Counts calls by kind and outcome.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Figures {
+pub(crate) struct Metrics {
     calls: Family<Labels, Counter>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Labels {
     call: Kind,
-    outcome: Ended,
+    outcome: CallOutcome,
 }
 
 /// The kind of a call.
@@ -28,7 +28,7 @@ pub(crate) enum Kind {
 
 /// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
-pub(crate) enum Ended {
+pub(crate) enum CallOutcome {
     /// The call was executed.
     Ok,
     /// The call was definitely not executed.
@@ -37,13 +37,13 @@ pub(crate) enum Ended {
     Undetermined,
 }
 
-impl Figures {
+impl Metrics {
     pub(crate) fn register(&self, registry: &mut Registry) {
         let help = "Calls of clients, by what they do and how they ended";
         registry.register("tinykv_store_calls", help, self.calls.clone());
     }
 
-    pub(crate) fn count(&self, call: Kind, outcome: Ended) {
+    pub(crate) fn count(&self, call: Kind, outcome: CallOutcome) {
         self.calls.get_or_create(&Labels { call, outcome }).inc();
     }
 }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use tinykv_env::is_shortage;
 use tinykv_lsm::LsmError;
-use tinykv_machine::raw::read::Unanswered;
+use tinykv_machine::raw::read::ViewError;
 use tinykv_raft::GroupId;
-use tinykv_replica::{BusyReason, Doubt, Refusal};
+use tinykv_replica::{BusyReason, Refusal, UndeterminedReason};
 
 use super::routing::{RegionError, Target};
 
 /// Suggested retry delay for a read that failed for lack of system resources.
-const SHORTAGE_WAIT: Duration = Duration::from_millis(50);
+const SHORTAGE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Converts a replica's refusal into a region error for a request addressed to `target`.
 ///
@@ -19,7 +19,7 @@ const SHORTAGE_WAIT: Duration = Duration::from_millis(50);
 /// leadership, a replica that is starting or stopping) are reported as "not leader" without a hint.
 /// Clients then back off briefly and retry, whereas some of them would pass a busy error straight
 /// to their user.
-pub fn refused(refusal: Refusal, target: &Target) -> RegionError {
+pub fn refusal_to_error(refusal: Refusal, target: &Target) -> RegionError {
     let region = target.region;
     match refusal {
         Refusal::NotLeader { leader, .. } => RegionError::NotLeader { region, leader },
@@ -30,7 +30,7 @@ pub fn refused(refusal: Refusal, target: &Target) -> RegionError {
             here,
         },
         Refusal::KeyNotInRegion { key, region } => RegionError::KeyNotInRegion { key, region },
-        Refusal::Busy { reason, wait } => busy(reason, wait, region),
+        Refusal::Busy { reason, wait } => busy_error(reason, wait, region),
         Refusal::NotOpen => RegionError::NotOpen { region },
         Refusal::DeadlineExceeded => RegionError::Refused {
             reason: "the request's deadline passed before it was executed",
@@ -52,7 +52,7 @@ pub fn refused(refusal: Refusal, target: &Target) -> RegionError {
     }
 }
 
-fn busy(reason: BusyReason, wait: Duration, region: GroupId) -> RegionError {
+fn busy_error(reason: BusyReason, wait: Duration, region: GroupId) -> RegionError {
     let reason = match reason {
         BusyReason::Uncommitted => "too many bytes of this region wait to be committed",
         BusyReason::Waiters => "too many requests wait in this region",
@@ -79,26 +79,36 @@ fn busy(reason: BusyReason, wait: Duration, region: GroupId) -> RegionError {
 }
 
 /// Returns the error for a write that may or may not have been applied.
-pub fn undetermined(doubt: Doubt) -> RegionError {
+pub fn undetermined_error(doubt: UndeterminedReason) -> RegionError {
     RegionError::Undetermined {
         reason: match doubt {
-            Doubt::DeadlineExceeded => "the deadline passed before the write was confirmed",
-            Doubt::RegionGone => "the replica was removed before the write was confirmed",
-            Doubt::SnapshotInstalled => "the replica was replaced before the write was confirmed",
-            Doubt::ShuttingDown => "the store went down before the write was confirmed",
-            Doubt::Damaged => "the replica was found damaged before the write was confirmed",
+            UndeterminedReason::DeadlineExceeded => {
+                "the deadline passed before the write was confirmed"
+            }
+            UndeterminedReason::RegionGone => {
+                "the replica was removed before the write was confirmed"
+            }
+            UndeterminedReason::SnapshotInstalled => {
+                "the replica was replaced before the write was confirmed"
+            }
+            UndeterminedReason::ShuttingDown => {
+                "the store went down before the write was confirmed"
+            }
+            UndeterminedReason::Damaged => {
+                "the replica was found damaged before the write was confirmed"
+            }
         },
     }
 }
 
 /// Returns a retryable error for a read that failed for lack of file descriptors or memory, since
 /// the data is intact. Returns `None` if a retry would not help.
-pub fn unread(unanswered: &Unanswered) -> Option<RegionError> {
+pub fn retryable_read_error(unanswered: &ViewError) -> Option<RegionError> {
     match unanswered {
-        Unanswered::Engine(LsmError::Io { source }) if is_shortage(source) => {
+        ViewError::Engine(LsmError::Io { source }) if is_shortage(source) => {
             Some(RegionError::Busy {
                 reason: "the store lacks file descriptors or memory to read from its disk",
-                wait: SHORTAGE_WAIT,
+                wait: SHORTAGE_RETRY_DELAY,
             })
         }
         _ => None,
@@ -124,10 +134,10 @@ mod tests {
             leader: None,
         };
         let wait = Duration::from_millis(20);
-        let busy = |reason| refused(Refusal::Busy { reason, wait }, &target);
+        let busy = |reason| refusal_to_error(Refusal::Busy { reason, wait }, &target);
         assert_eq!(busy(BusyReason::LeaderNotReady), nobody);
         assert_eq!(busy(BusyReason::Transferring), nobody);
-        assert_eq!(refused(Refusal::ShuttingDown, &target), nobody);
+        assert_eq!(refusal_to_error(Refusal::ShuttingDown, &target), nobody);
         assert!(matches!(
             busy(BusyReason::Uncommitted),
             RegionError::Busy { .. }
@@ -143,7 +153,7 @@ mod tests {
         // EMFILE and EIO.
         let unread = |errno| {
             let source = io::Error::from_raw_os_error(errno);
-            unread(&Unanswered::Engine(LsmError::from(source)))
+            retryable_read_error(&ViewError::Engine(LsmError::from(source)))
         };
         assert!(matches!(unread(24), Some(RegionError::Busy { .. })));
         assert_eq!(unread(5), None);
@@ -157,7 +167,7 @@ mod tests {
             ..Target::default()
         };
         assert_eq!(
-            refused(Refusal::PeerMismatch { here: PeerId(4) }, &target),
+            refusal_to_error(Refusal::PeerMismatch { here: PeerId(4) }, &target),
             RegionError::PeerMismatch {
                 asked: PeerId(3),
                 here: PeerId(4)
@@ -165,7 +175,7 @@ mod tests {
         );
         let by = EntryId::default();
         assert_eq!(
-            refused(Refusal::Superseded { by }, &target),
+            refusal_to_error(Refusal::Superseded { by }, &target),
             RegionError::NotLeader {
                 region: GroupId(7),
                 leader: None
@@ -176,7 +186,7 @@ mod tests {
             term: Term(3),
         };
         assert_eq!(
-            refused(not_leader, &target),
+            refusal_to_error(not_leader, &target),
             RegionError::NotLeader {
                 region: GroupId(7),
                 leader: None

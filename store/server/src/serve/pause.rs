@@ -15,7 +15,7 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(80);
 pub(crate) struct Pauses {
     all: Mutex<BTreeMap<u64, Pause>>,
     /// False only if `all` is empty, so that writes can skip the lock. Changed under the lock.
-    any: AtomicBool,
+    has_pauses: AtomicBool,
 }
 
 /// One pause.
@@ -30,7 +30,7 @@ impl Pauses {
     pub(crate) fn begin(&self, id: u64, pause: Pause) {
         let mut all = self.all.lock();
         all.insert(id, pause);
-        self.any.store(true, Ordering::SeqCst);
+        self.has_pauses.store(true, Ordering::SeqCst);
     }
 
     /// Ends a pause and returns its length, or `None` if it had already ended by itself.
@@ -40,13 +40,13 @@ impl Pauses {
     }
 
     /// Returns whether `operation` must wait.
-    pub(crate) fn holds(&self, operation: &Operation, now: impl FnOnce() -> Duration) -> bool {
-        if !self.any.load(Ordering::SeqCst) {
+    pub(crate) fn blocks(&self, operation: &Operation, now: impl FnOnce() -> Duration) -> bool {
+        if !self.has_pauses.load(Ordering::SeqCst) {
             return false;
         }
         let (mut all, now) = (self.all.lock(), now());
         all.retain(|_, pause| now < pause.began + PAUSE_MAX);
-        self.any.store(!all.is_empty(), Ordering::SeqCst);
+        self.has_pauses.store(!all.is_empty(), Ordering::SeqCst);
         let is_mvcc = matches!(operation, Operation::Percolator(_));
         all.values().any(|pause| pause.includes_mvcc || !is_mvcc)
     }

@@ -11,7 +11,7 @@ use tinykv_command::Operation;
 use tinykv_command::locking::Serial;
 use tinykv_command::value::PlacementTime;
 use tinykv_lsm::Snapshot;
-use tinykv_machine::raw::read::{Depth, Unanswered, View};
+use tinykv_machine::raw::read::{ReadTier, View, ViewError};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_node::regions::lease::{Lease, read_in_lease};
@@ -20,20 +20,20 @@ use tinykv_replica::{Answer, Outcome, Region};
 
 use super::blocked::Waiter;
 use super::metrics::Kind;
-use super::routing::{Here, RegionError, Target, check_leader};
-use super::{Calls, Failed};
-use crate::context::background::published;
+use super::routing::{LocalRegion, RegionError, Target, check_leader};
+use super::{Calls, ServeError};
+use crate::context::background::published_state;
 
 /// Maximum number of times a read advances the region's time before it gives up. Once is enough
 /// unless more values expire meanwhile.
-const TIME_MOVES_MAX: usize = 3;
+const TIME_ADVANCES_MAX: usize = 3;
 
 /// Maximum number of regions returned to a client with a stale epoch.
-const SHOWN_REGIONS_MAX: usize = 64;
+const RETURNED_REGIONS_MAX: usize = 64;
 
 /// The way a read is first attempted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum First {
+pub(crate) enum FirstAttempt {
     /// From memory or the page cache on the calling thread, falling back to disk if necessary.
     Memory,
     /// On a thread that may block on disk I/O.
@@ -41,7 +41,7 @@ pub(crate) enum First {
 }
 
 /// A snapshot, and the region for which it may be read.
-struct Granted {
+struct LeaderSnapshot {
     snapshot: Snapshot,
     region: Arc<Region>,
     /// The serial of the latest raw lock that may have been acknowledged to its coordinator before
@@ -49,10 +49,10 @@ struct Granted {
     locked: Serial,
 }
 
-impl Granted {
+impl LeaderSnapshot {
     /// Returns the view of the snapshot at time `now`. `cleared` is the serial up to which the
     /// region had no raw locks, as published before the snapshot was taken.
-    fn view(&self, cleared: Serial, now: PlacementTime, depth: Depth) -> View<'_> {
+    fn view(&self, cleared: Serial, now: PlacementTime, depth: ReadTier) -> View<'_> {
         View {
             snapshot: &self.snapshot,
             region: &self.region,
@@ -70,11 +70,11 @@ impl Calls {
         &self,
         target: &Target,
         deadline: Duration,
-        first: First,
+        first: FirstAttempt,
         inside: impl Fn(&Arc<Region>) -> Result<(), RegionError>,
-        work: impl Fn(&View<'_>) -> Result<T, Unanswered> + Clone + Send + 'static,
+        work: impl Fn(&View<'_>) -> Result<T, ViewError> + Clone + Send + 'static,
         count: impl FnOnce(&T, &Traffic),
-    ) -> Result<T, Failed> {
+    ) -> Result<T, ServeError> {
         let outcome = self
             .try_read(target, deadline, first, inside, work, count)
             .await;
@@ -86,36 +86,38 @@ impl Calls {
         &self,
         target: &Target,
         deadline: Duration,
-        first: First,
+        first: FirstAttempt,
         inside: impl Fn(&Arc<Region>) -> Result<(), RegionError>,
-        work: impl Fn(&View<'_>) -> Result<T, Unanswered> + Clone + Send + 'static,
+        work: impl Fn(&View<'_>) -> Result<T, ViewError> + Clone + Send + 'static,
         count: impl FnOnce(&T, &Traffic),
-    ) -> Result<T, Failed> {
+    ) -> Result<T, ServeError> {
         let (mut time_moves, mut waiter) = (0, Waiter::default());
-        while time_moves < TIME_MOVES_MAX {
+        while time_moves < TIME_ADVANCES_MAX {
             let patience = deadline.saturating_sub(self.shared.platform.now());
             let room = self.shared.admission.admit_read(patience).await?;
-            let entry = self.check_here(target)?;
+            let entry = self.check_local_leader(target)?;
             // Read this before taking the snapshot, which may contain a lock that is cleared a
             // moment later.
-            let cleared = published(&entry).cleared;
-            let granted = self.grant(&entry, target, deadline, &inside).await?;
+            let cleared = published_state(&entry).cleared;
+            let granted = self
+                .leader_snapshot(&entry, target, deadline, &inside)
+                .await?;
             let now = self.time();
             let work = work.clone();
             let look = move |depth| work(&granted.view(cleared, now, depth));
-            let answer = self.look(first, look).await;
+            let answer = self.read_snapshot(first, look).await;
             // Release the memory first, because advancing the time is a write that needs its own.
             drop(room);
             match answer {
-                Err(Unanswered::TimeBehind(now)) => {
-                    Box::pin(self.move_time(target, now, deadline)).await?;
+                Err(ViewError::TimeBehind(now)) => {
+                    Box::pin(self.advance_time(target, now, deadline)).await?;
                     time_moves += 1;
                 }
-                Err(Unanswered::Blocked(blocker)) => {
+                Err(ViewError::Blocked(blocker)) => {
                     waiter.wait(self, target, &blocker, deadline).await?
                 }
-                Err(Unanswered::GoingDown) => {
-                    return Err(Failed::Region(RegionError::NotLeader {
+                Err(ViewError::ShuttingDown) => {
+                    return Err(ServeError::Region(RegionError::NotLeader {
                         region: target.region,
                         leader: None,
                     }));
@@ -127,21 +129,21 @@ impl Calls {
                 }
             }
         }
-        Err(Failed::Region(RegionError::Busy {
+        Err(ServeError::Region(RegionError::Busy {
             reason: "values expire faster than they can be read",
             wait: Duration::from_millis(50),
         }))
     }
 
     /// Confirms leadership by lease or read index, and returns a snapshot that may be read.
-    async fn grant(
+    async fn leader_snapshot(
         &self,
         entry: &RegionEntry,
         target: &Target,
         deadline: Duration,
         inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
-    ) -> Result<Granted, Failed> {
-        if let Some(granted) = self.grant_in_lease(entry, target, inside) {
+    ) -> Result<LeaderSnapshot, ServeError> {
+        if let Some(granted) = self.lease_snapshot(entry, target, inside) {
             return Ok(granted);
         }
         self.read_index(target, deadline).await?;
@@ -150,22 +152,22 @@ impl Calls {
         // removal that changed the snapshot's data is visible here.
         let current = self.shared.platform.directory().group(target.region);
         let current = current.as_deref().filter(|it| std::ptr::eq(*it, entry));
-        let region = match current.and_then(here) {
+        let region = match current.and_then(local_region) {
             Some(here) if here.peer == target.peer => Arc::new(here.state.region.clone()),
             _ => {
-                return Err(Failed::Region(RegionError::RegionNotFound {
+                return Err(ServeError::Region(RegionError::RegionNotFound {
                     region: target.region,
                 }));
             }
         };
         if region.epoch.version != target.epoch.version {
-            return Err(Failed::Region(self.epoch_not_match(target, &region)));
+            return Err(ServeError::Region(self.epoch_not_match(target, &region)));
         }
         inside(&region)?;
-        Ok(Granted {
+        Ok(LeaderSnapshot {
             snapshot,
             region,
-            locked: published(entry).locked,
+            locked: published_state(entry).locked,
         })
     }
 
@@ -177,12 +179,12 @@ impl Calls {
     ) -> Result<(), RegionError> {
         let platform = &self.shared.platform;
         match platform
-            .read(addressed(target, deadline), target.epoch)
+            .read(node_target(target, deadline), target.epoch)
             .await
         {
             Outcome::Ok(Answer::Read(_)) => Ok(()),
             Outcome::Ok(_) => unreachable!("a read is answered by a grant"),
-            Outcome::DefinitelyNot(refusal) => Err(self.refused(refusal, target)),
+            Outcome::DefinitelyNot(refusal) => Err(self.refusal_to_error(refusal, target)),
             // A read has no effects, so the client can simply retry it.
             Outcome::Undetermined(_) => Err(RegionError::NotLeader {
                 region: target.region,
@@ -193,12 +195,12 @@ impl Calls {
 
     /// The fast path: takes a snapshot under the lease. Returns `None` if the lease does not cover
     /// the request, leaving the diagnosis to the slow path.
-    fn grant_in_lease(
+    fn lease_snapshot(
         &self,
         entry: &RegionEntry,
         target: &Target,
         inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
-    ) -> Option<Granted> {
+    ) -> Option<LeaderSnapshot> {
         let region = RefCell::new(None);
         let fits = |lease: &Lease| {
             let fits = lease.peer == target.peer
@@ -215,45 +217,45 @@ impl Calls {
         let snapshot = read_in_lease(entry.lease(), fits, snapshot, || platform.now());
         let region = region.into_inner()?;
         let snapshot = snapshot.ok()?;
-        Some(Granted {
+        Some(LeaderSnapshot {
             snapshot,
             region,
-            locked: published(entry).locked,
+            locked: published_state(entry).locked,
         })
     }
 
-    async fn look<T: Send + 'static>(
+    async fn read_snapshot<T: Send + 'static>(
         &self,
-        first: First,
-        look: impl Fn(Depth) -> Result<T, Unanswered> + Send + 'static,
-    ) -> Result<T, Unanswered> {
-        if first == First::Memory {
-            match look(Depth::Memory) {
-                Err(Unanswered::NotCached) => {}
+        first: FirstAttempt,
+        look: impl Fn(ReadTier) -> Result<T, ViewError> + Send + 'static,
+    ) -> Result<T, ViewError> {
+        if first == FirstAttempt::Memory {
+            match look(ReadTier::Memory) {
+                Err(ViewError::NotCached) => {}
                 answer => return answer,
             }
         }
-        let patient = move || look(Depth::Disk);
+        let patient = move || look(ReadTier::Disk);
         match self.shared.platform.on_pool(patient).await {
             Ok(answer) => answer,
-            Err(_closed) => Err(Unanswered::GoingDown),
+            Err(_closed) => Err(ViewError::ShuttingDown),
         }
     }
 
     /// Advances the region's time, so that every later reader also sees expired values as absent.
-    async fn move_time(
+    async fn advance_time(
         &self,
         target: &Target,
         now: PlacementTime,
         deadline: Duration,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), ServeError> {
         self.write(target, Operation::AdvanceTime, now, deadline)
             .await
             .map(|_| ())
     }
 
     /// Returns a region's target for the store's own calls, if this store leads it.
-    pub(crate) fn target_if_led(&self, entry: &RegionEntry) -> Option<Target> {
+    pub(crate) fn target_if_leader(&self, entry: &RegionEntry) -> Option<Target> {
         let view = entry.view();
         let region = &view.state.as_ref().filter(|_| view.leads)?.region;
         Some(Target {
@@ -267,15 +269,18 @@ impl Calls {
 
     /// Checks that a request is addressed to the leader on this store, and returns the region's
     /// entry.
-    pub(crate) fn check_here(&self, target: &Target) -> Result<Arc<RegionEntry>, RegionError> {
+    pub(crate) fn check_local_leader(
+        &self,
+        target: &Target,
+    ) -> Result<Arc<RegionEntry>, RegionError> {
         let entry = self.shared.platform.directory().group(target.region);
-        let here = entry.as_deref().and_then(here);
+        let here = entry.as_deref().and_then(local_region);
         match check_leader(target, self.shared.store, here.as_ref()) {
             Err(RegionError::EpochNotMatch { regions }) => Err(match regions.first() {
                 Some(region) => self.epoch_not_match(target, region),
                 None => RegionError::EpochNotMatch { regions },
             }),
-            Err(error) => Err(self.sure(error)),
+            Err(error) => Err(self.drop_unreachable_hint(error)),
             Ok(()) => Ok(entry.expect("nobody leads a region that is not here")),
         }
     }
@@ -287,7 +292,7 @@ impl Calls {
         let behind = region.epoch.version.saturating_sub(target.epoch.version);
         let cut_off = usize::try_from(behind).unwrap_or(usize::MAX);
         let mut regions = vec![Arc::clone(region)];
-        while regions.len() <= cut_off && regions.len() < SHOWN_REGIONS_MAX {
+        while regions.len() <= cut_off && regions.len() < RETURNED_REGIONS_MAX {
             let last = regions.last().expect("one at least");
             let next = match last.end.is_empty() {
                 true => None,
@@ -306,8 +311,11 @@ impl Calls {
 }
 
 /// Converts a request's target into the node's form.
-pub(crate) fn addressed(target: &Target, deadline: Duration) -> tinykv_node::handle::Target {
-    tinykv_node::handle::Target {
+pub(crate) fn node_target(
+    target: &Target,
+    deadline: Duration,
+) -> tinykv_node::handle::RequestTarget {
+    tinykv_node::handle::RequestTarget {
         group: target.region,
         peer: Some(target.peer),
         term: None,
@@ -317,9 +325,9 @@ pub(crate) fn addressed(target: &Target, deadline: Duration) -> tinykv_node::han
 }
 
 /// Returns the store's view of a region, or `None` while its peer is waiting for its first data.
-fn here(entry: &RegionEntry) -> Option<Here> {
+fn local_region(entry: &RegionEntry) -> Option<LocalRegion> {
     let view = entry.view();
-    Some(Here {
+    Some(LocalRegion {
         state: Arc::clone(view.state.as_ref()?),
         peer: view.peer,
         leader: view.leader,

@@ -5,11 +5,11 @@
 use bytes::Bytes;
 use tinykv_command::steps::StepList;
 use tinykv_command::{Command, CommandError, Operation};
-use tinykv_machine::limits::Refused;
+use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::read::Order;
 use tinykv_proto::kvrpcpb as pb;
 
-pub(crate) fn order(reverse: bool) -> Order {
+pub(crate) fn scan_order(reverse: bool) -> Order {
     match reverse {
         false => Order::Forward,
         true => Order::Reverse,
@@ -18,7 +18,7 @@ pub(crate) fn order(reverse: bool) -> Order {
 
 /// Completes the ranges of a batch scan. As in TiKV, a range without an end extends to the start of
 /// the next range, if that is further along in scan order.
-pub(crate) fn bounded(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::KeyRange> {
+pub(crate) fn complete_ranges(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::KeyRange> {
     let is_ahead = |next: &Bytes, start: &Bytes| match order {
         Order::Forward => next > start,
         Order::Reverse => !next.is_empty() && (start.is_empty() || next < start),
@@ -36,12 +36,12 @@ pub(crate) fn bounded(ranges: &[pb::KeyRange], order: Order) -> Vec<pb::KeyRange
 }
 
 /// Decodes a request's transaction.
-pub(crate) fn steps(command: &Bytes) -> Result<StepList, Refused> {
-    match Command::decode(command).map_err(Refused::Malformed)? {
+pub(crate) fn decode_steps(command: &Bytes) -> Result<StepList, RequestError> {
+    match Command::decode(command).map_err(RequestError::Malformed)? {
         Command {
             operation: Operation::Steps(list),
             ..
         } => Ok(list),
-        _ => Err(Refused::Malformed(CommandError::Operation(0))),
+        _ => Err(RequestError::Malformed(CommandError::Operation(0))),
     }
 }

@@ -1,7 +1,7 @@
 //! The checks that every request must pass before it is served: cluster, store, peer, term, epoch
 //! and range.
 //!
-//! The checks use the store's own view of the region ([`Here`]). They do not establish leadership
+//! The checks use the store's own view of the region ([`LocalRegion`]). They do not establish leadership
 //! for safety purposes; a lease, a ReadIndex or a proposal does that. Their purpose is to redirect
 //! a client with a stale view immediately, with all it needs to retry. Epoch and range are checked
 //! again after a read takes its snapshot and when a command is applied.
@@ -30,7 +30,7 @@ pub struct Target {
 
 /// This store's view of a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Here {
+pub struct LocalRegion {
     /// The region's range, epoch and peers.
     pub state: Arc<RegionState>,
     /// The region's peer on this store.
@@ -126,7 +126,7 @@ pub enum RegionError {
 pub fn check_leader(
     target: &Target,
     store: StoreId,
-    here: Option<&Here>,
+    here: Option<&LocalRegion>,
 ) -> Result<(), RegionError> {
     if target.store != store {
         return Err(RegionError::StoreNotMatch {
@@ -198,8 +198,8 @@ mod tests {
         }
     }
 
-    fn here() -> Here {
-        Here {
+    fn here() -> LocalRegion {
+        LocalRegion {
             state: Arc::new(RegionState {
                 region: region(),
                 open: true,
@@ -230,7 +230,7 @@ mod tests {
     fn check_leader_reports_the_first_mismatch() {
         type Row = (
             &'static str,
-            fn(&mut Target, &mut Here),
+            fn(&mut Target, &mut LocalRegion),
             Result<(), RegionError>,
         );
         let rows: Vec<Row> = vec![

@@ -11,25 +11,25 @@ use futures::FutureExt;
 use tinykv_command::value::PlacementTime;
 use tinykv_command::{Command, Operation, Reply};
 use tinykv_mutants::{Mutant, planted};
-use tinykv_node::handle::Target as Address;
+use tinykv_node::handle::RequestTarget as Address;
 use tinykv_raft::Term;
-use tinykv_replica::{Answer, Doubt, Outcome, StoreId};
+use tinykv_replica::{Answer, Outcome, StoreId, UndeterminedReason};
 
 use super::admission::{Permit, frees_space};
 use super::metrics::Kind;
-use super::read::addressed;
+use super::read::node_target;
 use super::routing::{RegionError, Target};
-use super::{Calls, Failed, load, outcome};
+use super::{Calls, ServeError, load, outcome};
 use crate::context::platform::{Platform, PlatformFuture};
 
 /// Suggested retry delay while a store with a full disk transfers its leaderships.
-const HAND_OVER_WAIT: Duration = Duration::from_millis(200);
+const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A value that must live until the outcome of a command is known.
 pub(crate) type Guard = Box<dyn Send>;
 
 /// Completes an operation immediately before it is proposed, without changing its encoded length.
-pub(crate) type Finish<'a> = Box<dyn FnOnce(&mut Operation) -> Option<Guard> + Send + 'a>;
+pub(crate) type BeforePropose<'a> = Box<dyn FnOnce(&mut Operation) -> Option<Guard> + Send + 'a>;
 
 impl Calls {
     /// Returns the placement time, for commands that depend on it. Requests with a time to live are
@@ -45,7 +45,7 @@ impl Calls {
         operation: Operation,
         now: PlacementTime,
         deadline: Duration,
-    ) -> Result<Reply, Failed> {
+    ) -> Result<Reply, ServeError> {
         let command = Command { now, operation };
         let outcome = self.try_write(target, command, deadline, None).await;
         self.count(Kind::Write, &outcome);
@@ -60,8 +60,8 @@ impl Calls {
         operation: Operation,
         deadline: Duration,
         term: Term,
-        finish: Finish<'_>,
-    ) -> Result<Reply, Failed> {
+        finish: BeforePropose<'_>,
+    ) -> Result<Reply, ServeError> {
         let command = Command {
             now: PlacementTime(0),
             operation,
@@ -76,7 +76,7 @@ impl Calls {
     pub(crate) fn is_paused(&self, operation: &Operation) -> bool {
         self.shared
             .pauses
-            .holds(operation, || self.shared.platform.now())
+            .blocks(operation, || self.shared.platform.now())
     }
 
     async fn await_pause(&self, operation: &Operation) {
@@ -90,18 +90,22 @@ impl Calls {
         target: &Target,
         mut command: Command,
         deadline: Duration,
-        in_term: Option<(Term, Finish<'_>)>,
-    ) -> Result<Reply, Failed> {
+        in_term: Option<(Term, BeforePropose<'_>)>,
+    ) -> Result<Reply, ServeError> {
         let operation = &command.operation;
         if self.is_paused(operation) {
             Box::pin(self.await_pause(operation)).await;
         }
-        let entry = self.check_here(target)?;
+        let entry = self.check_local_leader(target)?;
         if self.shared.platform.disk_is_low() && !frees_space(operation) {
             let view = entry.view();
             let peers = view.state.as_ref().map_or(0, |it| it.region.peers.len());
-            let lasts = self.shared.platform.shortage_lasts();
-            return Err(Failed::Region(no_space(self.shared.store, peers, lasts)));
+            let lasts = self.shared.platform.is_shortage_lasting();
+            return Err(ServeError::Region(no_space(
+                self.shared.store,
+                peers,
+                lasts,
+            )));
         }
         let keys = load::keys_written(operation);
         let spans = match entry.traffic().is_watched() {
@@ -114,7 +118,7 @@ impl Calls {
         let permit = self.shared.admission.admit(len, patience, sleep).await?;
         let (term, finish) = in_term.unzip();
         let commit = finish.and_then(|finish| finish(&mut command.operation));
-        let envelope = self.shared.cluster.entry(target.epoch, &command)?;
+        let envelope = self.shared.cluster.encode_entry(target.epoch, &command)?;
         drop(command);
         let platform = &self.shared.platform;
         // A commit stays open until its command's outcome is known, however long that takes.
@@ -122,7 +126,7 @@ impl Calls {
         let address = Address {
             term,
             answer_by: if is_open { Duration::MAX } else { deadline },
-            ..addressed(target, deadline)
+            ..node_target(target, deadline)
         };
         let mut outcome = platform.propose(address, envelope);
         if is_open {
@@ -146,7 +150,7 @@ impl Calls {
             true => tokio::select! {
                 biased;
                 outcome = proposal.outcome() => outcome,
-                () = sleep(deadline.saturating_sub(platform.now())) => Outcome::Undetermined(Doubt::DeadlineExceeded),
+                () = sleep(deadline.saturating_sub(platform.now())) => Outcome::Undetermined(UndeterminedReason::DeadlineExceeded),
             },
         };
         match outcome {
@@ -156,8 +160,12 @@ impl Calls {
                 Ok(reply)
             }
             Outcome::Ok(_) => unreachable!("a command is answered by its reply"),
-            Outcome::DefinitelyNot(refusal) => Err(Failed::Region(self.refused(refusal, target))),
-            Outcome::Undetermined(doubt) => Err(Failed::Region(outcome::undetermined(doubt))),
+            Outcome::DefinitelyNot(refusal) => {
+                Err(ServeError::Region(self.refusal_to_error(refusal, target)))
+            }
+            Outcome::Undetermined(doubt) => {
+                Err(ServeError::Region(outcome::undetermined_error(doubt)))
+            }
         }
     }
 }
@@ -166,11 +174,11 @@ impl Calls {
 /// outcome.
 struct Proposal<'a> {
     platform: &'a dyn Platform,
-    pending: Option<(PlatformFuture<'static, Outcome<Reply>>, Held)>,
+    pending: Option<(PlatformFuture<'static, Outcome<Reply>>, Reservations)>,
 }
 
 /// The reservations that last until a command's outcome is known.
-type Held = (Permit, Option<Guard>);
+type Reservations = (Permit, Option<Guard>);
 
 impl Proposal<'_> {
     async fn outcome(mut self) -> Outcome<Reply> {
@@ -202,7 +210,7 @@ fn no_space(store: StoreId, peers: usize, lasts: bool) -> RegionError {
         true => RegionError::DiskFull { store },
         false => RegionError::Busy {
             reason: "the disk is full, and leadership is moving to another store",
-            wait: HAND_OVER_WAIT,
+            wait: TRANSFER_RETRY_DELAY,
         },
     }
 }

@@ -9,7 +9,7 @@ use tinykv_command::limits::{ANSWER_BYTES_MAX, COMMAND_BYTES_MAX};
 use tinykv_command::locking::Blocker;
 use tinykv_command::value::PlacementTime;
 use tinykv_machine::probe;
-use tinykv_machine::raw::read::Unanswered;
+use tinykv_machine::raw::read::ViewError;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_types::call::{CALL_LIFETIME_MS, Call, Response};
 use tinykv_types::source::Source;
@@ -26,7 +26,7 @@ const ENTRY_RESERVE_BYTES: usize = BYTES_MAX + (192 << 10);
 
 /// The resources that the units of a batch may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum BudgetClass {
     /// About 2 ms, on a thread that serves connections.
     Inline,
     /// About 20 ms, while other calls wait.
@@ -61,17 +61,17 @@ pub(super) enum Step {
     /// A transaction has locked a key.
     Blocked(Blocker),
     /// The engine failed to read.
-    Unreadable(Unanswered),
+    Unreadable(ViewError),
 }
 
 /// The source of a batch.
 pub(super) trait Records: Source {
     /// Returns the response in a call's receipt.
-    fn receipt(&mut self, call: &Call) -> Result<Option<Bytes>, Unanswered>;
+    fn receipt(&mut self, call: &Call) -> Result<Option<Bytes>, ViewError>;
 
     /// Returns the reason for the last failed read. `None` means that the whole batch will be evaluated
     /// again, so further units run only to find the records that they need.
-    fn take_obstacle(&mut self) -> Option<Step>;
+    fn take_read_failure(&mut self) -> Option<Step>;
 
     /// Returns whether keys of other regions can be read.
     fn spans_regions(&self) -> bool;
@@ -99,7 +99,7 @@ pub(super) struct Evaluation<'a> {
     records: &'a mut dyn Records,
     workspace: Workspace,
     now: PlacementTime,
-    pace: Pace,
+    budget_class: BudgetClass,
     /// The work spent so far.
     work: u64,
     /// The size of the replies and home keys so far.
@@ -107,12 +107,12 @@ pub(super) struct Evaluation<'a> {
     batch: Batch,
 }
 
-impl Pace {
+impl BudgetClass {
     fn budget(self) -> Budget {
         let (work, memory_bytes, written_bytes) = match self {
-            Pace::Inline => (2_000_000, 1 << 20, 1 << 20),
-            Pace::Quick => (20_000_000, 8 << 20, 4 << 20),
-            Pace::Long => (1_000_000_000, ANSWER_BYTES_MAX, ANSWER_BYTES_MAX),
+            BudgetClass::Inline => (2_000_000, 1 << 20, 1 << 20),
+            BudgetClass::Quick => (20_000_000, 8 << 20, 4 << 20),
+            BudgetClass::Long => (1_000_000_000, ANSWER_BYTES_MAX, ANSWER_BYTES_MAX),
         };
         Budget {
             work,
@@ -152,7 +152,7 @@ impl<'a> Evaluation<'a> {
         records: &'a mut dyn Records,
         now: PlacementTime,
         seed: u64,
-        pace: Pace,
+        pace: BudgetClass,
     ) -> Evaluation<'a> {
         let mut workspace = Workspace::new(now, seed, options.page_bytes);
         if !records.knows_time() {
@@ -164,7 +164,7 @@ impl<'a> Evaluation<'a> {
             records,
             workspace,
             now,
-            pace,
+            budget_class: pace,
             work: 0,
             bytes: 0,
             batch: Batch::default(),
@@ -188,12 +188,17 @@ impl<'a> Evaluation<'a> {
     }
 
     fn is_full(&self) -> bool {
-        self.work >= self.pace.budget().work.min(Pace::Quick.budget().work)
+        self.work
+            >= self
+                .budget_class
+                .budget()
+                .work
+                .min(BudgetClass::Quick.budget().work)
             || self.bytes + self.workspace.written_bytes() >= BYTES_MAX
     }
 
     fn run_call(&mut self, call: &Call, touched: &mut Vec<Bytes>) -> Step {
-        if let Some(step) = self.recall(call) {
+        if let Some(step) = self.check_receipt(call) {
             return step;
         }
         if call.spans_regions && !self.records.spans_regions() {
@@ -219,7 +224,7 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Returns the step of a call that has expired or was executed before.
-    fn recall(&mut self, call: &Call) -> Option<Step> {
+    fn check_receipt(&mut self, call: &Call) -> Option<Step> {
         let deadline = call.id.deadline;
         // Receipts expire by the region's time, so they are safe however far that is behind.
         let is_too_far =
@@ -254,7 +259,7 @@ impl<'a> Evaluation<'a> {
                 source: self.records,
                 interpreter: &interpreter,
                 grants: call.grants.as_ref(),
-                budget: self.pace.budget(),
+                budget: self.budget_class.budget(),
             };
             let run = self.workspace.run(unit, environment);
             self.work = self.work.saturating_add(run.work);
@@ -266,7 +271,7 @@ impl<'a> Evaluation<'a> {
                     .extend(span.map(|(low, high)| [low.clone(), high.clone()]));
             }
             touched.extend(run.touched);
-            self.batch.is_runaway = self.pace == Pace::Long
+            self.batch.is_runaway = self.budget_class == BudgetClass::Long
                 && results.is_empty()
                 && matches!(run.result, Err(Stop::Exceeded(_)));
             let result = match run.result.or_else(|stop| self.on_stop(stop)) {
@@ -298,13 +303,15 @@ impl<'a> Evaluation<'a> {
             Stop::Unavailable => {
                 return self
                     .records
-                    .take_obstacle()
+                    .take_read_failure()
                     .map_or(Ok(UnitResult::default()), Err);
             }
             Stop::NeedsScript(id) => return answer(Response::NeedsScript(id)),
             Stop::NeedsListing(search) => return answer(Response::NeedsListing(search)),
             Stop::NeedsTime => return Err(Step::NeedsTime),
-            Stop::Exceeded(_) if self.pace != Pace::Long => return Err(Step::TooLong),
+            Stop::Exceeded(_) if self.budget_class != BudgetClass::Long => {
+                return Err(Step::TooLong);
+            }
             Stop::Exceeded(Limit::Work) => {
                 "the command or script exceeds its budget of about 1 s of work"
             }

@@ -5,26 +5,30 @@
 
 use tinykv_command::effects::{PageChange, PageId};
 use tinykv_keys::engine;
-use tinykv_machine::raw::read::{Unanswered, View};
+use tinykv_machine::raw::read::{View, ViewError};
 use tinykv_types::call::{Fetch, Response};
 
 use super::UnitService;
-use crate::raw::keys::inside_region;
-use crate::serve::Failed;
+use crate::raw::keys::check_in_region;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
-use crate::serve::read::First;
+use crate::serve::read::FirstAttempt;
 
 /// Size after which a response takes no further page.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 impl UnitService {
-    pub(super) async fn fetch(&self, to: &Destination, fetch: Fetch) -> Result<Response, Failed> {
+    pub(super) async fn fetch(
+        &self,
+        to: &Destination,
+        fetch: Fetch,
+    ) -> Result<Response, ServeError> {
         let key = fetch.key.clone();
         self.read(
             &to.target,
             to.deadline,
-            First::Disk,
-            |region| inside_region(to.space, region, [&key]),
+            FirstAttempt::Disk,
+            |region| check_in_region(to.space, region, [&key]),
             move |view| read(view, &fetch),
             |_, traffic| traffic.on_read(1, 1, 0),
         )
@@ -32,7 +36,7 @@ impl UnitService {
     }
 }
 
-fn read(view: &View<'_>, fetch: &Fetch) -> Result<Response, Unanswered> {
+fn read(view: &View<'_>, fetch: &Fetch) -> Result<Response, ViewError> {
     let (mut pages, mut room) = (Vec::new(), RESPONSE_BYTES_MAX);
     for id in fetch.pages.iter().copied() {
         let contents = view.lookup(&id.engine_key(&fetch.key))?;

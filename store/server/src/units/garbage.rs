@@ -20,8 +20,8 @@ use tinykv_raft::GroupId;
 use tinykv_replica::Region;
 
 use crate::context::StoreContext;
-use crate::context::background::{look, propose, published};
-use crate::raw::expiry::move_time;
+use crate::context::background::{propose, published_state, read_region};
+use crate::raw::expiry::advance_time;
 
 /// Number of live generations after which a round ends. Garbage does not count, so it cannot pile up.
 const LIVE_PER_ROUND_MAX: usize = 16 << 10;
@@ -56,11 +56,11 @@ pub(crate) async fn run(context: StoreContext) {
         tokio::select! {
             biased;
             () = context.stop.requested() => return,
-            () = platform.sleep(context.intervals.collection) => {}
+            () = platform.sleep(context.intervals.gc) => {}
         }
         let mut led = platform.directory().all();
         // Writing a page advances a region's time, so a region without a time has none.
-        led.retain(|entry| entry.view().leads && published(entry).time > PlacementTime(0));
+        led.retain(|entry| entry.view().leads && published_state(entry).time > PlacementTime(0));
         led.sort_by_key(|entry| (entry.group() <= last, entry.group()));
         let (mut before, mut budget) = (std::mem::take(&mut walks), LIVE_PER_ROUND_MAX);
         for entry in led {
@@ -88,7 +88,7 @@ async fn sweep(
             .expiry
             .is_some_and(|at| at <= context.clock.at(platform.now()))
         {
-            move_time(context, entry.group()).await;
+            advance_time(context, entry.group()).await;
         }
         let applied = platform.lsm().applied(OriginId(entry.group().0));
         if applied != walk.applied {
@@ -102,8 +102,8 @@ async fn sweep(
     while walk.resume.is_some() && *budget > 0 && !context.stop.is_requested() {
         // The epoch is read before the time, so the entry is refused if the time is of another range.
         let region = entry.view().state.as_ref()?.region.clone();
-        let (time, mut next) = (published(entry).time, walk.clone());
-        let found = look(platform, &region, move |lsm, region| {
+        let (time, mut next) = (published_state(entry).time, walk.clone());
+        let found = read_region(platform, &region, move |lsm, region| {
             Ok((next.step(&lsm.snapshot(), region, time)?, next))
         });
         let (garbage, next) = found.await?;

@@ -15,17 +15,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_keys::KEY_BYTES_MAX;
-use tinykv_machine::limits::Refused;
+use tinykv_machine::limits::RequestError;
 use tinykv_machine::probe;
 use tinykv_types::call::Call;
 use tinykv_types::unit::Unit;
 
 use super::UnitService;
-use super::batch::{Batch, Evaluation, Outcome, Pace, Step};
-use super::queue::{Job, NO_TURN, fail, gather};
+use super::batch::{Batch, BudgetClass, Evaluation, Outcome, Step};
+use super::queue::{Job, NO_TURN, collect_calls, fail};
 use crate::raw::locks::KEYS_MAX;
-use crate::serve::Failed;
-use crate::serve::blocked::ANSWER_TIME;
+use crate::serve::ServeError;
+use crate::serve::blocked::RESPONSE_MARGIN;
 use crate::serve::call::Destination;
 use records::{LockedRecords, Misses};
 use schedule::Group;
@@ -43,15 +43,15 @@ impl UnitService {
         to: Destination,
         call: &Arc<Call>,
         touched: &[Bytes],
-        pace: Pace,
-    ) -> Result<Outcome, Failed> {
+        pace: BudgetClass,
+    ) -> Result<Outcome, ServeError> {
         let declared = call.units.iter().flat_map(Unit::declared_keys);
         let mut keys: BTreeSet<Bytes> = declared.chain(touched.iter().cloned()).collect();
         if let Some(grants) = &call.grants {
             keys.retain(|key| grants.readable.iter().any(|prefix| key.starts_with(prefix)));
         }
         let pace = if keys.len() > KEYS_MAX {
-            Pace::Long
+            BudgetClass::Long
         } else {
             pace
         };
@@ -79,8 +79,8 @@ impl UnitService {
                 .zip(outcomes)
                 .for_each(|(job, it)| job.end(Ok(it))),
             Err(Abort::Failed(failed)) => fail(jobs, &failed),
-            Err(Abort::TooLarge) if group.pace == Pace::Long => {
-                fail(jobs, &Refused::UnitTooLarge.into());
+            Err(Abort::TooLarge) if group.budget_class == BudgetClass::Long => {
+                fail(jobs, &RequestError::UnitTooLarge.into());
             }
             Err(Abort::TooLarge) => jobs
                 .into_iter()
@@ -88,7 +88,7 @@ impl UnitService {
         }
         transaction.release().await;
         self.start(self.state.transactions.finish(&group));
-        transaction.forget().await;
+        transaction.remove_record().await;
     }
 
     /// Locks, evaluates and commits the calls of a group, and returns the outcome of each.
@@ -97,17 +97,19 @@ impl UnitService {
         transaction: &mut Transaction,
         group: &mut Group,
     ) -> Result<Vec<Outcome>, Abort> {
-        let (platform, pace) = (&self.shared.platform, group.pace);
+        let (platform, pace) = (&self.shared.platform, group.budget_class);
         let deadline = |to: Destination| match pace {
-            Pace::Long => platform.now() + LONG_TIME_MAX,
-            _ => to.deadline.saturating_sub(ANSWER_TIME),
+            BudgetClass::Long => platform.now() + LONG_TIME_MAX,
+            _ => to.deadline.saturating_sub(RESPONSE_MARGIN),
         };
         self.shared.admission.wait_for_memory().await;
-        let (calls, to) = gather(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
+        let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
         transaction.set_deadline(deadline(to));
-        transaction.open(self.primary(&to, &calls[0].home)?).await?;
-        self.state.transactions.enlarge(group);
-        let (calls, to) = gather(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
+        transaction
+            .open(self.choose_primary_key(&to, &calls[0].home)?)
+            .await?;
+        self.state.transactions.absorb_waiting(group);
+        let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
         transaction.set_deadline(deadline(to));
         transaction.lock(&group.keys).await?;
         // The seed stays the same, so that every evaluation makes the same random choices.
@@ -139,7 +141,7 @@ impl UnitService {
 
     /// Returns a key for the transaction's record: if possible an unused one beside the home key, so that
     /// the record of the previous transaction is not in the way.
-    fn primary(&self, to: &Destination, home: &Bytes) -> Result<Bytes, Abort> {
+    fn choose_primary_key(&self, to: &Destination, home: &Bytes) -> Result<Bytes, Abort> {
         let random = self.shared.platform.env().random_u64().to_be_bytes();
         let beside = [&home[..], &[0], &random].concat();
         let fits = self.contains_all(to, [&beside].into_iter())? && beside.len() <= KEY_BYTES_MAX;
@@ -151,7 +153,7 @@ impl UnitService {
         transaction: &Transaction,
         calls: &Arc<[Arc<Call>]>,
         seed: u64,
-        pace: Pace,
+        pace: BudgetClass,
     ) -> Result<(Batch, Misses), Abort> {
         let _permit = self.admit(pace).await;
         let platform = &self.shared.platform;

@@ -13,9 +13,9 @@ use tinykv_types::call::Call;
 use tokio::sync::oneshot;
 
 use super::UnitService;
-use super::batch::{Outcome, Pace, Step};
+use super::batch::{BudgetClass, Outcome, Step};
 use crate::raw::locks::coordinator::IN_DOUBT;
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
 use crate::serve::routing::RegionError;
 
@@ -31,17 +31,17 @@ pub(super) const NO_TURN: RegionError = RegionError::Busy {
 };
 
 /// A region with the version of its range. Calls share a batch only if they agree on both.
-pub(super) type Home = (GroupId, u64);
+pub(super) type HomeRegion = (GroupId, u64);
 
 /// The queues of the regions that have a turn in progress.
 #[derive(Default)]
-pub(super) struct Queues(Mutex<BTreeMap<Home, VecDeque<Job>>>);
+pub(super) struct Queues(Mutex<BTreeMap<HomeRegion, VecDeque<Job>>>);
 
 /// A call that waits for its outcome.
 pub(super) struct Job {
     pub(super) call: Arc<Call>,
     pub(super) to: Destination,
-    outcome: oneshot::Sender<Result<Outcome, Failed>>,
+    outcome: oneshot::Sender<Result<Outcome, ServeError>>,
 }
 
 impl Job {
@@ -49,7 +49,10 @@ impl Job {
     pub(super) fn new(
         to: Destination,
         call: &Arc<Call>,
-    ) -> (Job, impl Future<Output = Result<Outcome, Failed>> + use<>) {
+    ) -> (
+        Job,
+        impl Future<Output = Result<Outcome, ServeError>> + use<>,
+    ) {
         let (outcome, received) = oneshot::channel();
         let job = Job {
             call: Arc::clone(call),
@@ -61,7 +64,7 @@ impl Job {
         })
     }
 
-    pub(super) fn home(&self) -> Home {
+    pub(super) fn home(&self) -> HomeRegion {
         (self.to.target.region, self.to.target.epoch.version)
     }
 
@@ -70,14 +73,14 @@ impl Job {
         self.to.deadline <= now || self.outcome.is_closed()
     }
 
-    pub(super) fn end(self, outcome: Result<Outcome, Failed>) {
+    pub(super) fn end(self, outcome: Result<Outcome, ServeError>) {
         let _caller_is_gone = self.outcome.send(outcome);
     }
 }
 
 /// Returns the calls of some jobs, and the destination with the latest deadline. Abandoned jobs are
 /// refused and removed first.
-pub(super) fn gather(
+pub(super) fn collect_calls(
     jobs: &mut Vec<Job>,
     now: Duration,
 ) -> Option<(Arc<[Arc<Call>]>, Destination)> {
@@ -89,13 +92,13 @@ pub(super) fn gather(
 }
 
 /// Ends all jobs with the same failure.
-pub(super) fn fail(jobs: Vec<Job>, failed: &Failed) {
+pub(super) fn fail(jobs: Vec<Job>, failed: &ServeError) {
     for job in jobs {
         job.end(Err(match failed {
-            Failed::Region(error) => Failed::Region(error.clone()),
-            Failed::Refused(refused) => Failed::Refused(refused.clone()),
-            Failed::Broken(reason) => Failed::Broken(reason.clone()),
-            Failed::Backup(_) => unreachable!("units use no backup"),
+            ServeError::Region(error) => ServeError::Region(error.clone()),
+            ServeError::Refused(refused) => ServeError::Refused(refused.clone()),
+            ServeError::Storage(reason) => ServeError::Storage(reason.clone()),
+            ServeError::Backup(_) => unreachable!("units use no backup"),
         }));
     }
 }
@@ -106,29 +109,29 @@ impl UnitService {
         &self,
         to: Destination,
         call: &Arc<Call>,
-    ) -> Result<Outcome, Failed> {
+    ) -> Result<Outcome, ServeError> {
         let (job, outcome) = Job::new(to, call);
         let home = job.home();
         if self.state.queues.push(job)? {
             self.shared
                 .platform
-                .spawn("turns", Box::pin(self.clone().take_turns(home)));
+                .spawn("turns", Box::pin(self.clone().drain_queue(home)));
         }
         outcome.await
     }
 
     /// Runs turns until the queue is empty.
-    async fn take_turns(self, home: Home) {
+    async fn drain_queue(self, home: HomeRegion) {
         let platform = &self.shared.platform;
         let mut jobs = Vec::new();
         // A full disk takes only entries that delete, so those must not be mixed with others.
         let calls_max = || if platform.disk_is_low() { 1 } else { CALLS_MAX };
         while self.state.queues.refill(home, &mut jobs, calls_max()) {
-            let Some((calls, to)) = gather(&mut jobs, platform.now()) else {
+            let Some((calls, to)) = collect_calls(&mut jobs, platform.now()) else {
                 continue;
             };
             let taken = std::mem::take(&mut jobs);
-            match self.turn(&to, calls, Pace::Quick).await {
+            match self.run_turn(&to, calls, BudgetClass::Quick).await {
                 Err(failed) => fail(taken, &failed),
                 Ok(outcomes) => {
                     for (job, outcome) in taken.into_iter().zip(outcomes) {
@@ -157,7 +160,7 @@ impl Queues {
     }
 
     /// Fills `jobs` up to `count`. If there are none, removes the queue and returns false.
-    fn refill(&self, home: Home, jobs: &mut Vec<Job>, count: usize) -> bool {
+    fn refill(&self, home: HomeRegion, jobs: &mut Vec<Job>, count: usize) -> bool {
         let mut queues = self.0.lock();
         let queue = queues
             .get_mut(&home)

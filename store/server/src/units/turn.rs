@@ -7,7 +7,7 @@ use tinykv_command::effects::{Check, Effects, PageId, Verdict};
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Operation, Reply};
 use tinykv_machine::probe;
-use tinykv_machine::raw::read::{Depth, Unanswered, View};
+use tinykv_machine::raw::read::{ReadTier, View, ViewError};
 use tinykv_machine::space::Space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::traffic::Traffic;
@@ -16,11 +16,11 @@ use tinykv_types::call::Call;
 use tinykv_types::source::{Source, Unavailable, ValuePart};
 use tinykv_types::unit::Unit;
 
-use super::batch::{Batch, Evaluation, Outcome, Pace, Records, Step};
+use super::batch::{Batch, BudgetClass, Evaluation, Outcome, Records, Step};
 use super::{UnitOptions, UnitService};
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::call::Destination;
-use crate::serve::read::First;
+use crate::serve::read::FirstAttempt;
 
 /// Maximum size of a turn's checks. Every replica looks their keys up on its shard.
 const CHECK_BYTES_MAX: usize = 1 << 20;
@@ -45,17 +45,17 @@ struct RegionRecords<'a> {
     valid_from: Option<PlacementTime>,
     /// Whether a record was not in memory, so that the turn has to run on the pool.
     needs_disk: bool,
-    obstacle: Option<Step>,
+    read_failure: Option<Step>,
 }
 
 impl UnitService {
     /// Executes calls of one region, and returns the outcome of each.
-    pub(super) async fn turn(
+    pub(super) async fn run_turn(
         &self,
         to: &Destination,
         calls: Arc<[Arc<Call>]>,
-        pace: Pace,
-    ) -> Result<Vec<Outcome>, Failed> {
+        pace: BudgetClass,
+    ) -> Result<Vec<Outcome>, ServeError> {
         let Turn {
             batch,
             now,
@@ -63,7 +63,7 @@ impl UnitService {
         } = self.evaluate_turn(to, calls, pace).await?;
         if let Some(span) = batch.spans.first() {
             let spans = &self.state.splitter.unit_spans;
-            spans.note(to.target.region, span, self.shared.platform.now());
+            spans.record(to.target.region, span, self.shared.platform.now());
         }
         let mut outcomes = batch.outcomes;
         let Some(effects) = effects else {
@@ -84,7 +84,7 @@ impl UnitService {
             Reply::Effects(Verdict::Changed(key)) => Some(key),
             Reply::Effects(Verdict::Outdated) => None,
             Reply::Blocked(blocked) => Some(blocked.0.engine_key.slice(1..)),
-            Reply::Unreadable(error) => return Err(Failed::Broken(error.to_string())),
+            Reply::Unreadable(error) => return Err(ServeError::Storage(error.to_string())),
             _ => unreachable!("effects are answered by a verdict"),
         };
         probe::hit("effects_refused");
@@ -105,15 +105,15 @@ impl UnitService {
         &self,
         to: &Destination,
         calls: Arc<[Arc<Call>]>,
-        pace: Pace,
-    ) -> Result<Turn, Failed> {
+        pace: BudgetClass,
+    ) -> Result<Turn, ServeError> {
         let has_script = calls
             .iter()
             .any(|call| call.units.iter().any(Unit::has_script));
-        let first = if has_script || pace == Pace::Long {
-            First::Disk
+        let first = if has_script || pace == BudgetClass::Long {
+            FirstAttempt::Disk
         } else {
-            First::Memory
+            FirstAttempt::Memory
         };
         let permit = Arc::new(self.admit(pace).await);
         let (state, seed) = (
@@ -124,8 +124,15 @@ impl UnitService {
             let _held_while_running = &permit;
             evaluate(&state.options, view, &calls, seed, pace)
         };
-        self.read(&to.target, to.deadline, first, |_| Ok(()), work, count)
-            .await
+        self.read(
+            &to.target,
+            to.deadline,
+            first,
+            |_| Ok(()),
+            work,
+            record_traffic,
+        )
+        .await
     }
 }
 
@@ -134,10 +141,10 @@ fn evaluate(
     view: &View<'_>,
     calls: &[Arc<Call>],
     seed: u64,
-    pace: Pace,
-) -> Result<Turn, Unanswered> {
-    let pace = if view.depth == Depth::Memory {
-        Pace::Inline
+    pace: BudgetClass,
+) -> Result<Turn, ViewError> {
+    let pace = if view.depth == ReadTier::Memory {
+        BudgetClass::Inline
     } else {
         pace
     };
@@ -151,12 +158,13 @@ fn evaluate(
         check_bytes: 0,
         valid_from: None,
         needs_disk: false,
-        obstacle: None,
+        read_failure: None,
     };
     let mut batch = Evaluation::new(options, &mut records, now, seed, pace).run(calls);
     let is_too_long = |outcome: &Outcome| matches!(outcome.step, Step::TooLong);
-    if records.needs_disk || (pace == Pace::Inline && batch.outcomes.iter().any(is_too_long)) {
-        return Err(Unanswered::NotCached);
+    if records.needs_disk || (pace == BudgetClass::Inline && batch.outcomes.iter().any(is_too_long))
+    {
+        return Err(ViewError::NotCached);
     }
     // No later reader may see alive what this turn saw expired, so the region's time has to follow.
     let moves_time = records.valid_from.max(batch.changes.valid_from) > Some(reached);
@@ -181,7 +189,7 @@ fn evaluate(
 
 /// Records a turn in its region's traffic. A unit is sampled as one span, so that a split by load does
 /// not separate its keys.
-fn count(turn: &Turn, traffic: &Traffic) {
+fn record_traffic(turn: &Turn, traffic: &Traffic) {
     let Batch {
         outcomes, spans, ..
     } = &turn.batch;
@@ -204,14 +212,14 @@ fn count(turn: &Turn, traffic: &Traffic) {
 
 impl RegionRecords<'_> {
     fn stop(&mut self, step: Step) -> Unavailable {
-        self.obstacle = Some(step);
+        self.read_failure = Some(step);
         Unavailable
     }
 
-    fn fail(&mut self, error: Unanswered) -> Unavailable {
-        self.needs_disk |= matches!(error, Unanswered::NotCached);
+    fn fail(&mut self, error: ViewError) -> Unavailable {
+        self.needs_disk |= matches!(error, ViewError::NotCached);
         self.stop(match error {
-            Unanswered::Blocked(blocker) => Step::Blocked(blocker),
+            ViewError::Blocked(blocker) => Step::Blocked(blocker),
             error => Step::Unreadable(error),
         })
     }
@@ -232,7 +240,7 @@ impl Source for RegionRecords<'_> {
         }
         let stored = self
             .view
-            .stored(Space::Plain, key)
+            .get_stored(Space::Plain, key)
             .map_err(|it| self.fail(it))?;
         let value = stored.as_ref().map(StoredValue::decode).transpose();
         let mut value = value.map_err(|it| self.fail(it.into()))?;
@@ -254,15 +262,15 @@ impl Source for RegionRecords<'_> {
 }
 
 impl Records for RegionRecords<'_> {
-    fn receipt(&mut self, call: &Call) -> Result<Option<Bytes>, Unanswered> {
+    fn receipt(&mut self, call: &Call) -> Result<Option<Bytes>, ViewError> {
         let found = self.view.lookup(&call.id.engine_key(&call.home));
-        self.needs_disk |= matches!(found, Err(Unanswered::NotCached));
+        self.needs_disk |= matches!(found, Err(ViewError::NotCached));
         found
     }
 
-    fn take_obstacle(&mut self) -> Option<Step> {
+    fn take_read_failure(&mut self) -> Option<Step> {
         Some(
-            self.obstacle
+            self.read_failure
                 .take()
                 .expect("every failed read leaves its reason"),
         )

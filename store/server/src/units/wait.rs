@@ -10,16 +10,16 @@ use tinykv_command::effects::Check;
 use tinykv_command::locking::Blocker;
 use tinykv_command::value::StoredValue;
 use tinykv_lsm::Cached;
-use tinykv_machine::raw::read::Unanswered;
+use tinykv_machine::raw::read::ViewError;
 use tinykv_machine::space::Space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_types::call::{Response, Wait};
 
 use super::UnitService;
-use crate::serve::Failed;
-use crate::serve::blocked::{ANSWER_TIME, LOCKED};
+use crate::serve::ServeError;
+use crate::serve::blocked::{LOCKED, RESPONSE_MARGIN};
 use crate::serve::call::Destination;
-use crate::serve::key_waits::Rank;
+use crate::serve::key_waits::WakeMode;
 
 /// Maximum duration of one wait request.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl UnitService {
-    pub(super) async fn wait(&self, to: &Destination, wait: Wait) -> Result<Response, Failed> {
+    pub(super) async fn wait(&self, to: &Destination, wait: Wait) -> Result<Response, ServeError> {
         let platform = &self.shared.platform;
         let Wait {
             keys: mut seen,
@@ -46,21 +46,21 @@ impl UnitService {
             }
         }
         let rank = if is_exclusive {
-            Rank::Exclusive(since)
+            WakeMode::Exclusive(since)
         } else {
-            Rank::Shared
+            WakeMode::Shared
         };
-        let waiter = self.shared.blocked.key_waits.enter(keys, rank);
-        let until = (platform.now() + WAIT_MAX).min(to.deadline.saturating_sub(ANSWER_TIME));
+        let waiter = self.shared.blocked.key_waits.register(keys, rank);
+        let until = (platform.now() + WAIT_MAX).min(to.deadline.saturating_sub(RESPONSE_MARGIN));
         while !self.has_changed(&seen).await? {
             let left = until.saturating_sub(platform.now());
             if left.is_zero() || self.shared.stop.is_requested() {
                 return Ok(Response::Woken(false));
             }
             waiter
-                .woken_or(platform.sleep(left.min(POLL_INTERVAL)))
+                .wait_until(platform.sleep(left.min(POLL_INTERVAL)))
                 .await;
-            self.check_here(&to.target)?;
+            self.check_local_leader(&to.target)?;
         }
         Ok(Response::Woken(true))
     }
@@ -70,31 +70,31 @@ impl UnitService {
         &self,
         to: &Destination,
         blocker: &Blocker,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), ServeError> {
         let (platform, at) = (&self.shared.platform, &blocker.engine_key);
         let waiter = self
             .shared
             .blocked
             .key_waits
-            .enter(vec![at.slice(1..)], Rank::Shared);
+            .register(vec![at.slice(1..)], WakeMode::Shared);
         while let Some(lock) = self.local_record(at.clone()).await?
             && Blocker::decode(at, &lock).as_ref() == Ok(blocker)
         {
-            let left = to.deadline.saturating_sub(platform.now() + ANSWER_TIME);
+            let left = to.deadline.saturating_sub(platform.now() + RESPONSE_MARGIN);
             if left.is_zero() {
                 return Err(LOCKED.into());
             }
             waiter
-                .woken_or(platform.sleep(left.min(POLL_INTERVAL)))
+                .wait_until(platform.sleep(left.min(POLL_INTERVAL)))
                 .await;
-            self.check_here(&to.target)?;
+            self.check_local_leader(&to.target)?;
         }
         Ok(())
     }
 
     /// Returns whether any key differs from what was seen. A string counts as no value, because it
     /// does not end a wait in Redis.
-    async fn has_changed(&self, seen: &[Check]) -> Result<bool, Unanswered> {
+    async fn has_changed(&self, seen: &[Check]) -> Result<bool, ViewError> {
         for check in seen {
             let value = self.local_value(&check.key).await?;
             let head = value.filter(|value| value.collection.is_some());
@@ -105,13 +105,13 @@ impl UnitService {
         Ok(false)
     }
 
-    async fn local_value(&self, key: &[u8]) -> Result<Option<StoredValue>, Unanswered> {
+    async fn local_value(&self, key: &[u8]) -> Result<Option<StoredValue>, ViewError> {
         let stored = self.local_record(Space::Plain.engine_key(key)).await?;
         let value = stored.as_ref().map(StoredValue::decode).transpose()?;
         Ok(value.filter(|value| !value.expired_at(self.time())))
     }
 
-    async fn local_record(&self, engine_key: Bytes) -> Result<Option<Bytes>, Unanswered> {
+    async fn local_record(&self, engine_key: Bytes) -> Result<Option<Bytes>, ViewError> {
         let platform = &self.shared.platform;
         let snapshot = platform.lsm().snapshot();
         Ok(match snapshot.try_get(&engine_key)? {
@@ -119,7 +119,7 @@ impl UnitService {
             Cached::Missing => None,
             Cached::NeedsRead => {
                 let read = platform.on_pool(move || snapshot.get(&engine_key)).await;
-                read.map_err(|_| Unanswered::GoingDown)??
+                read.map_err(|_| ViewError::ShuttingDown)??
             }
         })
     }

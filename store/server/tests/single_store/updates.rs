@@ -186,7 +186,7 @@ async fn what_is_refused(running: &Running) {
     };
     assert_eq!(
         running.put_if(kept).await.error,
-        "a time to live of 7 milliseconds makes no sense when the expiry is to be kept"
+        "a time to live of 7 milliseconds cannot be combined with keeping the expiry"
     );
     assert_eq!(
         running.put_if(|request| request.condition = 9).await.error,

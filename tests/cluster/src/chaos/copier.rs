@@ -25,7 +25,7 @@ use crate::{Cluster, Site};
 /// Timeout for the first position, and for catching up after the last fault.
 const LIMIT: Duration = Duration::from_secs(60);
 /// The life of the first process in those phases. Each later one lives twice as long.
-const FIRST_LIFE: Duration = Duration::from_millis(250);
+const FIRST_LIFETIME: Duration = Duration::from_millis(250);
 /// The tool's exit code if the cluster is unreachable.
 const UNREACHABLE: i32 = 2;
 
@@ -84,7 +84,7 @@ impl Copier {
             if begin.elapsed() > LIMIT {
                 return Err(format!("`watch` saved no position within {LIMIT:?}").into());
             }
-            mirror.watch_for(FIRST_LIFE + begin.elapsed()).await?;
+            mirror.watch_for(FIRST_LIFETIME + begin.elapsed()).await?;
         }
         let (stop, mut stopped) = oneshot::channel();
         let mut task = JoinSet::new();
@@ -110,7 +110,7 @@ impl Copier {
             if begin.elapsed() > LIMIT {
                 return Err(difference.into());
             }
-            mirror.watch_for(FIRST_LIFE + begin.elapsed()).await?;
+            mirror.watch_for(FIRST_LIFETIME + begin.elapsed()).await?;
         }
         let report = CopyReport {
             acknowledged: acknowledged.len() as u64,

@@ -21,7 +21,7 @@ const WITHOUT_JOURNAL: u32 = 2;
 const SIZE: u64 = 640 << 20;
 
 /// A disk with fewer free bytes than this counts as full.
-const SMALL: u64 = 4_096;
+const FREE_BYTES_MIN: u64 = 4_096;
 
 /// The btrfs quota group of the first subvolume, which holds the data. The group of the whole file
 /// system is unsuitable, because its limit cannot be lifted once it is full.
@@ -39,7 +39,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    fn maker(self) -> &'static str {
+    fn mkfs_program(self) -> &'static str {
         match self {
             Kind::Ext4 => "mkfs.ext4",
             Kind::Xfs => "mkfs.xfs",
@@ -48,17 +48,17 @@ impl Kind {
     }
 
     /// Returns a message if the program that creates this file system is not installed.
-    pub(super) fn lacks(self) -> Option<String> {
+    pub(super) fn missing_requirement(self) -> Option<String> {
         let package = match self {
             Kind::Ext4 => "e2fsprogs",
             Kind::Xfs => "xfsprogs",
             Kind::Btrfs => "btrfs-progs",
         };
-        match find(self.maker()) {
+        match find(self.mkfs_program()) {
             Some(_) => None,
             None => Some(format!(
                 "`{}` is not installed (Debian: {package})",
-                self.maker()
+                self.mkfs_program()
             )),
         }
     }
@@ -84,7 +84,7 @@ impl Disk {
         let image = File::create(&disk.image).map_err(failed)?;
         image.set_len(SIZE).map_err(failed)?;
         std::fs::create_dir(&disk.mount).map_err(failed)?;
-        run(kind.maker(), &["-q", &disk.image.to_string_lossy()])?;
+        run(kind.mkfs_program(), &["-q", &disk.image.to_string_lossy()])?;
         disk.mount()?;
         if kind == Kind::Btrfs {
             run("btrfs", &["quota", "enable", &disk.mount.to_string_lossy()])?;
@@ -135,8 +135,8 @@ impl Disk {
         // Allocate large extents first, which needs no writes. If `leave` is 0, writes fill the
         // rest.
         let (mut end, mut piece) = (0, SIZE);
-        while piece >= SMALL {
-            let more = piece.min(self.free()?.saturating_sub(leave)) & !(SMALL - 1);
+        while piece >= FREE_BYTES_MIN {
+            let more = piece.min(self.free_bytes()?.saturating_sub(leave)) & !(FREE_BYTES_MIN - 1);
             // SAFETY: the descriptor is open.
             let done = more > 0
                 && unsafe { libc::fallocate(ballast.as_raw_fd(), 0, end as i64, more as i64) } == 0;
@@ -152,7 +152,7 @@ impl Disk {
     }
 
     /// Sets the btrfs quota to the current usage plus `more` bytes. `None` removes the limit.
-    pub(super) fn limit(&self, more: Option<u64>) -> Result<(), String> {
+    pub(super) fn set_quota(&self, more: Option<u64>) -> Result<(), String> {
         let mount = self.mount.to_string_lossy();
         let limit = match more {
             None => "none".to_owned(),
@@ -170,7 +170,7 @@ impl Disk {
     }
 
     /// Frees the space allocated by [`Disk::fill`].
-    pub(super) fn empty(&self) -> Result<(), String> {
+    pub(super) fn remove_ballast(&self) -> Result<(), String> {
         match std::fs::remove_file(self.ballast()) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.to_string()),
             _ => Ok(()),
@@ -182,7 +182,7 @@ impl Disk {
     }
 
     /// Returns the free space in bytes.
-    fn free(&self) -> Result<u64, String> {
+    fn free_bytes(&self) -> Result<u64, String> {
         let free = OsEnv::shared().available_space(&self.mount);
         free.map_err(|error| error.to_string())
     }
@@ -220,7 +220,7 @@ impl LogDisk {
     }
 
     /// Frees the space allocated by [`LogDisk::fill`].
-    pub(super) fn empty(&self) -> Result<(), String> {
+    pub(super) fn remove_ballast(&self) -> Result<(), String> {
         std::fs::remove_file(self.mount.join("ballast")).map_err(|error| error.to_string())
     }
 }
@@ -234,7 +234,7 @@ impl Drop for LogDisk {
 
 fn write_until_full(mut file: &File) -> io::Result<()> {
     loop {
-        match file.write_all(&[0xaa; SMALL as usize]) {
+        match file.write_all(&[0xaa; FREE_BYTES_MIN as usize]) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::StorageFull => return Ok(()),
             Err(error) => return Err(error),

@@ -20,7 +20,7 @@ pub(super) const STORES: usize = 5;
 
 /// The environment that a nemesis requires for the processes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Wants {
+pub(super) struct Requirements {
     /// Kinds of file system, assigned to the processes round-robin. If empty, the processes share
     /// the host's disk.
     pub(super) disks: Vec<Kind>,
@@ -52,7 +52,7 @@ impl Fleet {
     pub(super) fn start(
         binary: &Path,
         network: &mut Network,
-        wants: &Wants,
+        wants: &Requirements,
         random: &mut Prng,
     ) -> Result<Fleet, String> {
         let failed = |error: std::io::Error| error.to_string();
@@ -105,7 +105,7 @@ impl Fleet {
     }
 
     /// Returns the node index of a process.
-    pub(super) fn place(node: Node) -> usize {
+    pub(super) fn node_index(node: Node) -> usize {
         match node {
             Node::Placement(number) => number,
             Node::Store(number) => PLACEMENTS + number,
@@ -121,17 +121,17 @@ impl Fleet {
     }
 
     /// Fetches the cluster overview from placement. Fails if no member responds.
-    pub(super) async fn look(&self) -> Result<OverviewResponse, String> {
+    pub(super) async fn fetch_overview(&self) -> Result<OverviewResponse, String> {
         let seen = overview(&self.cluster.placements()).await;
         seen.ok_or_else(|| "placement does not answer".to_owned())
     }
 
     /// Picks the target of a fault: the placement leader (30%), a region's leader (40%), or a
     /// random process.
-    pub(super) async fn target(&self, random: &mut Prng) -> Node {
+    pub(super) async fn pick_target(&self, random: &mut Prng) -> Node {
         let any = Fleet::node(random.below((PLACEMENTS + STORES) as u64) as usize);
         let dice = random.below(10);
-        match self.look().await {
+        match self.fetch_overview().await {
             Ok(whole) if dice < 3 => leading_member(&self.cluster, &whole).unwrap_or(any),
             Ok(whole) if dice < 7 => self.leader_of_a_region(&whole, random).unwrap_or(any),
             _ => any,

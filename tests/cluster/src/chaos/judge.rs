@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::draw::Drawn;
+use crate::draw::AllocationStats;
 use tinykv_checker::{self as checker, Operation, Outcome};
 
 use super::auditor::AuditReport;
 use super::copier::CopyReport;
-use super::nemesis::{Fired, Nemesis};
+use super::nemesis::{FaultStats, Nemesis};
 use super::topology::Changes;
 
 /// The observations collected during a run.
@@ -27,8 +27,8 @@ pub(super) struct Evidence {
     pub(super) transfers: Option<u64>,
     pub(super) copy: CopyReport,
     pub(super) audit: AuditReport,
-    pub(super) drawn: Drawn,
-    pub(super) fired: Fired,
+    pub(super) allocations: AllocationStats,
+    pub(super) fired: FaultStats,
     pub(super) refusals: BTreeMap<&'static str, u64>,
     pub(super) operations: Vec<Operation>,
 }
@@ -70,7 +70,7 @@ pub struct Report {
     /// Counts of splits, leader transfers and peer moves.
     changes: Changes,
     /// Statistics of the allocated timestamps and ids, all checked for uniqueness.
-    drawn: Drawn,
+    drawn: AllocationStats,
     /// The checker's verdict.
     pub verdict: &'static str,
 }
@@ -80,7 +80,7 @@ pub struct Report {
 /// # Errors
 /// The history is not linearizable, too few operations or transactions succeeded, or a required
 /// fault never fired.
-pub(super) fn judge(evidence: Evidence) -> Result<Report, String> {
+pub(super) fn check_run(evidence: Evidence) -> Result<Report, String> {
     let operations = evidence.operations.as_slice();
     let checked = checker::check(operations).map_err(|violation| violation.to_string())?;
     let count = |outcome: Outcome| operations.iter().filter(|o| o.outcome == outcome).count();
@@ -101,7 +101,7 @@ pub(super) fn judge(evidence: Evidence) -> Result<Report, String> {
         recovery_ms: evidence.recovery.as_millis() as u64,
         regions: evidence.regions,
         changes: evidence.changes,
-        drawn: evidence.drawn,
+        drawn: evidence.allocations,
         verdict: "linearizable",
     };
     let needed = evidence.succeeded_min;
@@ -116,7 +116,7 @@ pub(super) fn judge(evidence: Evidence) -> Result<Report, String> {
             "no transaction was committed, so nothing was shown\n{report}"
         ));
     }
-    for what in evidence.nemesis.must_fire() {
+    for what in evidence.nemesis.required_counters() {
         if report.fired.get(what).copied().unwrap_or(0) == 0 {
             return Err(format!(
                 "`{what}` never happened, so nothing was shown\n{report}"

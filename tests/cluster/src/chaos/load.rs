@@ -24,7 +24,7 @@ pub(super) const PARTS: u64 = 6;
 /// Number of registers in use in each part at any time.
 const REGISTERS: u64 = 2;
 /// Time after which the clients switch to fresh keys.
-const ERA: Duration = Duration::from_secs(3);
+const KEY_GENERATION_TIME: Duration = Duration::from_secs(3);
 /// Number of clients, each with its own routes and connections.
 const CLIENTS: u64 = 3;
 /// Maximum number of calls in flight per client.
@@ -174,17 +174,17 @@ pub(super) fn probe_key(part: u64) -> String {
 }
 
 /// Returns the start keys of all parts except the first, which has no lower bound.
-pub(super) fn borders() -> Vec<String> {
+pub(super) fn split_keys() -> Vec<String> {
     (1..PARTS).map(|part| format!("c{part}")).collect()
 }
 
 /// Returns a split key in `part` that separates the keys used so far from future ones.
-pub(super) fn border_of_now(history: &History, part: u64) -> String {
-    format!("c{part}-{:06}", era(history) + 1)
+pub(super) fn current_split_key(history: &History, part: u64) -> String {
+    format!("c{part}-{:06}", key_generation(history) + 1)
 }
 
-fn era(history: &History) -> u64 {
-    history.begin.elapsed().as_secs() / ERA.as_secs()
+fn key_generation(history: &History) -> u64 {
+    history.begin.elapsed().as_secs() / KEY_GENERATION_TIME.as_secs()
 }
 
 /// The running workload. Dropping it aborts the clients.
@@ -280,12 +280,12 @@ impl Caller {
         let mut last_era = 0;
         while !self.stop.load(Ordering::Relaxed) {
             pace.tick().await;
-            let era = era(&self.history);
+            let era = key_generation(&self.history);
             if era != last_era {
                 self.seen.clear();
                 last_era = era;
             }
-            let (key, action) = self.draw(era);
+            let (key, action) = self.random_operation(era);
             let outcome = self
                 .history
                 .call(&self.client, self.number, &key, action.clone())
@@ -294,7 +294,7 @@ impl Caller {
         }
     }
 
-    fn draw(&mut self, era: u64) -> (String, Action) {
+    fn random_operation(&mut self, era: u64) -> (String, Action) {
         let part = self.random.below(PARTS);
         let kind = self.random.below(10);
         let slot = match kind {

@@ -21,7 +21,7 @@ use tinykv_env::Prng;
 use tokio::time::sleep;
 
 use super::disk::Kind;
-use super::fleet::{Fleet, Wants};
+use super::fleet::{Fleet, Requirements};
 use super::load::{DISK_FULL, History};
 use crate::network::Network;
 use crate::tool::{faketime, find};
@@ -75,29 +75,29 @@ pub enum Nemesis {
 }
 
 /// Counters and measurements of the injected faults, by name.
-pub(super) type Fired = BTreeMap<&'static str, u64>;
+pub(super) type FaultStats = BTreeMap<&'static str, u64>;
 
 /// The cluster, network and run state that a strike operates on.
-pub(super) struct Scene<'a> {
+pub(super) struct FaultContext<'a> {
     pub(super) fleet: &'a mut Fleet,
     pub(super) network: &'a mut Network,
     pub(super) random: &'a mut Prng,
-    pub(super) fired: &'a mut Fired,
+    pub(super) fired: &'a mut FaultStats,
     pub(super) history: &'a History,
     /// Upper limit on the randomly chosen duration of a fault.
-    pub(super) patience: Duration,
+    pub(super) fault_time_max: Duration,
 }
 
-impl Scene<'_> {
+impl FaultContext<'_> {
     fn count(&mut self, what: &'static str, times: u64) {
         *self.fired.entry(what).or_default() += times;
     }
 
-    /// Sleeps for a random time between `least` and `most` milliseconds, capped at `patience`. The
+    /// Sleeps for a random time between `least` and `most` milliseconds, capped at `fault_time_max`. The
     /// duration is a parameter of the fault, not a wait for a condition.
-    async fn hold(&mut self, least: u64, most: u64) {
+    async fn sleep_between(&mut self, least: u64, most: u64) {
         let drawn = Duration::from_millis(self.random.between(least, most));
-        sleep(drawn.min(self.patience)).await;
+        sleep(drawn.min(self.fault_time_max)).await;
     }
 }
 
@@ -109,15 +109,15 @@ impl Nemesis {
     }
 
     /// Returns a message if the host lacks a program or library that this nemesis needs.
-    pub(super) fn lacks(self) -> Option<String> {
+    pub(super) fn missing_requirement(self) -> Option<String> {
         let package = |program: &str, package: &str| match find(program) {
             Some(_) => None,
             None => Some(format!("`{program}` is not installed (Debian: {package})")),
         };
         match self {
-            Nemesis::PowerExt4 | Nemesis::DiskFull => Kind::Ext4.lacks(),
-            Nemesis::PowerXfs => Kind::Xfs.lacks(),
-            Nemesis::Quota => Kind::Btrfs.lacks(),
+            Nemesis::PowerExt4 | Nemesis::DiskFull => Kind::Ext4.missing_requirement(),
+            Nemesis::PowerXfs => Kind::Xfs.missing_requirement(),
+            Nemesis::Quota => Kind::Btrfs.missing_requirement(),
             Nemesis::Fsync | Nemesis::HungDisk | Nemesis::SlowDisk => package("strace", "strace"),
             Nemesis::Clock => match faketime() {
                 Some(_) => None,
@@ -128,7 +128,7 @@ impl Nemesis {
     }
 
     /// Returns the environment that this nemesis requires for the processes.
-    pub(super) fn wants(self) -> Wants {
+    pub(super) fn requirements(self) -> Requirements {
         let disks = match self {
             Nemesis::PowerExt4 | Nemesis::DiskFull => vec![Kind::Ext4],
             Nemesis::PowerXfs => vec![Kind::Xfs],
@@ -139,7 +139,7 @@ impl Nemesis {
             Nemesis::Clock => faketime().map(|library| library.to_string_lossy().into_owned()),
             _ => None,
         };
-        Wants {
+        Requirements {
             disks,
             faketime,
             log_disks: self == Nemesis::Log,
@@ -148,7 +148,7 @@ impl Nemesis {
     }
 
     /// Returns the counters that must be nonzero for the run to be meaningful.
-    pub(super) fn must_fire(self) -> &'static [&'static str] {
+    pub(super) fn required_counters(self) -> &'static [&'static str] {
         match self {
             Nemesis::Kill => &["killed"],
             Nemesis::Restart => &["restarted"],
@@ -163,8 +163,8 @@ impl Nemesis {
             | Nemesis::Leaders => &["partitions", "packets_dropped"],
             Nemesis::PowerExt4 | Nemesis::PowerXfs => &["power_lost"],
             Nemesis::Fsync => &["ended_with_74", "replicas_replaced"],
-            Nemesis::HungDisk => &[stall::HUNG_FIGURE],
-            Nemesis::SlowDisk => &[stall::CRAWLING_FIGURE],
+            Nemesis::HungDisk => &[stall::HUNG_RECOVERY_KEY],
+            Nemesis::SlowDisk => &[stall::SLOW_RECOVERY_KEY],
             Nemesis::DiskFull => &["disks_filled", DISK_FULL, "served_while_full"],
             Nemesis::Quota => &["quotas_set", "served_while_full"],
             Nemesis::Descriptors => &["descriptors_used_up", "served_without_descriptors"],
@@ -177,7 +177,7 @@ impl Nemesis {
     ///
     /// # Errors
     /// The cluster violated a guarantee, or the fault could not be injected or repaired.
-    pub(super) async fn strike(self, scene: &mut Scene<'_>) -> Result<(), String> {
+    pub(super) async fn inject(self, scene: &mut FaultContext<'_>) -> Result<(), String> {
         match self {
             Nemesis::Kill => process::kill(scene).await,
             Nemesis::Restart => hosts::restart(scene).await,
@@ -188,21 +188,21 @@ impl Nemesis {
                 .await
                 .map_err(|error| error.to_string()),
             Nemesis::Pause => process::pause(scene).await,
-            Nemesis::Isolate => partition::strike(scene, Shape::Isolate).await,
-            Nemesis::Halves => partition::strike(scene, Shape::Halves).await,
-            Nemesis::Ring => partition::strike(scene, Shape::Ring).await,
-            Nemesis::Bridge => partition::strike(scene, Shape::Bridge).await,
-            Nemesis::OneWay => partition::strike(scene, Shape::OneWay).await,
-            Nemesis::Leaders => partition::strike(scene, Shape::Leaders).await,
-            Nemesis::PowerExt4 | Nemesis::PowerXfs => power::strike(scene).await,
-            Nemesis::Fsync => sync::strike(scene).await,
+            Nemesis::Isolate => partition::inject(scene, Shape::Isolate).await,
+            Nemesis::Halves => partition::inject(scene, Shape::Halves).await,
+            Nemesis::Ring => partition::inject(scene, Shape::Ring).await,
+            Nemesis::Bridge => partition::inject(scene, Shape::Bridge).await,
+            Nemesis::OneWay => partition::inject(scene, Shape::OneWay).await,
+            Nemesis::Leaders => partition::inject(scene, Shape::Leaders).await,
+            Nemesis::PowerExt4 | Nemesis::PowerXfs => power::inject(scene).await,
+            Nemesis::Fsync => sync::inject(scene).await,
             Nemesis::HungDisk => stall::hang(scene).await,
-            Nemesis::SlowDisk => stall::crawl(scene).await,
-            Nemesis::DiskFull => full::strike(scene).await,
-            Nemesis::Quota => quota::strike(scene).await,
-            Nemesis::Descriptors => descriptors::strike(scene).await,
-            Nemesis::Log => log::strike(scene).await,
-            Nemesis::Clock => clock::strike(scene).await,
+            Nemesis::SlowDisk => stall::slow_disk(scene).await,
+            Nemesis::DiskFull => full::inject(scene).await,
+            Nemesis::Quota => quota::inject(scene).await,
+            Nemesis::Descriptors => descriptors::inject(scene).await,
+            Nemesis::Log => log::inject(scene).await,
+            Nemesis::Clock => clock::inject(scene).await,
         }
     }
 }

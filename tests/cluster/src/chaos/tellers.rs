@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_client::{LeaderCalls, TransactionClient, TransactionError, TransactionOptions};
 use tinykv_env::Prng;
-use tinykv_isolation::history::{Action, Fate, History, Transaction, Write};
+use tinykv_isolation::history::{Action, History, Transaction, TransactionStatus, Write};
 use tinykv_isolation::jobs::{Job, list};
 use tinykv_proto::kvrpcpb::CheckTxnStatusRequest;
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
@@ -57,7 +57,7 @@ impl Tellers {
             tasks.spawn(async move {
                 while !bank.is_closing.load(Ordering::Relaxed) {
                     let _failures_are_in_the_history = match random.chance(30) {
-                        true => bank.read_at_length(&client, &mut random).await,
+                        true => bank.read_snapshot_twice(&client, &mut random).await,
                         false => Box::pin(bank.transact(&client, &mut random)).await,
                     };
                     sleep(Duration::from_millis(random.below(80))).await;
@@ -74,7 +74,7 @@ impl Tellers {
         bank.is_closing.store(true, Ordering::Relaxed);
         tasks.join_all().await;
         let leaders = LeaderCalls::new(placements, &tinykv_client::Credentials::default());
-        while let Some((number, transaction)) = bank.history.open_one() {
+        while let Some((number, transaction)) = bank.history.find_undecided() {
             let primary = Bytes::from(transaction.writes[0].key.clone());
             let call = RegionCall::CheckTxnStatus(CheckTxnStatusRequest {
                 primary_key: primary.clone(),
@@ -86,13 +86,13 @@ impl Tellers {
             let fate = match leaders.call(primary, call, AUDIT_DEADLINE).await {
                 Some(RegionAnswer::CheckTxnStatus(it)) if it.error.is_none() && !it.forgotten => {
                     match it.commit_version {
-                        0 => Fate::RolledBack,
-                        commit => Fate::Committed(commit),
+                        0 => TransactionStatus::RolledBack,
+                        commit => TransactionStatus::Committed(commit),
                     }
                 }
                 other => return Err(format!("T3: {transaction:?} is answered by {other:?}")),
             };
-            bank.history.decided(number, fate, None);
+            bank.history.record_outcome(number, fate, None);
         }
         let audit = bank
             .audit(&connect(placements, AUDIT_DEADLINE).await?)
@@ -110,8 +110,8 @@ impl Bank {
         random: &mut Prng,
     ) -> Result<(), TransactionError> {
         let begun = self.opened.elapsed();
-        let job = Job::draw(random, begun, &self.accounts);
-        let is_pessimistic = job.reserves || random.chance(3) && !job.is_blind;
+        let job = Job::generate(random, begun, &self.accounts);
+        let is_pessimistic = job.is_pessimistic || random.chance(3) && !job.is_blind;
         let open = match is_pessimistic {
             true => client.begin_pessimistic().await?,
             false => client.begin().await?,
@@ -126,11 +126,14 @@ impl Bank {
                     // must exceed.
                     let reader = client.snapshot().await?;
                     let seen = reader.timestamp().0;
-                    self.note(key, seen, reader.get(key.clone()).await?);
+                    self.record_read(key, seen, reader.get(key.clone()).await?);
                     (before, seen)
                 }
                 false if job.is_blind => (None, start),
-                false => (self.note(key, start, open.get(key.clone()).await?), start),
+                false => (
+                    self.record_read(key, start, open.get(key.clone()).await?),
+                    start,
+                ),
             };
             let action = job.action(index, before.as_deref(), start);
             if let Some(action) = action.or(is_pessimistic.then_some(Action::Lock)) {
@@ -142,7 +145,7 @@ impl Bank {
                 writes.push(Write {
                     key: key.clone(),
                     action,
-                    seen,
+                    read_ts: seen,
                 });
             }
             found.push((key.clone(), before));
@@ -157,8 +160,8 @@ impl Bank {
             begun,
             found,
             writes,
-            fate: Fate::Open,
-            known: None,
+            status: TransactionStatus::Open,
+            acknowledged_at: None,
         });
         // Abandon some commits midway.
         let patience = match random.chance(10) {
@@ -168,11 +171,15 @@ impl Bank {
         match timeout(patience, Box::pin(open.commit())).await {
             Ok(Ok(at)) => {
                 self.committed.fetch_add(1, Ordering::Relaxed);
-                self.history
-                    .decided(number, Fate::Committed(at.0), Some(self.opened.elapsed()));
+                self.history.record_outcome(
+                    number,
+                    TransactionStatus::Committed(at.0),
+                    Some(self.opened.elapsed()),
+                );
             }
             Ok(Err(error)) if !error.is_undetermined() => {
-                self.history.decided(number, Fate::RolledBack, None)
+                self.history
+                    .record_outcome(number, TransactionStatus::RolledBack, None)
             }
             _ => {}
         }
@@ -180,7 +187,7 @@ impl Bank {
     }
 
     /// Reads all accounts from a past snapshot, and again from the same snapshot after a pause.
-    async fn read_at_length(
+    async fn read_snapshot_twice(
         &self,
         client: &TransactionClient,
         random: &mut Prng,
@@ -191,7 +198,7 @@ impl Bank {
         for pause_ms in [0, random.below(2_000)] {
             sleep(Duration::from_millis(pause_ms)).await;
             for key in &self.accounts {
-                self.note(
+                self.record_read(
                     key,
                     snapshot.timestamp().0,
                     snapshot.get(key.clone()).await?,
@@ -205,7 +212,7 @@ impl Bank {
         let (begun, snapshot) = (self.opened.elapsed(), client.snapshot().await?);
         let (start, mut found) = (snapshot.timestamp().0, Vec::new());
         for key in self.accounts.iter().flat_map(|it| [it.clone(), list(it)]) {
-            let value = self.note(&key, start, snapshot.get(key.clone()).await?);
+            let value = self.record_read(&key, start, snapshot.get(key.clone()).await?);
             found.push((key, value));
         }
         self.history.begin(Transaction {
@@ -213,13 +220,13 @@ impl Bank {
             begun,
             found,
             writes: Vec::new(),
-            fate: Fate::Committed(start),
-            known: None,
+            status: TransactionStatus::Committed(start),
+            acknowledged_at: None,
         });
         Ok(())
     }
 
-    fn note(&self, key: &str, version: u64, value: Option<Bytes>) -> Option<String> {
+    fn record_read(&self, key: &str, version: u64, value: Option<Bytes>) -> Option<String> {
         let value = text(value);
         self.history.read(key, version, value.clone(), 0);
         value

@@ -12,10 +12,10 @@ use tokio::time::timeout;
 use crate::health::overview;
 use crate::operator::{move_peer, region_of, split, transfer_leader};
 
-use super::load::{History, PARTS, border_of_now, probe_key};
+use super::load::{History, PARTS, current_split_key, probe_key};
 
 /// Timeout of one request. Requests that the nemesis blocks for longer are abandoned.
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of splits. More regions would enlarge the cluster without improving the test.
 const SPLITS_MAX: u64 = 30;
 
@@ -75,8 +75,8 @@ async fn change(
     let part = random.below(PARTS);
     let kind = random.below(3);
     if kind == 0 && changes.splits < SPLITS_MAX {
-        let at = border_of_now(history, part);
-        match split(placements, &[&at], REQUEST_LIMIT).await {
+        let at = current_split_key(history, part);
+        match split(placements, &[&at], REQUEST_TIMEOUT).await {
             Ok(()) => changes.splits += 1,
             Err(_) => changes.given_up += 1,
         }
@@ -112,8 +112,8 @@ async fn change(
         return;
     };
     let done = match kind {
-        1 => transfer_leader(placements, &key, *follower, REQUEST_LIMIT).await,
-        _ => move_peer(placements, &key, (*from, *to), REQUEST_LIMIT).await,
+        1 => transfer_leader(placements, &key, *follower, REQUEST_TIMEOUT).await,
+        _ => move_peer(placements, &key, (*from, *to), REQUEST_TIMEOUT).await,
     };
     match (kind, done) {
         (_, Err(_)) => changes.given_up += 1,

@@ -10,7 +10,7 @@ use crate::{Cluster, http};
 
 /// The timeout and the polling interval of [`Cluster::until_metric`].
 const LIMIT: Duration = Duration::from_secs(60);
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The metrics of several processes, each with the time at which it was fetched.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl Cluster {
         name: &str,
         wanted: impl RangeBounds<u64> + Debug,
     ) -> Result<u64, String> {
-        let (deadline, mut look) = (Instant::now() + LIMIT, interval(LOOK_INTERVAL));
+        let (deadline, mut look) = (Instant::now() + LIMIT, interval(POLL_INTERVAL));
         loop {
             look.tick().await;
             match self.metric(name).await {

@@ -62,7 +62,7 @@ impl Namespace {
 }
 
 /// Returns the reason why this machine cannot make a network, or `None` if it can.
-pub(crate) fn lacks() -> Option<String> {
+pub(crate) fn missing_requirement() -> Option<String> {
     if find("ip").is_none() {
         return Some("`ip` is not installed (Debian: iproute2)".to_owned());
     }

@@ -118,7 +118,7 @@ impl State {
         }
         while let Some(due) = self.in_flight.first_entry().filter(|it| *it.key() <= now) {
             for packet in due.remove() {
-                let (_, to) = self.ends_of(&packet);
+                let (_, to) = self.endpoints(&packet);
                 if let Some((_, device)) = self.devices.iter_mut().find(|it| Some(it.0) == to) {
                     // A failed write is a lost packet.
                     let _ = device.write(&packet);
@@ -136,7 +136,7 @@ impl State {
     }
 
     fn send(&mut self, sender: Host, packet: &[u8], now: Instant) {
-        if let (Some(from), Some(to)) = self.ends_of(packet)
+        if let (Some(from), Some(to)) = self.endpoints(packet)
             && from == sender
             && let Some(at) = self.links.arrival(from, to, packet.len() as u64, now)
         {
@@ -145,7 +145,7 @@ impl State {
     }
 
     /// Returns the hosts that own a packet's source and destination.
-    fn ends_of(&self, packet: &[u8]) -> (Option<Host>, Option<Host>) {
+    fn endpoints(&self, packet: &[u8]) -> (Option<Host>, Option<Host>) {
         let owner = |offset: usize| {
             let octets: [u8; 4] = *packet.get(offset..)?.first_chunk()?;
             let is_ipv4 = packet[0] >> 4 == 4;

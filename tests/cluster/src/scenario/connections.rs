@@ -8,15 +8,15 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::resp::{Answer, Connection, command};
-use crate::tally::{Stretch, Tally};
+use crate::tally::{IntervalStats, Tally};
 use crate::{Cluster, Node, Usage};
 
-use super::whole_cluster;
+use super::replicated_cluster;
 
 /// Number of connections that send a command before the first of them reads its reply.
 const AT_ONCE: usize = 100;
 /// Duration of the read measurement, during which all but one connection at a time are idle.
-const USED: Duration = Duration::from_secs(5);
+const READ_DURATION: Duration = Duration::from_secs(5);
 /// Number of commands sent before the first measurement, to warm up the store's routes and buffers.
 const WARM_UP: usize = 1_000;
 
@@ -30,7 +30,7 @@ pub struct ConnectionsReport {
     /// The resident memory added by the connections, in mebibytes.
     pub added_mebibytes: f64,
     /// Statistics of reads on one connection at a time, while the others are idle.
-    pub reads: Stretch,
+    pub reads: IntervalStats,
 }
 
 /// Opens `count` connections to one of three stores, writes and reads once on each, and measures
@@ -41,7 +41,7 @@ pub struct ConnectionsReport {
 pub async fn connections(binary: &Path, count: usize) -> Result<ConnectionsReport, String> {
     // The client needs as many descriptors as the store.
     tinykv_process::descriptors::raise_limit().map_err(|failure| failure.to_string())?;
-    let cluster = whole_cluster(binary).await?;
+    let cluster = replicated_cluster(binary).await?;
     measure(&cluster, count).map_err(|error| format!("{error}\n{}", cluster.logs()))
 }
 
@@ -62,13 +62,13 @@ fn measure(cluster: &Cluster, count: usize) -> io::Result<ConnectionsReport> {
         let more = AT_ONCE.min(count - clients.len());
         let opened = (0..more).map(|_| Connection::open(address));
         let mut opened = opened.collect::<io::Result<Vec<_>>>()?;
-        ask_all(&mut opened, &["SET", "key", "value"], &Answer::ok())?;
-        ask_all(&mut opened, &["GET", "key"], &Answer::bulk("value"))?;
+        call_all(&mut opened, &["SET", "key", "value"], &Answer::ok())?;
+        call_all(&mut opened, &["GET", "key"], &Answer::bulk("value"))?;
         clients.extend(opened);
     }
     let added_mebibytes = resident()? - before_mebibytes;
 
-    let (tally, end) = (Tally::new(), Instant::now() + USED);
+    let (tally, end) = (Tally::new(), Instant::now() + READ_DURATION);
     // The stride keeps adjacent connections from being used consecutively.
     for at in (0..count).cycle().step_by(AT_ONCE + 1) {
         let begin = Instant::now();
@@ -76,12 +76,12 @@ fn measure(cluster: &Cluster, count: usize) -> io::Result<ConnectionsReport> {
             break;
         }
         let answer = clients[at].call(&["GET", "key"])?;
-        tally.ended(begin, 1);
+        tally.record(begin, 1);
         expect(&answer, &Answer::bulk("value"))?;
     }
     let reads = tally.take();
     for some in clients.chunks_mut(AT_ONCE) {
-        ask_all(some, &["PING"], &Answer::Simple("PONG".to_owned()))?;
+        call_all(some, &["PING"], &Answer::Simple("PONG".to_owned()))?;
     }
     Ok(ConnectionsReport {
         connections: clients.len(),
@@ -92,7 +92,7 @@ fn measure(cluster: &Cluster, count: usize) -> io::Result<ConnectionsReport> {
 }
 
 /// Sends a command on each connection, then reads and checks all replies.
-fn ask_all(clients: &mut [Connection], words: &[&str], expected: &Answer) -> io::Result<()> {
+fn call_all(clients: &mut [Connection], words: &[&str], expected: &Answer) -> io::Result<()> {
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
     let bytes = command(&words);
     for client in &mut *clients {

@@ -12,14 +12,14 @@ use tinykv_client::{RawClient, Scan};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::group::Group;
+use crate::group::ControlGroup;
 use crate::load::{Load, client};
 use crate::{Cluster, Node, Usage};
 
 use super::start;
 
 /// Length of a large value, in bytes.
-const LARGE: usize = 1 << 20;
+const LARGE_VALUE_BYTES: usize = 1 << 20;
 /// Number of clients that write large values and scan them.
 const CLIENTS: u64 = 8;
 /// Number of large values per client. They total twice the memory of a 128 MiB store.
@@ -58,11 +58,11 @@ pub async fn container(
 ) -> io::Result<Result<ContainerReport, String>> {
     // The groups are declared first to outlive the cluster, whose processes belong to them.
     let groups = (0..3)
-        .map(|number| Group::with_memory(&format!("tinykv-store-{number}"), limit))
-        .collect::<io::Result<Vec<Group>>>()?;
+        .map(|number| ControlGroup::with_memory(&format!("tinykv-store-{number}"), limit))
+        .collect::<io::Result<Vec<ControlGroup>>>()?;
     let mut cluster = Cluster::new(binary, 1, groups.len())?;
     for (number, group) in groups.iter().enumerate() {
-        cluster.site(Node::Store(number)).control_group = Some(group.entrance());
+        cluster.site(Node::Store(number)).control_group = Some(group.procs_file());
     }
     Ok(load(cluster, records, writers).await)
 }
@@ -73,13 +73,17 @@ async fn load(cluster: Cluster, records: u64, writers: usize) -> Result<Containe
     let counts = Arc::new(Counts::default());
     let mut heavy = JoinSet::new();
     for number in 0..CLIENTS {
-        heavy.spawn(bring_much(client.clone(), number, Arc::clone(&counts)));
+        heavy.spawn(write_and_scan_large(
+            client.clone(),
+            number,
+            Arc::clone(&counts),
+        ));
     }
     let small = Load::start(&client, writers, records.div_ceil(writers as u64), true, 1);
     let ledger = timeout(TIME_MAX, small.finish()).await;
     heavy.shutdown().await;
     for node in cluster.nodes() {
-        if let Some(status) = cluster.ended(node).map_err(|error| error.to_string())? {
+        if let Some(status) = cluster.poll_exit(node).map_err(|error| error.to_string())? {
             return Err(format!("{node:?} ended: {status}\n{}", cluster.logs()));
         }
     }
@@ -112,8 +116,8 @@ struct Counts {
 }
 
 /// Writes and scans large values in an endless loop.
-async fn bring_much(client: RawClient, number: u64, counts: Arc<Counts>) {
-    let value = Bytes::from(vec![b'0' + number as u8; LARGE]);
+async fn write_and_scan_large(client: RawClient, number: u64, counts: Arc<Counts>) {
+    let value = Bytes::from(vec![b'0' + number as u8; LARGE_VALUE_BYTES]);
     loop {
         for key in 0..KEYS {
             let key = format!("large-{number}-{key:03}");

@@ -19,11 +19,11 @@ use super::{start, wait};
 
 /// The descriptor limit of each store, as a shell or container might set it. It is above the
 /// store's minimum.
-const LIMIT: u64 = 256;
+const OPEN_FILES_MAX: u64 = 256;
 /// Number of idle clients per port, which exceeds the descriptors available for that port.
 const CLIENTS_PER_PORT: usize = 300;
 /// Delay before a rejected client reconnects.
-const COME_BACK: Duration = Duration::from_millis(200);
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// Timeout for all writes to complete.
 const WRITES_TIME_MAX: Duration = Duration::from_secs(600);
 /// Number of writes before the idle clients connect, so that the writers have found every leader.
@@ -75,19 +75,19 @@ pub async fn descriptors(
     let mut cluster = Cluster::new(binary, 1, 3).map_err(|error| error.to_string())?;
     for number in 0..cluster.stores().len() {
         cluster.site(Node::Store(number)).open_files_max = Some(match which {
-            Descriptors::SoftLimit => (LIMIT, own_hard_limit()?),
-            Descriptors::UsedUp => (LIMIT, LIMIT),
+            Descriptors::SoftLimit => (OPEN_FILES_MAX, own_hard_limit()?),
+            Descriptors::UsedUp => (OPEN_FILES_MAX, OPEN_FILES_MAX),
         });
     }
     let mut cluster = start(cluster).await?;
     let writing = client(&cluster.placements(), Duration::from_secs(10)).await?;
     let keys = records.div_ceil(writers as u64);
     let load = Load::start(&writing, writers, keys, true, 1);
-    load.reaches(FIRST_WRITES, WRITES_TIME_MAX).await?;
+    load.wait_for_writes(FIRST_WRITES, WRITES_TIME_MAX).await?;
 
     let mut report = DescriptorsReport::default();
-    let crowd = Crowd::gather(&cluster);
-    crowd.settled().await;
+    let crowd = IdleClients::connect(&cluster);
+    crowd.wait_for_attempts().await;
     if which == Descriptors::UsedUp {
         for id in process_ids(&cluster) {
             limit_open_files(id, lowest_free(id)?)?;
@@ -95,7 +95,7 @@ pub async fn descriptors(
     }
     let (begin, before) = (Instant::now(), processor_times(&cluster)?);
     // Wait for half the writes or the timeout. The timeout is not a failure.
-    let _held = load.reaches(records / 2, hold).await;
+    let _held = load.wait_for_writes(records / 2, hold).await;
     let seconds = begin.elapsed().as_secs_f64();
     let used = processor_times(&cluster)?;
     let shares = used.iter().zip(&before).map(|(now, then)| {
@@ -108,10 +108,10 @@ pub async fn descriptors(
     }
     if which == Descriptors::UsedUp {
         for id in process_ids(&cluster) {
-            limit_open_files(id, LIMIT)?;
+            limit_open_files(id, OPEN_FILES_MAX)?;
         }
     }
-    report.connections = crowd.leave().await;
+    report.connections = crowd.disconnect().await;
 
     let left = Instant::now();
     wait(&mut cluster).await?;
@@ -119,7 +119,7 @@ pub async fn descriptors(
     let ledger = timeout(WRITES_TIME_MAX, load.finish()).await;
     let ledger = ledger.map_err(|_| format!("writes go on for ever\n{}", cluster.logs()))?;
     for node in cluster.nodes() {
-        if let Some(status) = cluster.ended(node).map_err(|error| error.to_string())? {
+        if let Some(status) = cluster.poll_exit(node).map_err(|error| error.to_string())? {
             return Err(format!("{node:?} ended: {status}\n{}", cluster.logs()));
         }
     }
@@ -131,13 +131,13 @@ pub async fn descriptors(
 }
 
 /// Clients that hold idle connections.
-struct Crowd {
+struct IdleClients {
     opened: Arc<AtomicU64>,
     clients: JoinSet<()>,
 }
 
-impl Crowd {
-    fn gather(cluster: &Cluster) -> Crowd {
+impl IdleClients {
+    fn connect(cluster: &Cluster) -> IdleClients {
         let opened = Arc::new(AtomicU64::new(0));
         let mut clients = JoinSet::new();
         let ports = cluster
@@ -153,22 +153,22 @@ impl Crowd {
                 clients.spawn(async move {
                     loop {
                         hold(&address, request, &opened).await;
-                        sleep(COME_BACK).await;
+                        sleep(RECONNECT_DELAY).await;
                     }
                 });
             }
         }
-        Crowd { opened, clients }
+        IdleClients { opened, clients }
     }
 
     /// Waits until there have been as many connection attempts as there are clients.
-    async fn settled(&self) {
+    async fn wait_for_attempts(&self) {
         while self.opened.load(Ordering::Relaxed) < self.clients.len() as u64 {
-            sleep(COME_BACK).await;
+            sleep(RECONNECT_DELAY).await;
         }
     }
 
-    async fn leave(mut self) -> u64 {
+    async fn disconnect(mut self) -> u64 {
         self.clients.shutdown().await;
         self.opened.load(Ordering::Relaxed)
     }
@@ -220,7 +220,7 @@ fn lowest_free(process_id: u32) -> Result<u64, String> {
 fn limit_open_files(process_id: u32, soft: u64) -> Result<(), String> {
     let limit = libc::rlimit {
         rlim_cur: soft,
-        rlim_max: LIMIT,
+        rlim_max: OPEN_FILES_MAX,
     };
     let (id, no_answer) = (process_id as libc::pid_t, std::ptr::null_mut());
     // SAFETY: `limit` outlives the call, and the output pointer is null.

@@ -16,7 +16,7 @@ use tinykv_process::identity::{DataDir, Role};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use super::{wait, whole_cluster};
+use super::{replicated_cluster, wait};
 use crate::load::{Load, client};
 use crate::{Cluster, Node};
 
@@ -27,7 +27,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// Pause before repeating a check in which a replica did not report.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The store whose data is made to diverge.
-const ODD: Node = Node::Store(2);
+const DIVERGED_STORE: Node = Node::Store(2);
 
 /// The fields of `check`'s output for a region that this scenario uses.
 #[derive(Debug, Deserialize)]
@@ -61,10 +61,10 @@ pub struct DifferenceReport {
 /// # Errors
 /// The cluster or the command-line tool fails.
 pub async fn difference(binary: &Path) -> Result<DifferenceReport, String> {
-    let mut cluster = whole_cluster(binary).await?;
+    let mut cluster = replicated_cluster(binary).await?;
     let writing = client(&cluster.placements(), Duration::from_secs(10)).await?;
     let load = Load::start(&writing, 4, 50, false, 1);
-    load.reaches(WRITES_MIN, LIMIT).await?;
+    load.wait_for_writes(WRITES_MIN, LIMIT).await?;
     let (code, found) = check(&cluster).await?;
     load.stop().await;
     let mut report = DifferenceReport {
@@ -72,11 +72,15 @@ pub async fn difference(binary: &Path) -> Result<DifferenceReport, String> {
         codes: (code, None),
         ..DifferenceReport::default()
     };
-    cluster.kill(ODD).map_err(|error| error.to_string())?;
-    plant(cluster.data_dir(ODD))?;
-    cluster.start(ODD).map_err(|error| error.to_string())?;
+    cluster
+        .kill(DIVERGED_STORE)
+        .map_err(|error| error.to_string())?;
+    insert_stray_key(cluster.data_dir(DIVERGED_STORE))?;
+    cluster
+        .start(DIVERGED_STORE)
+        .map_err(|error| error.to_string())?;
     let whole = wait(&mut cluster).await?;
-    let Node::Store(at) = ODD else {
+    let Node::Store(at) = DIVERGED_STORE else {
         return Err("a store is to differ".to_owned());
     };
     let address = &cluster.stores()[at];
@@ -120,7 +124,7 @@ async fn check(cluster: &Cluster) -> Result<(Option<i32>, Vec<Verdict>), String>
 }
 
 /// Inserts a key directly into the engine of a stopped store, bypassing the Raft log.
-fn plant(data_dir: &Path) -> Result<(), String> {
+fn insert_stray_key(data_dir: &Path) -> Result<(), String> {
     let env: Arc<dyn Env> = OsEnv::shared();
     let dir = DataDir::open(env, data_dir, Role::Store).map_err(|error| error.to_string())?;
     let storage = Storage::open(&dir, EngineOptions::default());

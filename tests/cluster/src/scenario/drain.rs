@@ -14,23 +14,23 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 
-use crate::health::{overview, store_of, wait_until_whole};
+use crate::health::{overview, store_of, wait_until_replicated};
 use crate::load::client;
 use crate::records::{key, value};
-use crate::tally::{Stretch, Tally, in_ms};
+use crate::tally::{IntervalStats, Tally, in_ms};
 use crate::{Cluster, Node};
 
-use super::WHOLE_LIMIT;
+use super::REPLICATION_TIMEOUT;
 use super::growth::fill;
 
 /// Timeout of one call.
-const CALL_LIMIT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Duration of the measurements before the join and after the drain.
-const CALM: Duration = Duration::from_secs(20);
+const BASELINE_DURATION: Duration = Duration::from_secs(20);
 /// Timeout for rebalancing onto the new store, and for draining the old one.
-const MOVE_LIMIT: Duration = Duration::from_secs(300);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Interval between progress checks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of records per batch in the initial load.
 const BATCH: u64 = 200;
 /// Store arguments that keep regions small, so that there are many to move.
@@ -38,11 +38,11 @@ const ARGUMENTS: [&str; 2] = ["--region-split-size", "16MiB"];
 
 /// The clients' statistics for one phase.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Seen {
+pub struct PhaseStats {
     /// Statistics of the reads.
-    pub reads: Stretch,
+    pub reads: IntervalStats,
     /// Statistics of the writes.
-    pub writes: Stretch,
+    pub writes: IntervalStats,
 }
 
 /// The results of the drain scenario.
@@ -63,13 +63,13 @@ pub struct DrainReport {
     /// Exit code of the drained store's process.
     pub exit_code: Option<i32>,
     /// Client statistics with the original three stores.
-    pub before: Seen,
+    pub before: PhaseStats,
     /// Client statistics during rebalancing onto the new store.
-    pub joining: Seen,
+    pub joining: PhaseStats,
     /// Client statistics while the old store is drained.
-    pub draining: Seen,
+    pub draining: PhaseStats,
     /// Client statistics with the three remaining stores.
-    pub after: Seen,
+    pub after: PhaseStats,
 }
 
 /// Loads `records` records, then adds one store and drains another while `workers` workers read and
@@ -85,13 +85,17 @@ pub async fn drain(binary: &Path, records: u64, workers: usize) -> Result<DrainR
 }
 
 async fn run(cluster: &mut Cluster, records: u64, workers: usize) -> Result<DrainReport, String> {
-    const NEW: Node = Node::Store(3);
+    const NEW_STORE: Node = Node::Store(3);
     let placements = cluster.placements();
-    for node in cluster.nodes().into_iter().filter(|node| *node != NEW) {
+    for node in cluster
+        .nodes()
+        .into_iter()
+        .filter(|node| *node != NEW_STORE)
+    {
         cluster.start(node).map_err(|error| error.to_string())?;
     }
-    wait_until_whole(&placements, 3, WHOLE_LIMIT).await?;
-    let client = client(&placements, CALL_LIMIT).await?;
+    wait_until_replicated(&placements, 3, REPLICATION_TIMEOUT).await?;
+    let client = client(&placements, CALL_TIMEOUT).await?;
     fill(&client, records, BATCH, workers).await?;
     let mut report = DrainReport {
         records,
@@ -99,11 +103,13 @@ async fn run(cluster: &mut Cluster, records: u64, workers: usize) -> Result<Drai
     };
     let load = MixedLoad::start(&client, records, workers);
     load.take();
-    sleep(CALM).await;
+    sleep(BASELINE_DURATION).await;
     report.before = load.take();
 
     let begin = Instant::now();
-    cluster.start(NEW).map_err(|error| error.to_string())?;
+    cluster
+        .start(NEW_STORE)
+        .map_err(|error| error.to_string())?;
     let shared = |whole: &OverviewResponse| {
         let peers: Vec<u32> = whole.stores.iter().map(|store| store.regions).collect();
         let most = peers.iter().max().copied().unwrap_or(0);
@@ -130,10 +136,10 @@ async fn run(cluster: &mut Cluster, records: u64, workers: usize) -> Result<Drai
     let whole = until(&placements, "the drained store is a tombstone", gone).await?;
     report.drained_ms = in_ms(begin.elapsed());
     report.draining = load.take();
-    let status = cluster.end_of(node).await;
+    let status = cluster.wait_for_exit(node).await;
     report.exit_code = status.map_err(|error| error.to_string())?.code();
 
-    sleep(CALM).await;
+    sleep(BASELINE_DURATION).await;
     report.after = load.take();
     report.regions = whole.regions_total;
     load.stop().await?;
@@ -164,8 +170,8 @@ async fn until(
     what: &str,
     there: impl Fn(&OverviewResponse) -> bool,
 ) -> Result<OverviewResponse, String> {
-    let deadline = Instant::now() + MOVE_LIMIT;
-    let mut look = interval(LOOK_INTERVAL);
+    let deadline = Instant::now() + MOVE_TIMEOUT;
+    let mut look = interval(POLL_INTERVAL);
     loop {
         look.tick().await;
         let whole = overview(placements).await;
@@ -173,7 +179,7 @@ async fn until(
             return Ok(whole);
         }
         if Instant::now() >= deadline {
-            return Err(format!("not after {MOVE_LIMIT:?}: {what}"));
+            return Err(format!("not after {MOVE_TIMEOUT:?}: {what}"));
         }
     }
 }
@@ -204,11 +210,11 @@ impl MixedLoad {
                     let begin = Instant::now();
                     let put = client.put(key(number), value(number)).await;
                     put.map_err(|error| format!("a put failed: {error}"))?;
-                    writes.ended(begin, 1);
+                    writes.record(begin, 1);
                     let begin = Instant::now();
                     let got = client.get(key(number)).await;
                     let got = got.map_err(|error| format!("a get failed: {error}"))?;
-                    reads.ended(begin, 1);
+                    reads.record(begin, 1);
                     if got != Some(value(number)) {
                         return Err(format!("record {number} holds {got:?}"));
                     }
@@ -219,8 +225,8 @@ impl MixedLoad {
         load
     }
 
-    fn take(&self) -> Seen {
-        Seen {
+    fn take(&self) -> PhaseStats {
+        PhaseStats {
             reads: self.reads.take(),
             writes: self.writes.take(),
         }

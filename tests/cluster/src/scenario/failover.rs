@@ -19,7 +19,7 @@ use crate::load::{Load, client};
 use crate::network::{Host, Network};
 use crate::tally::percentile;
 
-use super::{start, wait, whole_cluster};
+use super::{replicated_cluster, start, wait};
 
 /// Number of acknowledged writes before the kill, so that the store is busy when it is killed.
 const WARM_UP: u64 = 200;
@@ -83,7 +83,7 @@ impl fmt::Display for Distribution {
 /// # Errors
 /// The cluster does not recover, or a region has no writable key or accepts no write.
 pub async fn failover(binary: &Path, rounds: u64, writers: usize) -> Result<Distribution, String> {
-    measure(whole_cluster(binary).await?, None, rounds, writers).await
+    measure(replicated_cluster(binary).await?, None, rounds, writers).await
 }
 
 /// Like [`failover`], but the store's host falls silent, so no connection is reset.
@@ -120,7 +120,7 @@ async fn measure(
                 .await
                 .map_err(|error| error.to_string())?;
         }
-        load.reaches(WARM_UP, LIMIT).await?;
+        load.wait_for_writes(WARM_UP, LIMIT).await?;
         let now = crate::health::overview(&cluster.placements())
             .await
             .unwrap_or(before);
@@ -162,7 +162,7 @@ async fn measure(
         result.undetermined += ledger.undetermined;
         if let Some(network) = &mut network {
             network
-                .renumber(Host::Own(node))
+                .assign_new_ip(Host::Own(node))
                 .map_err(|error| error.to_string())?;
         }
         cluster.start(node).map_err(|error| error.to_string())?;

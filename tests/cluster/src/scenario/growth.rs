@@ -17,18 +17,18 @@ use crate::Cluster;
 use crate::health::overview;
 use crate::load::client;
 use crate::records::{key, value};
-use crate::tally::{Stretch, Tally, in_ms};
+use crate::tally::{IntervalStats, Tally, in_ms};
 
-use super::whole_cluster;
+use super::replicated_cluster;
 
 /// Timeout of one call.
-const CALL_LIMIT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the cluster to become balanced after the last write.
-const EVEN_LIMIT: Duration = Duration::from_secs(300);
+const BALANCE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Interval between balance checks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The largest relative deviation from the mean that counts as balanced.
-const EVEN: f64 = 0.1;
+const IMBALANCE_MAX: f64 = 0.1;
 /// One in this many records is read back.
 const READ_BACK_EVERY: u64 = 100;
 
@@ -40,7 +40,7 @@ pub struct GrowthReport {
     /// Number of records read back and verified.
     pub read_back: u64,
     /// Statistics of the write batches.
-    pub load: Stretch,
+    pub load: IntervalStats,
     /// Write throughput.
     pub records_per_second: u64,
     /// Number of regions before the load.
@@ -70,7 +70,7 @@ pub async fn growth(
     batch: u64,
     writers: usize,
 ) -> Result<GrowthReport, String> {
-    let cluster = whole_cluster(binary).await?;
+    let cluster = replicated_cluster(binary).await?;
     let done = run(&cluster, records, batch, writers).await;
     done.map_err(|problem| format!("{problem}\n{}", cluster.logs()))
 }
@@ -82,7 +82,7 @@ async fn run(
     writers: usize,
 ) -> Result<GrowthReport, String> {
     let placements = cluster.placements();
-    let client = client(&placements, CALL_LIMIT).await?;
+    let client = client(&placements, CALL_TIMEOUT).await?;
     let whole = overview(&placements).await;
     let mut report = GrowthReport {
         records,
@@ -92,7 +92,7 @@ async fn run(
     report.load = fill(&client, records, batch, writers).await?;
     report.records_per_second = (records as f64 / report.load.seconds) as u64;
     let loaded = Instant::now();
-    even(&placements, &mut report).await?;
+    wait_until_balanced(&placements, &mut report).await?;
     report.even_after_ms = in_ms(loaded.elapsed());
     let counted = client.count("", "").await;
     let counted = counted.map_err(|error| error.to_string())?;
@@ -112,7 +112,7 @@ pub(super) async fn fill(
     records: u64,
     batch: u64,
     writers: usize,
-) -> Result<Stretch, String> {
+) -> Result<IntervalStats, String> {
     let next = Arc::new(AtomicU64::new(0));
     let tally = Arc::new(Tally::new());
     let mut tasks: JoinSet<Result<(), String>> = JoinSet::new();
@@ -130,7 +130,7 @@ pub(super) async fn fill(
                 let begin = Instant::now();
                 let put = client.batch_put(pairs).await;
                 put.map_err(|error| format!("a batch failed: {error}"))?;
-                tally.ended(begin, items);
+                tally.record(begin, items);
             }
         });
     }
@@ -162,9 +162,12 @@ async fn read_back(client: &RawClient, records: u64) -> Result<u64, String> {
 }
 
 /// Waits until every region has a leader, and leader counts and sizes are balanced.
-async fn even(placements: &[String], report: &mut GrowthReport) -> Result<(), String> {
-    let deadline = Instant::now() + EVEN_LIMIT;
-    let mut look = interval(LOOK_INTERVAL);
+async fn wait_until_balanced(
+    placements: &[String],
+    report: &mut GrowthReport,
+) -> Result<(), String> {
+    let deadline = Instant::now() + BALANCE_TIMEOUT;
+    let mut look = interval(POLL_INTERVAL);
     loop {
         look.tick().await;
         if let Some(whole) = overview(placements).await {
@@ -172,20 +175,20 @@ async fn even(placements: &[String], report: &mut GrowthReport) -> Result<(), St
             let leaders = report.leaders.iter().map(|count| f64::from(*count));
             let sizes = report.mebibytes.iter().map(|size| *size as f64);
             let led = whole.regions.iter().all(|region| region.leader.is_some());
-            if led && is_even(leaders) && is_even(sizes) {
+            if led && is_balanced(leaders) && is_balanced(sizes) {
                 return Ok(());
             }
         }
         if Instant::now() >= deadline {
-            return Err(format!("not even after {EVEN_LIMIT:?}: {report:?}"));
+            return Err(format!("not even after {BALANCE_TIMEOUT:?}: {report:?}"));
         }
     }
 }
 
 /// Returns whether every value is within 10% of the mean, or within 1 if that is larger.
-fn is_even(values: impl Iterator<Item = f64> + Clone) -> bool {
+fn is_balanced(values: impl Iterator<Item = f64> + Clone) -> bool {
     let mean = values.clone().sum::<f64>() / values.clone().count().max(1) as f64;
-    let allowed = (mean * EVEN).max(1.0);
+    let allowed = (mean * IMBALANCE_MAX).max(1.0);
     values
         .into_iter()
         .all(|value| (value - mean).abs() <= allowed)
@@ -219,13 +222,13 @@ fn describe(whole: &OverviewResponse, report: &mut GrowthReport) {
 
 #[cfg(test)]
 mod tests {
-    use super::is_even;
+    use super::is_balanced;
 
     #[test]
     fn values_within_ten_percent_of_the_mean_are_balanced() {
-        assert!(is_even([100.0, 91.0, 109.0].into_iter()));
-        assert!(!is_even([100.0, 80.0, 120.0].into_iter()));
+        assert!(is_balanced([100.0, 91.0, 109.0].into_iter()));
+        assert!(!is_balanced([100.0, 80.0, 120.0].into_iter()));
         // Integers cannot be distributed more evenly than this.
-        assert!(is_even([2.0, 2.0, 3.0].into_iter()));
+        assert!(is_balanced([2.0, 2.0, 3.0].into_iter()));
     }
 }

@@ -12,23 +12,23 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::health::{overview, store_at, wait_until_whole};
+use crate::health::{overview, store_at, wait_until_replicated};
 use crate::load::client;
-use crate::operator::split_often;
+use crate::operator::split_in_batches;
 use crate::tally::{in_ms, percentile};
 use crate::{Cluster, Usage};
 
 use super::failover::busiest;
-use super::whole_cluster;
+use super::replicated_cluster;
 
 /// Timeout of one call.
-const CALL_LIMIT: Duration = Duration::from_secs(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Timeout for the splits, and for the new regions to have leaders and all their replicas.
-const SPLIT_LIMIT: Duration = Duration::from_secs(600);
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Idle time before a measurement: several times the default of `--hibernate-after-s`.
-const FALL_ASLEEP: Duration = Duration::from_secs(30);
+const HIBERNATION_WAIT: Duration = Duration::from_secs(30);
 /// Duration of the resource usage measurement.
-const MEASURED: Duration = Duration::from_secs(60);
+const MEASUREMENT_TIME: Duration = Duration::from_secs(60);
 /// Number of hibernating regions that are read, one at a time.
 const FIRST_READS: usize = 200;
 /// Maximum number of writes in flight after the kill.
@@ -69,7 +69,7 @@ pub struct IdleReport {
 /// # Errors
 /// The splits did not complete, or a call failed.
 pub async fn idle(binary: &Path, regions: u64) -> Result<IdleReport, String> {
-    let mut cluster = whole_cluster(binary).await?;
+    let mut cluster = replicated_cluster(binary).await?;
     let done = run(&mut cluster, regions).await;
     done.map_err(|problem| format!("{problem}\n{}", cluster.logs()))
 }
@@ -80,23 +80,23 @@ async fn run(cluster: &mut Cluster, regions: u64) -> Result<IdleReport, String> 
     let there = whole.map_or(0, |whole| whole.regions_total);
     let keys: Vec<Bytes> = (1..=regions.saturating_sub(there)).map(key).collect();
     let begin = Instant::now();
-    split_often(&placements, &keys, SPLIT_LIMIT).await?;
-    let whole = wait_until_whole(&placements, cluster.stores().len(), SPLIT_LIMIT).await?;
+    split_in_batches(&placements, &keys, SPLIT_TIMEOUT).await?;
+    let whole = wait_until_replicated(&placements, cluster.stores().len(), SPLIT_TIMEOUT).await?;
     let mut report = IdleReport {
         regions: whole.regions_total,
         split_seconds: begin.elapsed().as_secs_f64(),
         ..IdleReport::default()
     };
-    let client = client(&placements, CALL_LIMIT).await?;
+    let client = client(&placements, CALL_TIMEOUT).await?;
     // Warm up the routes and connections.
     for key in &keys {
         let read = client.get(key.clone()).await;
         read.map_err(|error| error.to_string())?;
     }
-    sleep(FALL_ASLEEP).await;
+    sleep(HIBERNATION_WAIT).await;
     cost(cluster, &mut report).await?;
     first_reads(&client, &keys, &mut report).await?;
-    sleep(FALL_ASLEEP).await;
+    sleep(HIBERNATION_WAIT).await;
     kill(cluster, &client, &keys, &mut report).await?;
     Ok(report)
 }
@@ -105,7 +105,7 @@ async fn run(cluster: &mut Cluster, regions: u64) -> Result<IdleReport, String> 
 async fn cost(cluster: &Cluster, report: &mut IdleReport) -> Result<(), String> {
     let begin = Instant::now();
     let before = usages(cluster)?;
-    sleep(MEASURED).await;
+    sleep(MEASUREMENT_TIME).await;
     let (after, lasted) = (usages(cluster)?, begin.elapsed().as_secs_f64());
     report.cpu_percent_each = before
         .iter()
@@ -173,7 +173,7 @@ async fn kill(
     for key in keys {
         let (client, key, turns) = (client.clone(), key.clone(), Arc::clone(&turns));
         writes.spawn(async move {
-            while begin.elapsed() < CALL_LIMIT {
+            while begin.elapsed() < CALL_TIMEOUT {
                 let turn = turns.acquire().await.map_err(|error| error.to_string())?;
                 let put = client.put(key.clone(), "awake").await;
                 drop(turn);
@@ -182,7 +182,7 @@ async fn kill(
                     return Ok(in_ms(begin.elapsed()));
                 }
             }
-            Err(format!("{key:?} was not written in {CALL_LIMIT:?}"))
+            Err(format!("{key:?} was not written in {CALL_TIMEOUT:?}"))
         });
     }
     let mut took = Vec::new();

@@ -12,14 +12,14 @@ use serde::Serialize;
 use tokio::process::Command;
 use tokio::time::Instant;
 
-use super::{wait, whole_cluster};
+use super::{replicated_cluster, wait};
 use crate::health::{store_of, wait_until_healthy};
 use crate::operator::{region_of, split, transfer_leader};
 use crate::{Cluster, Node};
 use driver::Driver;
 
 /// Timeout of a split, a transfer or a restart.
-const STEP_LIMIT: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A library for job queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
@@ -114,10 +114,10 @@ pub async fn jobs(
     if rounds == 0 || count / rounds < 8 {
         return Err("there must be at least one round, and 8 jobs for each".to_owned());
     }
-    let mut cluster = whole_cluster(binary).await?;
+    let mut cluster = replicated_cluster(binary).await?;
     // Placement must undo neither the transfers nor the splits.
-    cluster.done(&["config", "set", "leader_settle_ms", "86400000"]);
-    cluster.done(&["config", "set", "merge_limit", "0"]);
+    cluster.ctl_ok(&["config", "set", "leader_settle_ms", "86400000"]);
+    cluster.ctl_ok(&["config", "set", "merge_limit", "0"]);
     let report = Box::pin(run(&mut cluster, queue, count, rounds)).await;
     report.map_err(|problem| format!("{queue:?}: {problem}\n{}", cluster.logs()))
 }
@@ -136,7 +136,7 @@ async fn run(
         let key = round
             .checked_sub(1)
             .and_then(|it| queue.split_keys().get(it).copied());
-        let splitting = split(&placements, key.as_slice(), STEP_LIMIT);
+        let splitting = split(&placements, key.as_slice(), STEP_TIMEOUT);
         let batch = run_batch(&mut driver, size(2 * round), || Ok(()));
         let (time, ()) = tokio::try_join!(batch, splitting)?;
         splits += usize::from(key.is_some());
@@ -147,7 +147,7 @@ async fn run(
         let kill = || cluster.kill(leader);
         busy += time + run_batch(&mut driver, size(2 * round + 1), kill).await?;
         cluster.start(leader).map_err(|error| error.to_string())?;
-        wait_until_healthy(cluster.address(leader), STEP_LIMIT).await?;
+        wait_until_healthy(cluster.address(leader), STEP_TIMEOUT).await?;
     }
     Ok(JobsReport {
         queue,
@@ -175,7 +175,7 @@ async fn run_batch(
 
 /// Transfers leaderships until one overview shows that `node` leads all regions of the queue.
 async fn make_leader(cluster: &mut Cluster, queue: JobQueue, node: Node) -> Result<(), String> {
-    let deadline = Instant::now() + STEP_LIMIT;
+    let deadline = Instant::now() + STEP_TIMEOUT;
     while Instant::now() < deadline {
         let whole = wait(cluster).await?;
         let mut ids = whole
@@ -186,7 +186,7 @@ async fn make_leader(cluster: &mut Cluster, queue: JobQueue, node: Node) -> Resu
         let store = store.ok_or(format!("placement does not know {node:?}"))?;
         let leader = |key| Some(region_of(&whole, key)?.leader?.store_id);
         match queue.region_keys().find(|key| leader(*key) != Some(store)) {
-            Some(key) => transfer_leader(&cluster.placements(), key, store, STEP_LIMIT).await?,
+            Some(key) => transfer_leader(&cluster.placements(), key, store, STEP_TIMEOUT).await?,
             None => return Ok(()),
         }
     }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::Cluster;
-use crate::exact::{Exact, ExactLoad, KEYS, key};
+use crate::exact::{ExactLoad, ExactStats, KEYS, key};
 use crate::health::overview;
 use crate::load::client;
 use crate::operator::split;
@@ -20,10 +20,10 @@ use super::start;
 const STORES: usize = 4;
 
 /// Timeout of one split, move or leader transfer.
-const REQUEST_LIMIT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout of one client call, far longer than a move takes.
-const CALL_LIMIT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The results of the moves scenario.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -39,7 +39,7 @@ pub struct MovesReport {
     /// Number of regions at the end.
     pub regions: u64,
     /// Statistics of the workload.
-    pub load: Exact,
+    pub load: ExactStats,
 }
 
 /// Performs splits, leader transfers and moves for at least `rounds` rounds and at least `time`.
@@ -65,8 +65,8 @@ async fn run(
     workers: usize,
 ) -> Result<MovesReport, String> {
     let placements = cluster.placements();
-    let writing = client(&placements, CALL_LIMIT).await?;
-    let reading = client(&placements, CALL_LIMIT).await?;
+    let writing = client(&placements, CALL_TIMEOUT).await?;
+    let reading = client(&placements, CALL_TIMEOUT).await?;
     let load = ExactLoad::start(&writing, &reading, workers).await?;
     let (begin, mut report) = (Instant::now(), MovesReport::default());
     let mut round = 0;
@@ -88,23 +88,23 @@ async fn one_round(
     report: &mut MovesReport,
 ) -> Result<(), String> {
     let begin = Instant::now();
-    split(placements, &[at], REQUEST_LIMIT).await?;
+    split(placements, &[at], REQUEST_TIMEOUT).await?;
     report.splits += 1;
-    slowest(&mut report.slowest_ms[0], begin);
+    update_slowest(&mut report.slowest_ms[0], begin);
 
     let begin = Instant::now();
-    let leader = transfer_to_follower(placements, at, REQUEST_LIMIT).await?;
+    let leader = transfer_to_follower(placements, at, REQUEST_TIMEOUT).await?;
     report.transfers += 1;
-    slowest(&mut report.slowest_ms[1], begin);
+    update_slowest(&mut report.slowest_ms[1], begin);
 
     // Move the previous leader's peer.
     let begin = Instant::now();
-    move_to_free_store(placements, at, Some(leader), REQUEST_LIMIT).await?;
+    move_to_free_store(placements, at, Some(leader), REQUEST_TIMEOUT).await?;
     report.moves += 1;
-    slowest(&mut report.slowest_ms[2], begin);
+    update_slowest(&mut report.slowest_ms[2], begin);
     Ok(())
 }
 
-fn slowest(slowest: &mut u64, begin: Instant) {
+fn update_slowest(slowest: &mut u64, begin: Instant) {
     *slowest = (*slowest).max(begin.elapsed().as_millis() as u64);
 }

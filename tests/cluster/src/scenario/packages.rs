@@ -25,13 +25,13 @@ const STORES: usize = 4;
 const PARTS: usize = 12;
 
 /// Downtime of a killed store.
-const DOWN: Duration = Duration::from_millis(700);
+const DOWNTIME: Duration = Duration::from_millis(700);
 
 /// Timeout of one split, move or leader transfer.
-const REQUEST_LIMIT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout of an import or export.
-const RUN_LIMIT: Duration = Duration::from_secs(3600);
+const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The results of the packages scenario.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -81,7 +81,7 @@ async fn run(cluster: &mut Cluster, packages: &Packages) -> Result<PackagesRepor
     let begin = Instant::now();
     let mut import = ctl(cluster, &["import", "--resend"])?;
     let mut stdin = import.stdin.take().ok_or("the import reads nothing")?;
-    let borders = packages.borders(PARTS);
+    let borders = packages.split_keys(PARTS);
     // Feed one portion per round, so that the import is active during every round.
     let portion = lines.len().div_ceil(borders.len().max(1)).max(1);
     let mut portions = lines.chunks(portion);
@@ -89,13 +89,13 @@ async fn run(cluster: &mut Cluster, packages: &Packages) -> Result<PackagesRepor
         let portion = portions.next().unwrap_or_default();
         let (written, disturbed) = tokio::join!(
             stdin.write_all(portion),
-            disturb(cluster, round, border, &mut report)
+            inject_faults(cluster, round, border, &mut report)
         );
         disturbed?;
         written.map_err(|error| format!("the import ended early: {error}"))?;
     }
     drop(stdin);
-    end(import, "import").await?;
+    wait_for_success(import, "import").await?;
     report.import_seconds = begin.elapsed().as_secs_f64();
 
     wait(cluster).await?;
@@ -103,10 +103,10 @@ async fn run(cluster: &mut Cluster, packages: &Packages) -> Result<PackagesRepor
     report.regions = whole.map_or(0, |whole| whole.regions_total);
     let begin = Instant::now();
     let export = ctl(cluster, &["export", "--file", &exported.to_string_lossy()])?;
-    end(export, "export").await?;
+    wait_for_success(export, "export").await?;
     report.export_seconds = begin.elapsed().as_secs_f64();
     let found = std::fs::read(&exported).map_err(|error| error.to_string())?;
-    let expected = packages.tsv_of_last();
+    let expected = packages.expected_export();
     report.names = expected.iter().filter(|byte| **byte == b'\n').count() as u64;
     compare(&found, &expected)?;
     Ok(report)
@@ -114,7 +114,7 @@ async fn run(cluster: &mut Cluster, packages: &Packages) -> Result<PackagesRepor
 
 /// Kills and restarts a store, then splits a region, transfers its leadership and moves one of its
 /// peers.
-async fn disturb(
+async fn inject_faults(
     cluster: &mut Cluster,
     round: usize,
     border: &str,
@@ -123,16 +123,16 @@ async fn disturb(
     let node = Node::Store(round % STORES);
     cluster.kill(node).map_err(|error| error.to_string())?;
     report.kills += 1;
-    sleep_until(Instant::now() + DOWN).await;
+    sleep_until(Instant::now() + DOWNTIME).await;
     cluster.start(node).map_err(|error| error.to_string())?;
     wait(cluster).await?;
 
     let placements = cluster.placements();
-    split(&placements, &[border], REQUEST_LIMIT).await?;
+    split(&placements, &[border], REQUEST_TIMEOUT).await?;
     report.splits += 1;
-    let leader = transfer_to_follower(&placements, border, REQUEST_LIMIT).await?;
+    let leader = transfer_to_follower(&placements, border, REQUEST_TIMEOUT).await?;
     report.transfers += 1;
-    move_to_free_store(&placements, border, Some(leader), REQUEST_LIMIT).await?;
+    move_to_free_store(&placements, border, Some(leader), REQUEST_TIMEOUT).await?;
     report.moves += 1;
     Ok(())
 }
@@ -151,8 +151,8 @@ pub(super) fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Child, String
 }
 
 /// Waits for `child` to exit, and returns an error unless it succeeds.
-pub(super) async fn end(child: Child, what: &str) -> Result<(), String> {
-    let output = tokio::time::timeout(RUN_LIMIT, child.wait_with_output()).await;
+pub(super) async fn wait_for_success(child: Child, what: &str) -> Result<(), String> {
+    let output = tokio::time::timeout(RUN_TIMEOUT, child.wait_with_output()).await;
     let output = output.map_err(|_| format!("{what} did not end"))?;
     let output = output.map_err(|error| error.to_string())?;
     match output.status.success() {

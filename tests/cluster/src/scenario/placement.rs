@@ -11,8 +11,8 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 
 use crate::Cluster;
-use crate::draw::{Drawing, Drawn};
-use crate::exact::{Exact, ExactLoad, KEYS, key};
+use crate::draw::{AllocationLoad, AllocationStats};
+use crate::exact::{ExactLoad, ExactStats, KEYS, key};
 use crate::health::leading_member;
 use crate::load::client;
 use crate::operator::split;
@@ -20,7 +20,7 @@ use crate::operator::split;
 use super::{start, wait};
 
 /// Timeout of one call.
-const CALL_LIMIT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The results of the placement scenario.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -30,9 +30,9 @@ pub struct PlacementReport {
     /// Time from each kill until a region was split, in milliseconds, sorted.
     pub split_after_ms: Vec<u64>,
     /// Statistics of the allocated ids and timestamps.
-    pub drawn: Drawn,
+    pub drawn: AllocationStats,
     /// Statistics of the workload.
-    pub load: Exact,
+    pub load: ExactStats,
 }
 
 /// Kills the placement leader `kills` times, at intervals of `pause`. After each kill, a region
@@ -61,9 +61,9 @@ async fn run(
     workers: usize,
 ) -> Result<PlacementReport, String> {
     let placements = cluster.placements();
-    let writing = client(&placements, CALL_LIMIT).await?;
-    let reading = client(&placements, CALL_LIMIT).await?;
-    let drawing = Drawing::start(&placements, Duration::ZERO);
+    let writing = client(&placements, CALL_TIMEOUT).await?;
+    let reading = client(&placements, CALL_TIMEOUT).await?;
+    let drawing = AllocationLoad::start(&placements, Duration::ZERO);
     let load = ExactLoad::start(&writing, &reading, workers).await?;
     let mut report = PlacementReport::default();
     for number in 0..kills {

@@ -7,12 +7,12 @@ use serde::Serialize;
 
 use crate::load::{Load, client};
 
-use super::{wait, whole_cluster};
+use super::{replicated_cluster, wait};
 
 /// Number of acknowledged writes before each kill.
 const WRITES_MIN: u64 = 500;
 /// Timeout for reaching `WRITES_MIN`.
-const WRITE_LIMIT: Duration = Duration::from_secs(60);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The results of the power scenario.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -32,13 +32,13 @@ pub struct PowerReport {
 /// # Errors
 /// An acknowledged write is lost, or the cluster does not recover.
 pub async fn power(binary: &Path, rounds: u64, writers: usize) -> Result<PowerReport, String> {
-    let mut cluster = whole_cluster(binary).await?;
+    let mut cluster = replicated_cluster(binary).await?;
     let mut report = PowerReport::default();
     let mut ledgers = Vec::new();
     for round in 0..rounds {
         let writing = client(&cluster.placements(), Duration::from_secs(2)).await?;
         let load = Load::start(&writing, writers, 50, false, round);
-        load.reaches(WRITES_MIN, WRITE_LIMIT).await?;
+        load.wait_for_writes(WRITES_MIN, WRITE_TIMEOUT).await?;
         cluster.kill_all().map_err(|error| error.to_string())?;
         let ledger = load.stop().await;
         report.rounds += 1;

@@ -13,10 +13,10 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, interval, timeout};
 
-use super::packages::{compare, ctl, end};
+use super::packages::{compare, ctl, wait_for_success};
 use super::stop;
-use crate::exact::{self, Exact, ExactLoad};
-use crate::health::{wait_until_healthy, wait_until_whole};
+use crate::exact::{self, ExactLoad, ExactStats};
+use crate::health::{wait_until_healthy, wait_until_replicated};
 use crate::load::client;
 use crate::network::{Host, Network};
 use crate::operator::split;
@@ -31,9 +31,9 @@ const PARTS: usize = 8;
 /// Number of concurrent writers of the Rust client.
 const WRITERS: usize = 8;
 /// Timeout of one call, which is the client's default.
-const CALL_LIMIT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of one step of the scenario.
-const STEP_LIMIT: Duration = Duration::from_secs(180);
+const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 /// The input of the import during one restart arrives in this many pieces, at this interval.
 const PIECES: usize = 20;
 const PIECE_INTERVAL: Duration = Duration::from_millis(50);
@@ -50,7 +50,7 @@ pub struct RestartsReport {
     /// For each process, the milliseconds from SIGTERM until it was ready again.
     pub restart_ms: Vec<u64>,
     /// The calls of the Rust clients.
-    pub rust: Exact,
+    pub rust: ExactStats,
     /// Number of Redis commands, all answered correctly.
     pub redis_commands: u64,
     /// Number of changes that the feed delivered: one for each write of the Rust clients.
@@ -84,10 +84,10 @@ pub async fn restart_with_new_ip(
 ) -> Result<(), String> {
     stop(cluster, node).await?;
     let started = network
-        .renumber(Host::Own(node))
+        .assign_new_ip(Host::Own(node))
         .and_then(|()| cluster.start(node));
     started.map_err(|error| error.to_string())?;
-    wait_until_healthy(cluster.address(node), STEP_LIMIT).await
+    wait_until_healthy(cluster.address(node), STEP_TIMEOUT).await
 }
 
 async fn run(
@@ -96,18 +96,18 @@ async fn run(
     packages: &Packages,
 ) -> Result<RestartsReport, Failure> {
     cluster.start_all()?;
-    let (placements, borders) = (cluster.placements(), packages.borders(PARTS));
-    wait_until_whole(&placements, STORES, STEP_LIMIT).await?;
+    let (placements, borders) = (cluster.placements(), packages.split_keys(PARTS));
+    wait_until_replicated(&placements, STORES, STEP_TIMEOUT).await?;
     split(
         &placements,
         &Vec::from_iter(borders.iter().map(String::as_str)),
-        STEP_LIMIT,
+        STEP_TIMEOUT,
     )
     .await?;
-    wait_until_whole(&placements, STORES, STEP_LIMIT).await?;
+    wait_until_replicated(&placements, STORES, STEP_TIMEOUT).await?;
 
-    let writing = client(&placements, CALL_LIMIT).await?;
-    let reading = client(&placements, CALL_LIMIT).await?;
+    let writing = client(&placements, CALL_TIMEOUT).await?;
+    let reading = client(&placements, CALL_TIMEOUT).await?;
     let mut feed = JoinSet::new();
     feed.spawn(count_puts(
         reading
@@ -154,27 +154,27 @@ async fn run(
         }
     }
     drop(input);
-    end(import, "import").await?;
+    wait_for_success(import, "import").await?;
     report.rust = load.stop().await?;
     for load in redis {
         report.redis_commands += load.stop().await?;
     }
 
     try_join_all((0..exact::KEYS).map(|number| writing.delete(exact::key(number)))).await?;
-    report.changes = timeout(STEP_LIMIT, feed.join_next())
+    report.changes = timeout(STEP_TIMEOUT, feed.join_next())
         .await?
         .ok_or("no feed was started")???;
     if report.changes != report.rust.writes {
         return Err(format!("the feed missed or repeated writes: {report:?}").into());
     }
     let file = cluster.log_dir().join("out.tsv");
-    end(
+    wait_for_success(
         ctl(cluster, &["export", "--file", &file.to_string_lossy()])?,
         "export",
     )
     .await?;
     let exported = std::fs::read(file)?;
-    compare(&exported, &packages.tsv_of_last())?;
+    compare(&exported, &packages.expected_export())?;
     report.exported_bytes = exported.len();
     Ok(report)
 }

@@ -12,10 +12,10 @@ use crate::health::{overview, store_of};
 use crate::load::{Load, client};
 use crate::{Cluster, Node};
 
-use super::{wait, whole_cluster};
+use super::{replicated_cluster, wait};
 
 /// Minimum downtime of a killed store.
-const DOWN: Duration = Duration::from_millis(700);
+const DOWNTIME: Duration = Duration::from_millis(700);
 
 /// The results of the rolling scenario.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -45,7 +45,7 @@ pub async fn rolling(
     writers: usize,
     kills: u64,
 ) -> Result<RollingReport, String> {
-    let mut cluster = whole_cluster(binary).await?;
+    let mut cluster = replicated_cluster(binary).await?;
     let client = client(&cluster.placements(), Duration::from_secs(10)).await?;
     let begin = Instant::now();
     let keys = records.div_ceil(kills.max(1) * writers as u64);
@@ -64,7 +64,7 @@ pub async fn rolling(
         report.leader_kills += u64::from(leads(&cluster, &client, node).await);
         cluster.kill(node).map_err(|error| error.to_string())?;
         report.kills += 1;
-        let restart_at = Instant::now() + DOWN;
+        let restart_at = Instant::now() + DOWNTIME;
         let ledger = match early {
             Some(ledger) => ledger,
             None => written.await,

@@ -9,18 +9,18 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::resp::{Answer, Connection, command};
-use crate::tally::{Stretch, Tally, percentile};
+use crate::tally::{IntervalStats, Tally, percentile};
 use crate::{Cluster, Node, Usage};
 
 use super::connections::expect;
-use super::whole_cluster;
+use super::replicated_cluster;
 
 /// The size of the requested value in bytes, and the number of requests per slow reader,
 /// respectively.
 const VALUE_BYTES: usize = 1 << 20;
 const LARGE_ANSWERS: usize = 200;
 /// Number of normal clients, which read their replies.
-const OTHERS: usize = 8;
+const NORMAL_CLIENTS: usize = 8;
 
 /// The effect of slow readers on the normal clients.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -28,9 +28,9 @@ pub struct SlowReadersReport {
     /// Number of clients that did not read their replies.
     pub slow_readers: usize,
     /// Statistics of the normal clients without slow readers, one entry per round.
-    pub without: Vec<Stretch>,
+    pub without: Vec<IntervalStats>,
     /// Statistics of the normal clients with slow readers, one entry per round.
-    pub beside: Vec<Stretch>,
+    pub beside: Vec<IntervalStats>,
     /// Median of the rounds' 99th percentile latencies without slow readers, in microseconds.
     pub p99_us_without: u32,
     /// Median of the rounds' 99th percentile latencies with slow readers, in microseconds.
@@ -49,7 +49,7 @@ pub async fn slow_readers(
     rounds: usize,
     stretch: Duration,
 ) -> Result<SlowReadersReport, String> {
-    let cluster = whole_cluster(binary).await?;
+    let cluster = replicated_cluster(binary).await?;
     let measured = measure(&cluster, slow_readers, rounds, stretch);
     measured.map_err(|error| format!("{error}\n{}", cluster.logs()))
 }
@@ -69,30 +69,34 @@ fn measure(
         ..SlowReadersReport::default()
     };
     // Warm up the connections, routes and buffers.
-    others(address, stretch / 4)?;
+    measure_normal_clients(address, stretch / 4)?;
     for _ in 0..rounds {
-        report.without.push(others(address, stretch)?);
-        let silent = (0..slow_readers).map(|_| ask_without_reading(address));
+        report
+            .without
+            .push(measure_normal_clients(address, stretch)?);
+        let silent = (0..slow_readers).map(|_| send_without_reading(address));
         let silent = silent.collect::<io::Result<Vec<_>>>()?;
-        report.beside.push(others(address, stretch)?);
+        report
+            .beside
+            .push(measure_normal_clients(address, stretch)?);
         drop(silent);
     }
-    report.p99_us_without = middle_p99(&report.without);
-    report.p99_us_beside = middle_p99(&report.beside);
+    report.p99_us_without = median_p99(&report.without);
+    report.p99_us_beside = median_p99(&report.beside);
     let store = cluster.process_id(Node::Store(0));
     let store = store.ok_or_else(|| io::Error::other("the store does not run"))?;
     report.resident_peak_mebibytes = Usage::of(store)?.resident_peak_bytes >> 20;
     Ok(report)
 }
 
-fn ask_without_reading(address: &str) -> io::Result<Connection> {
+fn send_without_reading(address: &str) -> io::Result<Connection> {
     let mut connection = Connection::open(address)?;
     connection.send(&command(&[b"GET", b"large"]).repeat(LARGE_ANSWERS))?;
     Ok(connection)
 }
 
 /// Measures clients that write and read small values for the duration `stretch`.
-fn others(address: &str, stretch: Duration) -> io::Result<Stretch> {
+fn measure_normal_clients(address: &str, stretch: Duration) -> io::Result<IntervalStats> {
     let (tally, end) = (Tally::new(), Instant::now() + stretch);
     let work = |number: usize| -> io::Result<()> {
         let mut client = Connection::open(address)?;
@@ -102,10 +106,10 @@ fn others(address: &str, stretch: Duration) -> io::Result<Stretch> {
             let value = calls.to_string();
             let begin = Instant::now();
             let stored = client.call(&["SET", &key, &value])?;
-            tally.ended(begin, 1);
+            tally.record(begin, 1);
             let begin = Instant::now();
             let found = client.call(&["GET", &key])?;
-            tally.ended(begin, 1);
+            tally.record(begin, 1);
             expect(&stored, &Answer::ok())?;
             expect(&found, &Answer::bulk(&value))?;
             calls += 1;
@@ -114,7 +118,7 @@ fn others(address: &str, stretch: Duration) -> io::Result<Stretch> {
     };
     let work = &work;
     std::thread::scope(|scope| {
-        let clients = (0..OTHERS).map(|number| scope.spawn(move || work(number)));
+        let clients = (0..NORMAL_CLIENTS).map(|number| scope.spawn(move || work(number)));
         let clients: Vec<_> = clients.collect();
         clients.into_iter().try_for_each(|client| {
             let ended = client.join();
@@ -124,7 +128,7 @@ fn others(address: &str, stretch: Duration) -> io::Result<Stretch> {
     Ok(tally.take())
 }
 
-fn middle_p99(stretches: &[Stretch]) -> u32 {
+fn median_p99(stretches: &[IntervalStats]) -> u32 {
     let mut all: Vec<u32> = stretches.iter().map(|stretch| stretch.p99_us).collect();
     all.sort_unstable();
     percentile(&all, 50)

@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep};
 use crate::operator::split;
 use crate::resp::{Answer, Connection, command};
 use crate::{Cluster, Node};
-use tinykv_checker::{Action, Checked, Operation, Outcome, check};
+use tinykv_checker::{Action, CheckStats, Operation, Outcome, check};
 
-use super::whole_cluster;
+use super::replicated_cluster;
 
 /// Number of concurrent clients.
 const CLIENTS: u64 = 4;
@@ -25,10 +25,10 @@ const CLIENTS: u64 = 4;
 const TRANSACTIONS: u64 = 300;
 /// The number of values and transaction numbers used between two faults, and the interval for
 /// polling that count, respectively.
-const BETWEEN: u64 = 200;
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const PROGRESS_PER_FAULT: u64 = 200;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout for a split, and for the clients to make progress after a kill.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The results of the transactions scenario.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
@@ -52,7 +52,7 @@ pub struct TransactionsReport {
 /// # Errors
 /// The history is not linearizable, or the cluster stops making progress.
 pub async fn transactions(binary: &Path, lasts: Duration) -> Result<TransactionsReport, String> {
-    let mut cluster = whole_cluster(binary).await?;
+    let mut cluster = replicated_cluster(binary).await?;
     let (mut report, begin) = (TransactionsReport::default(), Instant::now());
     while report.histories == 0 || begin.elapsed() < lasts {
         let done = round(&mut cluster, &mut report).await;
@@ -64,7 +64,10 @@ pub async fn transactions(binary: &Path, lasts: Duration) -> Result<Transactions
     Ok(report)
 }
 
-async fn round(cluster: &mut Cluster, report: &mut TransactionsReport) -> Result<Checked, String> {
+async fn round(
+    cluster: &mut Cluster,
+    report: &mut TransactionsReport,
+) -> Result<CheckStats, String> {
     let number = report.histories;
     let shared = Arc::new(Shared {
         began: Instant::now(),
@@ -80,7 +83,7 @@ async fn round(cluster: &mut Cluster, report: &mut TransactionsReport) -> Result
         spawn_blocking(move || Client::new(&shared, disturbed, id).run())
     });
     let clients: Vec<_> = clients.collect();
-    let done = disturb(cluster, &shared, report).await;
+    let done = inject_faults(cluster, &shared, report).await;
     drop(disturbs);
     let mut history = Vec::new();
     for client in clients {
@@ -93,7 +96,7 @@ async fn round(cluster: &mut Cluster, report: &mut TransactionsReport) -> Result
 
 /// Alternates between splitting regions and killing the stores in turn. The splits fall around the
 /// clients' keys, never between them.
-async fn disturb(
+async fn inject_faults(
     cluster: &mut Cluster,
     shared: &Shared,
     report: &mut TransactionsReport,
@@ -106,14 +109,14 @@ async fn disturb(
         format!("z{number:04}"),
     ];
     for (store, key) in cuts.iter().enumerate() {
-        split(&cluster.placements(), &[key], PATIENCE).await?;
+        split(&cluster.placements(), &[key], STEP_TIMEOUT).await?;
         report.splits += 1;
         let victim = Node::Store(store % 3);
         cluster.kill(victim).map_err(|error| error.to_string())?;
         report.kills += 1;
-        shared.until_more().await?;
+        shared.wait_for_progress().await?;
         cluster.start(victim).map_err(|error| error.to_string())?;
-        shared.until_more().await?;
+        shared.wait_for_progress().await?;
     }
     Ok(())
 }
@@ -138,15 +141,15 @@ impl Shared {
         self.next.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Waits until the clients have advanced `next` by `BETWEEN`.
-    async fn until_more(&self) -> Result<(), String> {
-        let wanted = self.next.load(Ordering::Relaxed) + BETWEEN;
-        let deadline = Instant::now() + PATIENCE;
+    /// Waits until the clients have advanced `next` by `PROGRESS_PER_FAULT`.
+    async fn wait_for_progress(&self) -> Result<(), String> {
+        let wanted = self.next.load(Ordering::Relaxed) + PROGRESS_PER_FAULT;
+        let deadline = Instant::now() + STEP_TIMEOUT;
         while self.next.load(Ordering::Relaxed) < wanted {
             if Instant::now() > deadline {
                 return Err("the clients do not go on".to_owned());
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -155,7 +158,7 @@ impl Shared {
 struct Client<'a> {
     shared: &'a Shared,
     /// Closed once all faults have been injected.
-    disturbed: watch::Receiver<()>,
+    faults_done: watch::Receiver<()>,
     id: u64,
     /// Index of the store that was tried last.
     store: usize,
@@ -167,7 +170,7 @@ impl<'a> Client<'a> {
     fn new(shared: &'a Shared, disturbed: watch::Receiver<()>, id: u64) -> Client<'a> {
         Client {
             shared,
-            disturbed,
+            faults_done: disturbed,
             id,
             store: id as usize,
             connection: None,
@@ -177,7 +180,7 @@ impl<'a> Client<'a> {
 
     fn run(mut self) -> Result<Vec<Operation>, String> {
         let (keys, mut made) = (&self.shared.keys, 0);
-        while made < TRANSACTIONS || self.disturbed.has_changed().is_ok() {
+        while made < TRANSACTIONS || self.faults_done.has_changed().is_ok() {
             if self.connection.is_none() {
                 self.connection = Some(self.connect()?);
             }
@@ -199,10 +202,10 @@ impl<'a> Client<'a> {
         let (begin, answer) = self.execute(&sets);
         let outcome = match answer {
             Ok(Answer::Array(_)) => Outcome::Done,
-            other => failed(&other)?,
+            other => failure_outcome(&other)?,
         };
         let puts = keys.map(|key| (key, Action::Put(value.clone()), outcome.clone()));
-        self.note(begin, puts);
+        self.record(begin, puts);
         Ok(())
     }
 
@@ -219,7 +222,7 @@ impl<'a> Client<'a> {
         }
         let gets = keys.into_iter().zip(values);
         let gets = gets.map(|(key, value)| (key, Action::Get, Outcome::Found(text(value))));
-        self.note(begin, gets);
+        self.record(begin, gets);
         Ok(())
     }
 
@@ -236,7 +239,7 @@ impl<'a> Client<'a> {
             return Ok(());
         };
         let expected = text(found);
-        self.note(
+        self.record(
             begin,
             [(key, Action::Get, Outcome::Found(expected.clone()))],
         );
@@ -248,9 +251,9 @@ impl<'a> Client<'a> {
                 previous: expected.clone(),
             },
             Ok(Answer::Null) => Outcome::DefinitelyNot,
-            other => failed(&other)?,
+            other => failure_outcome(&other)?,
         };
-        self.note(
+        self.record(
             begin,
             [(key, Action::CompareAndSwap { expected, new }, outcome)],
         );
@@ -290,7 +293,7 @@ impl<'a> Client<'a> {
 
     /// Connects to the next store that accepts a connection.
     fn connect(&mut self) -> Result<Connection, String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + STEP_TIMEOUT;
         while Instant::now() < deadline {
             self.store = (self.store + 1) % self.shared.resp.len();
             if let Ok(connection) = Connection::open(&self.shared.resp[self.store]) {
@@ -302,7 +305,7 @@ impl<'a> Client<'a> {
     }
 
     /// Records operations that took effect atomically.
-    fn note<'k>(
+    fn record<'k>(
         &mut self,
         begin: u64,
         operations: impl IntoIterator<Item = (&'k str, Action, Outcome)>,
@@ -323,7 +326,7 @@ impl<'a> Client<'a> {
 }
 
 /// Classifies the outcome of a write that got an error or no reply.
-fn failed(answer: &io::Result<Answer>) -> Result<Outcome, String> {
+fn failure_outcome(answer: &io::Result<Answer>) -> Result<Outcome, String> {
     match answer {
         Ok(answer) if answer.is_error("TRYAGAIN ") => Ok(Outcome::DefinitelyNot),
         Ok(answer) if answer.is_error("UNDETERMINED ") => Ok(Outcome::Unknown),

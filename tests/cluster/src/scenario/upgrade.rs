@@ -12,20 +12,20 @@ use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tokio::process::Command;
 use tokio::time::{Instant, interval};
 
-use super::{STOP_LIMIT, start, stop, wait};
-use crate::exact::{Exact, ExactLoad};
+use super::{STOP_TIMEOUT, start, stop, wait};
+use crate::exact::{ExactLoad, ExactStats};
 use crate::load::client;
 use crate::{Cluster, Node};
 
 /// Timeout of one call. A stopping store transfers its leaderships first.
-const CALL_LIMIT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout and the retry interval for raising the cluster version, respectively.
 const RAISE_LIMIT: Duration = Duration::from_secs(10);
 const RAISE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The exit code of a program that rejects its data directory.
-const REFUSED: i32 = 3;
+const REFUSED_EXIT_CODE: i32 = 3;
 
 /// The results of the upgrade scenario.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -39,7 +39,7 @@ pub struct UpgradeReport {
     /// raised.
     pub refused: u64,
     /// Statistics of the workload.
-    pub load: Exact,
+    pub load: ExactStats,
 }
 
 /// Starts `members` placement members and three stores with the `old` program. Then restarts each
@@ -69,8 +69,8 @@ async fn run(
     workers: usize,
 ) -> Result<UpgradeReport, String> {
     let placements = cluster.placements();
-    let writing = client(&placements, CALL_LIMIT).await?;
-    let reading = client(&placements, CALL_LIMIT).await?;
+    let writing = client(&placements, CALL_TIMEOUT).await?;
+    let reading = client(&placements, CALL_TIMEOUT).await?;
     let load = ExactLoad::start(&writing, &reading, workers).await?;
     let mut report = UpgradeReport::default();
     for program in [new, old, new] {
@@ -93,11 +93,11 @@ async fn run(
         refused.map_err(|error| format!("feeds before the version is raised: {error}"))?;
     }
     if version < CLUSTER_VERSION_MAX {
-        raise(cluster).await?;
+        raise_version(cluster).await?;
         let served = Box::pin(feeds::check_after(&writing)).await;
         served.map_err(|error| format!("feeds just after the version is raised: {error}"))?;
         for node in [Node::Placement(0), Node::Store(0)] {
-            refuse(cluster, node, old)
+            check_downgrade_refused(cluster, node, old)
                 .await
                 .map_err(|problem| format!("{node:?} to {}: {problem}", old.display()))?;
             report.refused += 1;
@@ -114,7 +114,7 @@ async fn run(
 
 /// Raises the cluster version, which rules out a downgrade. Retries, because placement rejects the
 /// request until every process has reported its new version.
-async fn raise(cluster: &Cluster) -> Result<(), String> {
+async fn raise_version(cluster: &Cluster) -> Result<(), String> {
     let version = CLUSTER_VERSION_MAX.to_string();
     let begin = Instant::now();
     let mut tries = interval(RAISE_INTERVAL);
@@ -143,16 +143,22 @@ async fn ctl(cluster: &Cluster, arguments: &[&str]) -> Result<Vec<u8>, String> {
 
 /// Verifies that the `old` program rejects a process's data, then restarts the process with its
 /// previous program.
-async fn refuse(cluster: &mut Cluster, node: Node, old: &Path) -> Result<(), String> {
+async fn check_downgrade_refused(
+    cluster: &mut Cluster,
+    node: Node,
+    old: &Path,
+) -> Result<(), String> {
     let right = cluster.program(node).to_owned();
     stop(cluster, node).await?;
     cluster.set_program(node, old);
     cluster.start(node).map_err(|error| error.to_string())?;
-    let ended = tokio::time::timeout(STOP_LIMIT, cluster.end_of(node)).await;
+    let ended = tokio::time::timeout(STOP_TIMEOUT, cluster.wait_for_exit(node)).await;
     let ended = ended.map_err(|_| "it is let in".to_owned())?;
     let status = ended.map_err(|error| error.to_string())?;
-    if status.code() != Some(REFUSED) {
-        return Err(format!("it ended with {status}, not with {REFUSED}"));
+    if status.code() != Some(REFUSED_EXIT_CODE) {
+        return Err(format!(
+            "it ended with {status}, not with {REFUSED_EXIT_CODE}"
+        ));
     }
     cluster.set_program(node, &right);
     cluster.start(node).map_err(|error| error.to_string())?;
@@ -167,12 +173,13 @@ async fn replace_leaderless(
     program: &Path,
 ) -> Result<(), String> {
     #[derive(Deserialize)]
-    struct Listed {
+    struct StoreRow {
         id: u64,
         address: String,
     }
     let listed = ctl(cluster, &["store", "list", "-o", "json"]).await?;
-    let listed: Vec<Listed> = serde_json::from_slice(&listed).map_err(|error| error.to_string())?;
+    let listed: Vec<StoreRow> =
+        serde_json::from_slice(&listed).map_err(|error| error.to_string())?;
     let store = listed.iter().find(|it| it.address == cluster.address(node));
     let store = store.ok_or("a store that is not listed")?.id.to_string();
     ctl(cluster, &["store", "evict-leader", &store, "--wait"]).await?;

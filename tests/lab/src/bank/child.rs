@@ -8,22 +8,22 @@ use tinykv_sim::{self as sim, Profile};
 
 /// A line of the child's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum SeedResult {
     /// The seed passed.
     Clean(u64),
     /// The seed failed with the given violation.
     Failed(u64, String),
 }
 
-impl Said {
+impl SeedResult {
     /// Parses a line written by [`run`].
-    pub(crate) fn parse(line: &str) -> Option<Said> {
+    pub(crate) fn parse(line: &str) -> Option<SeedResult> {
         let (word, rest) = line.split_once(' ')?;
         match word {
-            "clean" => Some(Said::Clean(rest.parse().ok()?)),
+            "clean" => Some(SeedResult::Clean(rest.parse().ok()?)),
             "failed" => {
                 let (seed, why) = rest.split_once(' ')?;
-                Some(Said::Failed(seed.parse().ok()?, why.to_owned()))
+                Some(SeedResult::Failed(seed.parse().ok()?, why.to_owned()))
             }
             _ => None,
         }
@@ -72,9 +72,9 @@ mod tests {
 
     #[test]
     fn seed_result_lines_round_trip() {
-        assert_eq!(Said::parse("clean 7"), Some(Said::Clean(7)));
-        let failed = Said::Failed(3, "R1: two leaders".to_owned());
-        assert_eq!(Said::parse("failed 3 R1: two leaders"), Some(failed));
-        assert_eq!(Said::parse("thread panicked"), None);
+        assert_eq!(SeedResult::parse("clean 7"), Some(SeedResult::Clean(7)));
+        let failed = SeedResult::Failed(3, "R1: two leaders".to_owned());
+        assert_eq!(SeedResult::parse("failed 3 R1: two leaders"), Some(failed));
+        assert_eq!(SeedResult::parse("thread panicked"), None);
     }
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tinykv_mutants::Mutant;
 
-use super::hunt::Found;
+use super::mutant_run::Detection;
 
 /// The summary that is appended to the ledger.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Figures {
+pub(crate) struct Summary {
     /// Maximum number of seeds per mutant.
     pub seeds_max: u64,
     /// Number of mutants tested.
@@ -22,13 +22,13 @@ pub(crate) struct Figures {
     pub survived: Vec<String>,
 }
 
-impl Figures {
+impl Summary {
     /// Summarizes the results.
-    pub(crate) fn new(results: &[(Mutant, Option<Found>)], seeds_max: u64) -> Figures {
-        let mut figures = Figures {
+    pub(crate) fn new(results: &[(Mutant, Option<Detection>)], seeds_max: u64) -> Summary {
+        let mut figures = Summary {
             seeds_max,
             mutants: results.len() as u64,
-            ..Figures::default()
+            ..Summary::default()
         };
         for (mutant, found) in results {
             let name = format!("{mutant:?}");
@@ -46,7 +46,7 @@ impl Figures {
 }
 
 /// Formats the results as a Markdown table with one row per mutant.
-pub(crate) fn markdown(results: &[(Mutant, Option<Found>)], seeds_max: u64) -> String {
+pub(crate) fn markdown(results: &[(Mutant, Option<Detection>)], seeds_max: u64) -> String {
     let mut text = String::from(
         "| mutant | breaks | seeds until found | found by |\n\
          | --- | --- | ---: | --- |\n",

@@ -22,7 +22,7 @@ const SECONDS_MIN: u64 = 5;
 
 /// The output of a playground that is ready.
 #[derive(Deserialize)]
-struct Ready {
+struct PlaygroundInfo {
     placements: Vec<Role>,
     stores: Vec<Role>,
 }
@@ -38,7 +38,7 @@ pub(super) async fn measure(settings: &Settings, report: &mut Report) -> Outcome
     let mut command = Command::new(&settings.binary);
     command.args(["-o", "json", "playground", "--port-offset"]);
     command.arg(offset.to_string()).stderr(Stdio::null());
-    let (_playground, ready): (_, Ready) = Server::start(&mut command)?;
+    let (_playground, ready): (_, PlaygroundInfo) = Server::start(&mut command)?;
     let roles = ready.placements.iter().chain(&ready.stores);
     let processes: Vec<u32> = roles.map(|role| role.process).collect();
     sleep(HIBERNATION).await;
@@ -47,7 +47,7 @@ pub(super) async fn measure(settings: &Settings, report: &mut Report) -> Outcome
     let cores = Threads::read(&processes)?.since(&before).cores();
     let sizes = processes.iter().map(|process| proportional_bytes(*process));
     let mebibytes = sizes.sum::<io::Result<u64>>()? as f64 / f64::from(1 << 20);
-    report.aim("idle playground: % of a core", 100.0 * cores, 1.0);
-    report.aim("idle playground: proportional set, MiB", mebibytes, 70.0);
+    report.record_target("idle playground: % of a core", 100.0 * cores, 1.0);
+    report.record_target("idle playground: proportional set, MiB", mebibytes, 70.0);
     Ok(())
 }

@@ -57,7 +57,7 @@ impl Report {
         let cells = figures.into_iter().zip(COLUMNS).map(|(measured, column)| {
             format!(
                 "{:>width$}",
-                figure(measured),
+                format_value(measured),
                 width = column.chars().count()
             )
         });
@@ -68,7 +68,7 @@ impl Report {
     }
 
     /// Records a figure that fails the run if it exceeds `limit`.
-    pub(super) fn limit(&mut self, name: &'static str, measured: Option<f64>, limit: f64) {
+    pub(super) fn record_limit(&mut self, name: &'static str, measured: Option<f64>, limit: f64) {
         let verdict = match measured {
             None => "not measured",
             Some(measured) if measured <= limit => "ok",
@@ -82,13 +82,13 @@ impl Report {
 
     /// Records the figures of all pairs of a comparison.
     pub(super) fn pairs(&mut self, name: &str, figures: impl Iterator<Item = f64>) {
-        let figures: Vec<String> = figures.map(Some).map(figure).collect();
+        let figures: Vec<String> = figures.map(Some).map(format_value).collect();
         self.pairs
             .push(format!("all pairs of \"{name}\": {}", figures.join(", ")));
     }
 
     /// Records a figure that depends on the machine, and so never fails the run.
-    pub(super) fn aim(&mut self, name: &str, measured: f64, aim: f64) {
+    pub(super) fn record_target(&mut self, name: &str, measured: f64, aim: f64) {
         let verdict = match measured <= aim {
             true => "ok",
             false => "above the aim",
@@ -117,14 +117,14 @@ impl Report {
     }
 
     fn add(&mut self, name: &str, measured: Option<f64>, limit: f64, verdict: &str) {
-        let measured = figure(measured);
+        let measured = format_value(measured);
         let line = format!("| {name:<43} | {measured:>8} | {limit:>7} | {verdict:<13} |");
         self.limits.push(line);
     }
 }
 
 /// Formats a figure with at least three digits, or a dash if it is missing.
-fn figure(measured: Option<f64>) -> String {
+fn format_value(measured: Option<f64>) -> String {
     let Some(value) = measured else {
         return "–".to_owned();
     };

@@ -24,10 +24,10 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 
 /// Duration of one write measurement, with or without a backup. It is long enough for a busy store
 /// to write a backup file.
-const TURN: Duration = Duration::from_secs(60);
+const WRITE_DURATION: Duration = Duration::from_secs(60);
 
 /// Duration of the warm-up and of a read measurement.
-const BRIEF: Duration = Duration::from_secs(5);
+const SHORT_DURATION: Duration = Duration::from_secs(5);
 
 /// Measures backups of three stores. Needs free space in TMPDIR of three times the data size.
 #[derive(Debug, Parser)]
@@ -108,7 +108,7 @@ async fn fill_and_read(cluster: &Cluster, client: &RawClient, mib: u64) -> Outco
         let begun = Instant::now();
         fill(client, part.clone()).await;
         let took = begun.elapsed();
-        await_rest(cluster).await?;
+        wait_until_idle(cluster).await?;
         let get = move |client: RawClient, random: u64| async move {
             client
                 .get(key(random % (part.end * 1024).max(1)))
@@ -116,8 +116,8 @@ async fn fill_and_read(cluster: &Cluster, client: &RawClient, mib: u64) -> Outco
                 .is_ok()
         };
         let (_cold, warm) = (
-            rate(client, BRIEF, get).await,
-            rate(client, BRIEF, get).await,
+            rate(client, SHORT_DURATION, get).await,
+            rate(client, SHORT_DURATION, get).await,
         );
         println!(
             "{} MiB after {took:.0?} of writing: {warm:.0} gets a second",
@@ -167,7 +167,7 @@ async fn fill(client: &RawClient, mib: Range<u64>) {
 }
 
 /// Waits until CPU usage is low, which indicates that compactions and splits have finished.
-async fn await_rest(cluster: &Cluster) -> Outcome<()> {
+async fn wait_until_idle(cluster: &Cluster) -> Outcome<()> {
     let ids: Vec<u32> = cluster
         .nodes()
         .into_iter()
@@ -202,10 +202,10 @@ async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
     };
     let stores = Arc::new(tinykv_backup::Cluster::new(Link::new(
         &cluster.placements(),
-        TURN,
+        WRITE_DURATION,
     )));
     let (mut rates, mut written_mib) = ([Vec::new(), Vec::new()], Vec::new());
-    rate(client, BRIEF, put).await;
+    rate(client, SHORT_DURATION, put).await;
     for has_backup in [false, true, true, false].repeat(2) {
         let place = tempfile::tempdir()?;
         let request = StartRequest {
@@ -214,7 +214,7 @@ async fn slowdown(cluster: &Cluster, client: &RawClient) -> Outcome<f64> {
         };
         let backup = Job::new(Arc::clone(&stores), &request).await?;
         rates[usize::from(has_backup)].push(tokio::select! {
-            rate = rate(client, TURN, put) => rate,
+            rate = rate(client, WRITE_DURATION, put) => rate,
             ended = backup.run(), if has_backup => return Err(format!("the backup ended within its turn: {ended:?}").into()),
         });
         if has_backup {

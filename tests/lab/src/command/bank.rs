@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use clap::Parser;
 use tinykv_mutants::Mutant;
 
-use crate::bank::{self, Figures, Found, Hunt};
+use crate::bank::{self, Detection, MutantRun, Summary};
 use crate::ledger;
 
 /// Injects bugs into the production code, one at a time, to verify that the simulator detects them.
@@ -70,12 +70,12 @@ fn run_child(name: &str, seeds: u64) -> Result<(), String> {
 
 fn run(args: &Args) -> Result<(), String> {
     if !args.no_control {
-        let control = Hunt {
+        let control = MutantRun {
             mutant: None,
             seeds: args.seeds,
         };
         if let Some(found) = control.run(&program()?)? {
-            let Found {
+            let Detection {
                 seeds, violation, ..
             } = found;
             return Err(format!(
@@ -83,8 +83,8 @@ fn run(args: &Args) -> Result<(), String> {
             ));
         }
     }
-    let results = hunt_all(args)?;
-    let figures = Figures::new(&results, args.seeds);
+    let results = test_mutants(args)?;
+    let figures = Summary::new(&results, args.seeds);
     print!("{}", bank::markdown(&results, args.seeds));
     println!("\n{} of {} found", figures.found, figures.mutants);
     if let Some(path) = &args.ledger {
@@ -102,7 +102,7 @@ fn run(args: &Args) -> Result<(), String> {
 }
 
 /// Tests the selected mutants in parallel and returns the results in mutant order.
-fn hunt_all(args: &Args) -> Result<Vec<(Mutant, Option<Found>)>, String> {
+fn test_mutants(args: &Args) -> Result<Vec<(Mutant, Option<Detection>)>, String> {
     let program = program()?;
     let is_wanted = |mutant: &&Mutant| args.only.is_empty() || args.only.contains(mutant);
     let wanted: Vec<Mutant> = Mutant::ALL.iter().filter(is_wanted).copied().collect();
@@ -113,7 +113,7 @@ fn hunt_all(args: &Args) -> Result<Vec<(Mutant, Option<Found>)>, String> {
         for _ in 0..args.jobs {
             scope.spawn(|| {
                 while let Some(mutant) = next() {
-                    let hunt = Hunt {
+                    let hunt = MutantRun {
                         mutant: Some(mutant),
                         seeds: args.seeds,
                     };

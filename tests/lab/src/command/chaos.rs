@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use serde::Serialize;
-use tinykv_cluster::chaos::{self, End, Nemesis, Options, Report};
+use tinykv_cluster::chaos::{self, Nemesis, Options, Report, RunOutcome};
 use tinykv_cluster::skip;
 
 use crate::{ledger, program};
@@ -16,7 +16,7 @@ use crate::{ledger, program};
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
     /// Faults to inject: comma-separated nemesis names, or `all`
-    #[arg(long, value_delimiter = ',', value_parser = which, required = true)]
+    #[arg(long, value_delimiter = ',', value_parser = parse_nemeses, required = true)]
     nemesis: Vec<Vec<Nemesis>>,
     /// Total duration of fault injection, divided among the nemeses
     #[arg(long, default_value_t = 60)]
@@ -37,12 +37,12 @@ const RECOVERY_LIMIT: Duration = Duration::from_secs(20);
 
 /// The ledger entry for a nemesis that the host cannot support.
 #[derive(Serialize)]
-struct Skipped {
+struct SkippedNemesis {
     nemesis: String,
     skipped: String,
 }
 
-fn which(name: &str) -> Result<Vec<Nemesis>, String> {
+fn parse_nemeses(name: &str) -> Result<Vec<Nemesis>, String> {
     match name {
         "all" => Ok(Nemesis::value_variants().to_vec()),
         name => Nemesis::from_str(name, false)
@@ -75,7 +75,7 @@ fn run(args: &Args) -> Result<ExitCode, String> {
         seed: args.seed,
         keep: args.keep.clone(),
         recovery_limit: RECOVERY_LIMIT,
-        patience: Duration::MAX,
+        fault_time_max: Duration::MAX,
         limit: Duration::from_secs(10 * args.seconds + 3_600),
     };
     let survived = |report: &Report| {
@@ -86,18 +86,18 @@ fn run(args: &Args) -> Result<ExitCode, String> {
         program::require(holds, &format!("{rate} operations succeed each second"))
     };
     match chaos::run(&binary, &options, survived)? {
-        End::Interrupted => {
+        RunOutcome::Interrupted => {
             println!("interrupted; nothing is left behind");
             Ok(ExitCode::FAILURE)
         }
-        End::Skipped(reason) => {
+        RunOutcome::Skipped(reason) => {
             skip("chaos", &reason);
             Ok(ExitCode::SUCCESS)
         }
-        End::Done(reports, skipped) => {
+        RunOutcome::Done(reports, skipped) => {
             for (nemesis, reason) in &skipped {
                 skip(&nemesis.name(), reason);
-                let skipped = Skipped {
+                let skipped = SkippedNemesis {
                     nemesis: nemesis.name(),
                     skipped: reason.clone(),
                 };

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
-use tinykv_checker::{self as checker, Checked};
+use tinykv_checker::{self as checker, CheckStats};
 
 /// Checks recorded histories for linearizability.
 #[derive(Debug, Parser)]
@@ -35,7 +35,7 @@ fn check(path: &Path) -> u8 {
         }
     };
     match checker::check(&history) {
-        Ok(Checked {
+        Ok(CheckStats {
             keys,
             succeeded,
             unknown,

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
-use crate::compare::cluster::{Compared, Figures, PLAN, Ratio, Settings, SystemKind, compare};
+use crate::compare::cluster::{
+    Comparison, Measurements, PLAN, Ratio, Settings, SystemKind, compare,
+};
 use crate::{ledger, program};
 
 /// Runs the same workloads on each system in turn, and prints throughput, latency and memory usage.
@@ -18,7 +20,7 @@ pub(crate) struct Args {
     systems: Vec<SystemKind>,
     /// Run only these workloads, separated by commas. A name ends with the number of callers, as in
     /// put-1, put-64, get-64, pipelined-get-64 and shared-get-64
-    #[arg(long, value_name = "NAME,…", value_parser = work_name, value_delimiter = ',')]
+    #[arg(long, value_name = "NAME,…", value_parser = parse_workload, value_delimiter = ',')]
     only: Vec<String>,
     /// The `tinykv-ctl` to measure [default: the one beside `lab`]
     #[arg(long, value_name = "FILE")]
@@ -72,7 +74,7 @@ pub(crate) fn main(args: Args) -> ExitCode {
     }
 }
 
-fn work_name(text: &str) -> Result<String, String> {
+fn parse_workload(text: &str) -> Result<String, String> {
     let names = PLAN.map(|work| work.name());
     match names.iter().any(|name| name == text) {
         true => Ok(text.to_owned()),
@@ -117,12 +119,16 @@ fn run(args: &Args) -> Result<(), String> {
     }
 }
 
-fn print(compared: &Compared) {
+fn print(compared: &Comparison) {
     let millis = |micros: u64| format!("{:.2}", micros as f64 / 1e3);
-    let calls = |one: &Figures| format!("{:.0}", one.per_second);
-    let latency = |one: &Figures| format!("{} / {}", millis(one.p50_us), millis(one.p99_us));
-    table(compared, "calls a second", &figures(compared, calls));
-    table(compared, "p50 / p99, ms", &figures(compared, latency));
+    let calls = |one: &Measurements| format!("{:.0}", one.per_second);
+    let latency = |one: &Measurements| format!("{} / {}", millis(one.p50_us), millis(one.p99_us));
+    table(compared, "calls a second", &result_columns(compared, calls));
+    table(
+        compared,
+        "p50 / p99, ms",
+        &result_columns(compared, latency),
+    );
     table(compared, "ratio of calls", &ratios(compared, |it| it.calls));
     table(compared, "ratio of p99", &ratios(compared, |it| it.p99));
     for system in &compared.systems {
@@ -139,7 +145,7 @@ fn print(compared: &Compared) {
 /// A column of a table: its heading, and a cell for each workload that has a result.
 type Column = (String, Vec<Option<String>>);
 
-fn figures(compared: &Compared, cell: impl Fn(&Figures) -> String) -> Vec<Column> {
+fn result_columns(compared: &Comparison, cell: impl Fn(&Measurements) -> String) -> Vec<Column> {
     let columns = compared.systems.iter().map(|outcome| {
         let cells = outcome.figures.iter().map(|it| it.as_ref().map(&cell));
         (outcome.system.title().to_owned(), cells.collect())
@@ -147,7 +153,7 @@ fn figures(compared: &Compared, cell: impl Fn(&Figures) -> String) -> Vec<Column
     columns.collect()
 }
 
-fn ratios(compared: &Compared, select: fn(Ratio) -> f64) -> Vec<Column> {
+fn ratios(compared: &Comparison, select: fn(Ratio) -> f64) -> Vec<Column> {
     let cell = |ratio| format!("{:.2}", select(ratio));
     let columns = compared.ratios.iter().map(|pair| {
         let cells = pair.ratios.iter().map(|ratio| ratio.map(cell));
@@ -157,7 +163,7 @@ fn ratios(compared: &Compared, select: fn(Ratio) -> f64) -> Vec<Column> {
     columns.collect()
 }
 
-fn table(compared: &Compared, unit: &str, columns: &[Column]) {
+fn table(compared: &Comparison, unit: &str, columns: &[Column]) {
     if columns.is_empty() {
         return;
     }

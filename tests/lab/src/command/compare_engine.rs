@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::compare::engine::{Compared, Size, compare};
+use crate::compare::engine::{Comparison, Size, compare};
 use crate::ledger;
 
 /// Runs the workloads of RocksDB's benchmark on each engine in turn, and prints operations per
@@ -62,7 +62,7 @@ pub(crate) fn main(args: Args) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn print(compared: &[Compared]) {
+fn print(compared: &[Comparison]) {
     println!("| work | threads | TinyKV | RocksDB | Fjall | TinyKV / RocksDB | TinyKV / Fjall |");
     println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: |");
     let cell = |figure: Option<f64>, decimals: usize| {

@@ -23,7 +23,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn main(args: Args) -> ExitCode {
-    program::ended(run(&args).map(|report| println!("{report:?}")))
+    program::exit_code(run(&args).map(|report| println!("{report:?}")))
 }
 
 fn run(args: &Args) -> Result<ContainerReport, String> {

@@ -32,7 +32,7 @@ async fn run(args: Args) -> Result<(), String> {
     let hold = Duration::from_secs(args.hold);
     for which in [Descriptors::SoftLimit, Descriptors::UsedUp] {
         let report = descriptors(&binary, which, args.records, args.writers, hold).await?;
-        program::tell(&format!("{which:?}"), &report, None)?;
+        program::report_results(&format!("{which:?}"), &report, None)?;
     }
     Ok(())
 }

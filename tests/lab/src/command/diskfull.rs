@@ -10,7 +10,7 @@ use clap::{Parser, ValueEnum};
 use tinykv_client::RawClient;
 use tinykv_cluster::load::client;
 use tinykv_cluster::scenario::start;
-use tinykv_cluster::{Cluster, Planned, Site, free_ports};
+use tinykv_cluster::{Cluster, ProcessConfig, Site, free_ports};
 use tinykv_env::Prng;
 use tokio::time::Instant;
 
@@ -59,7 +59,7 @@ async fn run(args: &Args) -> Result<(), String> {
     let binary = program::ctl()?;
     for kind in &args.kinds {
         let dir = tempfile::tempdir().map_err(|error| error.to_string())?;
-        match Mounted::new(*kind, dir.path(), args.size) {
+        match TempMount::new(*kind, dir.path(), args.size) {
             Ok(disk) => fill_and_empty(args, *kind, &binary, &disk).await?,
             Err(reason) => tinykv_cluster::skip(&format!("{kind:?}"), &reason),
         }
@@ -71,11 +71,11 @@ async fn fill_and_empty(
     args: &Args,
     kind: Kind,
     binary: &Path,
-    disk: &Mounted,
+    disk: &TempMount,
 ) -> Result<(), String> {
     let failed = |error: std::io::Error| error.to_string();
     let ports = free_ports(2).map_err(failed)?;
-    let planned = |port: &u16, data_dir: Option<PathBuf>| Planned {
+    let planned = |port: &u16, data_dir: Option<PathBuf>| ProcessConfig {
         address: format!("127.0.0.1:{port}"),
         resp: None,
         site: Site {
@@ -93,7 +93,7 @@ async fn fill_and_empty(
     let client = client(&cluster.placements(), DEADLINE).await?;
     let mut first = None;
     for round in 1..=args.rounds {
-        let report = round_of(&client, u64::from(round), Duration::from_secs(args.limit)).await;
+        let report = run_round(&client, u64::from(round), Duration::from_secs(args.limit)).await;
         let report = report
             .map_err(|problem| format!("{kind:?}, round {round}: {problem}\n{}", cluster.logs()))?;
         println!(
@@ -119,7 +119,7 @@ struct Report {
     recovery: Duration,
 }
 
-async fn round_of(client: &RawClient, seed: u64, limit: Duration) -> Result<Report, String> {
+async fn run_round(client: &RawClient, seed: u64, limit: Duration) -> Result<Report, String> {
     let mut count = 0;
     let refusal = loop {
         let puts: Vec<_> = (count..count + WRITERS as u64)
@@ -196,14 +196,14 @@ fn value(seed: u64, number: u64) -> Bytes {
 }
 
 /// A temporary file system, unmounted on drop.
-struct Mounted {
+struct TempMount {
     dir: PathBuf,
 }
 
-impl Mounted {
+impl TempMount {
     /// Creates and mounts a file system of `size` MiB. The error describes the step that failed on
     /// this host.
-    fn new(kind: Kind, base: &Path, size: u64) -> Result<Mounted, String> {
+    fn new(kind: Kind, base: &Path, size: u64) -> Result<TempMount, String> {
         let (dir, image) = (base.join("disk"), base.join("image"));
         std::fs::create_dir(&dir).map_err(|error| error.to_string())?;
         let (at, image_name) = (dir.to_string_lossy(), image.to_string_lossy());
@@ -229,7 +229,7 @@ impl Mounted {
                 command("mount", &["-o", "loop", &image_name, &at])?;
             }
         }
-        let mut disk = Mounted { dir: dir.clone() };
+        let mut disk = TempMount { dir: dir.clone() };
         if kind == Kind::Btrfs {
             let volume = dir.join("volume");
             let volume_name = volume.to_string_lossy();
@@ -243,7 +243,7 @@ impl Mounted {
     }
 }
 
-impl Drop for Mounted {
+impl Drop for TempMount {
     fn drop(&mut self) {
         let dir = match self.dir.ends_with("volume") {
             true => self.dir.parent().unwrap_or(&self.dir),

@@ -42,7 +42,7 @@ pub(crate) fn main(args: Args) -> ExitCode {
 }
 
 pub(crate) fn replica(args: ReplicaArgs) -> ExitCode {
-    program::ended(floor::serve(&args.followers).map_err(|error| error.to_string()))
+    program::exit_code(floor::serve(&args.followers).map_err(|error| error.to_string()))
 }
 
 async fn compare(binary: &Path, args: &Args) -> Outcome<()> {

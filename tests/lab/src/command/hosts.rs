@@ -62,7 +62,7 @@ async fn run(args: Args, network: &mut Network) -> Result<(), String> {
             network.set_round_trip(Duration::from_millis(round_trip_ms));
             let packages = Packages::of_this_machine(records.unwrap_or(usize::MAX))?;
             let report = scenario::restarts(&binary, network, &packages).await?;
-            program::tell("hosts_restarts", &report, ledger)
+            program::report_results("hosts_restarts", &report, ledger)
         }
         Scenario::Silence {
             rounds,
@@ -71,7 +71,7 @@ async fn run(args: Args, network: &mut Network) -> Result<(), String> {
             network.set_round_trip(Duration::from_millis(round_trip_ms));
             let times = scenario::silent_failover(&binary, network, rounds, WRITERS).await?;
             print!("{times}");
-            program::tell("hosts_silence", &times, ledger)
+            program::report_results("hosts_silence", &times, ledger)
         }
     }
 }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use crate::instructions::{Stored, Uncounted, WORKS, count};
+use crate::instructions::{CountError, InstructionCounts, WORKLOADS, count};
 
 /// Maximum allowed increase over the baseline, in percent.
 const SLACK_PERCENT: u64 = 10;
@@ -28,11 +28,11 @@ pub(crate) struct Args {
 
 pub(crate) fn main(args: Args) -> ExitCode {
     if let Some(name) = &args.work {
-        let work = WORKS.iter().find(|work| work.name == name);
+        let work = WORKLOADS.iter().find(|work| work.name == name);
         work.expect("one of the works").run();
         return ExitCode::SUCCESS;
     }
-    match guard(&args) {
+    match check_baseline(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
             eprintln!("{problem}");
@@ -41,17 +41,17 @@ pub(crate) fn main(args: Args) -> ExitCode {
     }
 }
 
-fn guard(args: &Args) -> Result<(), String> {
+fn check_baseline(args: &Args) -> Result<(), String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
-    let mut counted = Stored::new();
-    for work in &WORKS {
+    let mut counted = InstructionCounts::new();
+    for work in &WORKLOADS {
         match count(&program, work) {
             Ok(instructions) => counted.insert(work.name.to_owned(), instructions),
-            Err(Uncounted::NoValgrind) => {
+            Err(CountError::NoValgrind) => {
                 tinykv_cluster::skip("instruction counts", "valgrind cannot be run");
                 return Ok(());
             }
-            Err(Uncounted::Failed(told)) => return Err(format!("{}: {told}", work.name)),
+            Err(CountError::Failed(told)) => return Err(format!("{}: {told}", work.name)),
         };
     }
     let failed = |error: std::io::Error| format!("{}: {error}", args.figures.display());
@@ -60,11 +60,12 @@ fn guard(args: &Args) -> Result<(), String> {
         return std::fs::write(&args.figures, text + "\n").map_err(failed);
     }
     let stored = std::fs::read(&args.figures).map_err(failed)?;
-    let stored: Stored = serde_json::from_slice(&stored).map_err(|error| failed(error.into()))?;
+    let stored: InstructionCounts =
+        serde_json::from_slice(&stored).map_err(|error| failed(error.into()))?;
     compare(&counted, &stored)
 }
 
-fn compare(counted: &Stored, stored: &Stored) -> Result<(), String> {
+fn compare(counted: &InstructionCounts, stored: &InstructionCounts) -> Result<(), String> {
     let mut more = Vec::new();
     for (work, instructions) in counted {
         let before = stored.get(work).copied().unwrap_or_default();

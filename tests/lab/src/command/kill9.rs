@@ -94,12 +94,12 @@ async fn run(args: Args) -> Result<(), String> {
     match args.scenario {
         Scenario::Rolling { records, kills } => {
             let report = scenario::rolling(&binary, records, args.writers, kills).await?;
-            program::tell("kill9_rolling", &report, ledger)
+            program::report_results("kill9_rolling", &report, ledger)
         }
         Scenario::Failover { rounds } => {
             let times = scenario::failover(&binary, rounds, args.writers).await?;
             print!("{times}");
-            program::tell("kill9_failover", &times, ledger)?;
+            program::report_results("kill9_failover", &times, ledger)?;
             let holds = times.percentile(99) <= 1_500 && times.percentile(100) <= 2_000;
             program::require(
                 holds,
@@ -108,27 +108,27 @@ async fn run(args: Args) -> Result<(), String> {
         }
         Scenario::Power { rounds } => {
             let report = scenario::power(&binary, rounds, args.writers).await?;
-            program::tell("kill9_power", &report, ledger)
+            program::report_results("kill9_power", &report, ledger)
         }
         Scenario::Packages { records } => {
             let packages = Packages::of_this_machine(records.unwrap_or(usize::MAX))?;
             let report = scenario::packages(&binary, &packages).await?;
-            program::tell("kill9_packages", &report, ledger)
+            program::report_results("kill9_packages", &report, ledger)
         }
         Scenario::Moves { seconds } => {
             let time = Duration::from_secs(seconds);
             let report = scenario::moves(&binary, 1, time, args.writers).await?;
-            program::tell("kill9_moves", &report, ledger)
+            program::report_results("kill9_moves", &report, ledger)
         }
         Scenario::Upgrade { old, members } => {
             let report = scenario::upgrade(&old, &binary, members, args.writers).await?;
-            program::tell("upgrade", &report, ledger)
+            program::report_results("upgrade", &report, ledger)
         }
         Scenario::Placement { seconds, every } => {
             let (kills, pause) = (seconds / every.max(1), Duration::from_secs(every));
             let report =
                 scenario::placement(&binary, kills, pause, SPLIT_LIMIT, args.writers).await?;
-            program::tell("kill9_placement", &report, ledger)
+            program::report_results("kill9_placement", &report, ledger)
         }
     }
 }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::program;
 
 /// The TTL of the dead client's locks. Raw locks expire after two seconds.
-const LIFE: Duration = Duration::from_secs(3);
+const LOCK_TTL: Duration = Duration::from_secs(3);
 
 /// The longest acceptable wait.
 const WAIT_MAX: Duration = Duration::from_secs(8);
@@ -43,7 +43,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     let client = TransactionClient::connect(&placements, options).await?;
     let start = client.now().await?;
     for key in [PRIMARY, SECONDARY] {
-        abandon::lock(&cluster, start, key, LIFE).await;
+        abandon::lock(&cluster, start, key, LOCK_TTL).await;
     }
     let died = Instant::now();
     client.snapshot().await?.get(SECONDARY).await?;
@@ -52,7 +52,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
         writer.put(key, "mine");
     }
     writer.commit().await?;
-    judge("a dead client", died.elapsed())?;
+    check_wait("a dead client", died.elapsed())?;
 
     let raw = RawClient::new(&placements, Options { deadline: DEADLINE });
     let leaders = LeaderCalls::new(&placements, &Credentials::default());
@@ -66,12 +66,12 @@ async fn run() -> Result<(), Box<dyn Error>> {
         for key in keys.into_iter().rev() {
             raw.get(key).await?;
         }
-        judge(&format!("a dead coordinator, {status:?}"), died.elapsed())?;
+        check_wait(&format!("a dead coordinator, {status:?}"), died.elapsed())?;
     }
     Ok(())
 }
 
-fn judge(case: &str, wait: Duration) -> Result<(), String> {
+fn check_wait(case: &str, wait: Duration) -> Result<(), String> {
     println!("{case}: blocked for {} ms", wait.as_millis());
     program::require(
         wait <= WAIT_MAX,

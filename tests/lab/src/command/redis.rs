@@ -69,7 +69,7 @@ async fn run(args: Args) -> Result<(), String> {
     match args.scenario {
         Scenario::Connections { count } => {
             let report = scenario::connections(&binary, count).await?;
-            program::tell("redis_connections", &report, ledger)
+            program::report_results("redis_connections", &report, ledger)
         }
         Scenario::SlowReaders {
             clients,
@@ -78,7 +78,7 @@ async fn run(args: Args) -> Result<(), String> {
         } => {
             let stretch = Duration::from_secs(seconds);
             let report = scenario::slow_readers(&binary, clients, rounds, stretch).await?;
-            program::tell("redis_slow_readers", &report, ledger)?;
+            program::report_results("redis_slow_readers", &report, ledger)?;
             let holds = report.p99_us_beside < 10 * report.p99_us_without + 100_000;
             program::require(
                 holds,
@@ -92,14 +92,14 @@ async fn run(args: Args) -> Result<(), String> {
         } => {
             for queue in queues {
                 let report = scenario::jobs(&binary, queue, count, rounds).await?;
-                program::tell("redis_jobs", &report, ledger)?;
+                program::report_results("redis_jobs", &report, ledger)?;
             }
             Ok(())
         }
         Scenario::Transactions { seconds } => {
             let lasts = Duration::from_secs(seconds);
             let report = scenario::transactions(&binary, lasts).await?;
-            program::tell("redis_transactions", &report, ledger)
+            program::report_results("redis_transactions", &report, ledger)
         }
     }
 }

@@ -64,15 +64,15 @@ async fn run(args: Args) -> Result<(), String> {
             writers,
         } => {
             let report = scenario::growth(&binary, records, batch, writers).await?;
-            program::tell("regions_growth", &report, ledger)
+            program::report_results("regions_growth", &report, ledger)
         }
         Scenario::Drain { records, workers } => {
             let report = scenario::drain(&binary, records, workers).await?;
-            program::tell("regions_drain", &report, ledger)
+            program::report_results("regions_drain", &report, ledger)
         }
         Scenario::Idle { regions } => {
             let report = scenario::idle(&binary, regions).await?;
-            program::tell("regions_idle", &report, ledger)
+            program::report_results("regions_idle", &report, ledger)
         }
     }
 }

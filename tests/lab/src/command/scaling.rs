@@ -10,7 +10,7 @@ use bytes::Bytes;
 use clap::{Parser, ValueEnum};
 use serde_json::Value;
 use tinykv_client::{Options, RawClient, TransactionClient, TransactionOptions};
-use tinykv_cluster::operator::split_often;
+use tinykv_cluster::operator::split_in_batches;
 use tinykv_cluster::{Cluster, scenario};
 use tokio::time::Instant;
 
@@ -49,14 +49,14 @@ async fn run(args: Args) -> Outcome<()> {
             Part::Transactions => transactions(args.rounds).await?,
             Part::RegionsAndConnections => regions_and_connections(args.rounds).await?,
             Part::Values => values().await?,
-            Part::Steadiness => steadiness().await?,
+            Part::Steadiness => latency_under_load().await?,
         }
     }
     Ok(())
 }
 
 async fn transactions(rounds: u8) -> Outcome<()> {
-    pair(
+    compare_pair(
         "one-phase commits / puts",
         rounds,
         [(&start(1).await?, "put"), (&start(1).await?, "txn")],
@@ -75,13 +75,13 @@ async fn transactions(rounds: u8) -> Outcome<()> {
 async fn regions_and_connections(rounds: u8) -> Outcome<()> {
     for work in ["put", "get"] {
         let one = start(1).await?;
-        pair(
+        compare_pair(
             &format!("{work}, 1,000 regions / 1"),
             rounds,
             [(&one, work), (&start(1_000).await?, work)],
         );
         let [few, many] = [1, 1_000].map(|it| format!("{work} --callers 1000 --connections {it}"));
-        pair(
+        compare_pair(
             &format!("{work}, 1,000 connections / 1"),
             rounds,
             [(&one, &few), (&one, &many)],
@@ -113,7 +113,7 @@ async fn values() -> Outcome<()> {
 /// Measures put latency at 70% of the peak rate. The peak is measured after the regions have split.
 /// With a leader on each store, batches are smaller and the rate is lower than with the single
 /// region of an empty cluster.
-async fn steadiness() -> Outcome<()> {
+async fn latency_under_load() -> Outcome<()> {
     let (cluster, work) = (start(1).await?, "put --keys 10000000");
     let [empty, highest] = [90, 20].map(|seconds| rate(&bench(&cluster, work, seconds)));
     println!("{empty:.0} puts a second into an empty cluster, then {highest:.0}");
@@ -126,7 +126,7 @@ async fn steadiness() -> Outcome<()> {
 }
 
 /// Prints the median ratio of the second run's rate to the first one's, and all rates.
-fn pair(name: &str, rounds: u8, runs: [(&Cluster, &str); 2]) {
+fn compare_pair(name: &str, rounds: u8, runs: [(&Cluster, &str); 2]) {
     let rates = |_| runs.map(|(cluster, work)| rate(&bench(cluster, work, 3)));
     let mut pairs: Vec<_> = (0..rounds).map(rates).collect();
     pairs.sort_by(|one, other| (one[1] / one[0]).total_cmp(&(other[1] / other[0])));
@@ -146,9 +146,9 @@ async fn start(regions: u32) -> Outcome<Cluster> {
         "0",
     ]);
     let cluster = scenario::start(planned).await?;
-    cluster.done(&["config", "set", "merge_limit", "0"]);
+    cluster.ctl_ok(&["config", "set", "merge_limit", "0"]);
     let border = |at| Bytes::from(format!("tinykv-ctl/bench/{:012}", at * 100_000 / regions));
-    split_often(
+    split_in_batches(
         &cluster.placements(),
         &Vec::from_iter((1..regions).map(border)),
         Duration::from_secs(120),

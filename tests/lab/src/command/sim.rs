@@ -88,7 +88,7 @@ impl Args {
 }
 
 /// Returns the command that replays a seed.
-fn replay(seed: u64, setup: &Setup) -> String {
+fn replay_command(seed: u64, setup: &Setup) -> String {
     let arguments = setup.arguments();
     format!("cargo run -p tinykv-lab -- sim --seed {seed} {arguments}")
 }
@@ -103,7 +103,7 @@ fn minimize(setup: &Setup, seed: u64) -> Result<(), String> {
         "seed {seed} after {} runs: {}\nreplay: {}",
         smallest.runs,
         smallest.violation,
-        replay(seed, &smallest.setup)
+        replay_command(seed, &smallest.setup)
     );
     Ok(())
 }
@@ -118,7 +118,7 @@ fn run(args: &Args, seeds: Range<u64>) -> Result<(), String> {
             std::fs::write(path, trace).map_err(|error| format!("{}: {error}", path.display()))?;
         }
         if let Some(violation) = outcome.violation {
-            let replay = replay(seed, &setup);
+            let replay = replay_command(seed, &setup);
             println!("{}", outcome.report);
             return Err(format!(
                 "seed {seed} FAILED: {violation}\nreplay: {replay}\nminimize: {replay} --minimize"
@@ -127,7 +127,7 @@ fn run(args: &Args, seeds: Range<u64>) -> Result<(), String> {
         if args.twice {
             let again = sim::run_with(seed, &setup, false);
             if again.report != outcome.report {
-                let replay = replay(seed, &setup);
+                let replay = replay_command(seed, &setup);
                 return Err(format!(
                     "seed {seed} gave two traces: not deterministic\n{replay} --twice"
                 ));
@@ -140,10 +140,10 @@ fn run(args: &Args, seeds: Range<u64>) -> Result<(), String> {
             let _ = std::io::stdout().flush();
         }
     }
-    print_figures(args, &seeds, &total, cpu_time().saturating_sub(begin));
+    print_stats(args, &seeds, &total, cpu_time().saturating_sub(begin));
     // Coverage requirements apply only to a large enough batch with the full setup.
     if seeds.end - seeds.start >= sim::BATCH_MIN && setup == Setup::new(setup.profile) {
-        sim::judge_batch(&total, setup.profile)?;
+        sim::check_coverage(&total, setup.profile)?;
     }
     if let Some(path) = &args.ledger {
         ledger::append(path, "sim", &total).map_err(|e| format!("{}: {e}", path.display()))?;
@@ -151,7 +151,7 @@ fn run(args: &Args, seeds: Range<u64>) -> Result<(), String> {
     Ok(())
 }
 
-fn print_figures(args: &Args, seeds: &Range<u64>, total: &Report, cpu: Duration) {
+fn print_stats(args: &Args, seeds: &Range<u64>, total: &Report, cpu: Duration) {
     if total.seeds == 1 {
         println!("seed {}", seeds.start);
     }

@@ -78,12 +78,12 @@ async fn run(args: Args) -> Outcome<()> {
             ratios[ratios.len() / 2]
         );
     }
-    storm(&secured, &certs, args.handshakes).await
+    handshake_burst(&secured, &certs, args.handshakes).await
 }
 
 /// Sends a burst of handshakes to each store in turn, so that one burst hits the leader of the
 /// workload's keys.
-async fn storm(cluster: &Cluster, certs: &Path, handshakes: usize) -> Outcome<()> {
+async fn handshake_burst(cluster: &Cluster, certs: &Path, handshakes: usize) -> Outcome<()> {
     let [authority, certificate, key] =
         ["ca.crt", "admin.crt", "admin.key"].map(|it| certs.join(it));
     let admin = Credentials::certificate(Tls::with_certificate(authority, certificate, key)?);
@@ -99,7 +99,7 @@ async fn storm(cluster: &Cluster, certs: &Path, handshakes: usize) -> Outcome<()
                 .build()?
                 .block_on(async {
                     let tasks: JoinSet<_> = (0..handshakes)
-                        .map(|_| greet(admin.clone(), store.clone()))
+                        .map(|_| handshake(admin.clone(), store.clone()))
                         .collect();
                     tasks.join_all().await.into_iter().collect::<Outcome<()>>()
                 })
@@ -114,7 +114,7 @@ async fn storm(cluster: &Cluster, certs: &Path, handshakes: usize) -> Outcome<()
     Ok(())
 }
 
-async fn greet(credentials: Credentials, address: String) -> Outcome<()> {
+async fn handshake(credentials: Credentials, address: String) -> Outcome<()> {
     let mut stream = credentials.open(&address).await?;
     stream.write_all(b"GET /health HTTP/1.0\r\n\r\n").await?;
     Ok(stream.read_u8().await.map(drop)?)

@@ -55,7 +55,7 @@ pub(crate) fn main(args: Args) -> ExitCode {
         let mut parts = args.parts.iter();
         parts.try_for_each(|part| runtime.block_on(run(*part, &binary, &args)))
     };
-    program::ended(run_all().map_err(|error| error.to_string()))
+    program::exit_code(run_all().map_err(|error| error.to_string()))
 }
 
 async fn run(part: Part, binary: &Path, args: &Args) -> Result<(), Failure> {
@@ -63,7 +63,7 @@ async fn run(part: Part, binary: &Path, args: &Args) -> Result<(), Failure> {
     match part {
         Part::Memory => {
             let report = Box::pin(memory::measure(binary, args.regions)).await?;
-            program::tell("watch_memory", &report, ledger)?;
+            program::report_results("watch_memory", &report, ledger)?;
             let extra = report
                 .extra_mib
                 .before_flood
@@ -73,21 +73,21 @@ async fn run(part: Part, binary: &Path, args: &Args) -> Result<(), Failure> {
         }
         Part::Speed => {
             let report = Box::pin(speed::measure(binary, &args.etcd)).await?;
-            program::tell("watch_speed", &report, ledger)?;
-            for (aim, is_met) in report.aims() {
+            program::report_results("watch_speed", &report, ledger)?;
+            for (aim, is_met) in report.targets() {
                 println!("{}: {aim}", if is_met { "met" } else { "missed" });
             }
         }
         Part::Space => {
             let report = Box::pin(space::measure(binary)).await?;
-            program::tell("watch_space", &report, ledger)?;
+            program::report_results("watch_space", &report, ledger)?;
             let bound = "a journal ends within twice watch_keep_ms after the last read";
             require(report.ended_after_ms <= 2 * report.keep_ms, bound)?;
         }
         Part::Instructions => {
             let old = program::ctl_or(args.old.as_deref())?;
             let report = Box::pin(instructions::measure(&old, binary)).await?;
-            program::tell("watch_instructions", &report, ledger)?;
+            program::report_results("watch_instructions", &report, ledger)?;
             let bound = "an unwatched put takes at most 1% more instructions";
             let ratio = report.shard.ratio.max(report.store.ratio);
             require(ratio <= INSTRUCTIONS_RATIO_MAX, bound)?;

@@ -22,21 +22,21 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::etcd::Etcd;
-use crate::processes::{self, Tell};
+use crate::processes::{self, CommandLogger};
 use data::Data;
-pub(crate) use load::{Figures, Operation, Work};
+pub(crate) use load::{Measurements, Operation, Workload};
 use system::System;
 pub(crate) use system::SystemKind;
 
 /// Size of a value, in bytes.
 const VALUE_BYTES: usize = 100;
 
-const fn work(operation: Operation, callers: usize) -> Work {
-    Work { operation, callers }
+const fn work(operation: Operation, callers: usize) -> Workload {
+    Workload { operation, callers }
 }
 
 /// All workloads, in the order in which they run.
-pub(crate) const PLAN: [Work; 12] = [
+pub(crate) const PLAN: [Workload; 12] = [
     work(Operation::Put, 1),
     work(Operation::Put, 64),
     work(Operation::Put, 256),
@@ -69,7 +69,7 @@ pub(crate) struct Settings {
     /// The systems to measure.
     pub systems: Vec<SystemKind>,
     /// The workloads to run, in the order of [`PLAN`].
-    pub works: Vec<Work>,
+    pub works: Vec<Workload>,
     /// The executable that runs every TinyKV role.
     pub binary: PathBuf,
     /// The etcd executable.
@@ -100,16 +100,16 @@ pub(crate) struct Outcome {
     /// The system and client.
     pub system: SystemKind,
     /// Results per workload; `None` if the system does not support the operation.
-    pub figures: Vec<Option<Figures>>,
+    pub figures: Vec<Option<Measurements>>,
     /// Memory of the system's largest process after all workloads, excluding file-mapped pages.
     pub memory_bytes: u64,
 }
 
 /// The median results over all rounds.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Compared {
+pub(crate) struct Comparison {
     /// The workloads, in the same order as the results.
-    pub works: Vec<Work>,
+    pub works: Vec<Workload>,
     /// Results per system, without the systems whose program is missing.
     pub systems: Vec<Outcome>,
     /// Ratios for each pair of systems that was measured.
@@ -141,13 +141,16 @@ pub(crate) struct Ratio {
 ///
 /// # Errors
 /// A system does not start, or a call failed.
-pub(crate) async fn compare(settings: &Settings, tell: Tell) -> Result<Compared, String> {
+pub(crate) async fn compare(
+    settings: &Settings,
+    tell: CommandLogger,
+) -> Result<Comparison, String> {
     let mut kinds = settings.systems.clone();
     kinds.retain(|kind| is_installed(*kind, settings));
     let data = Arc::new(Data::new(settings.keys, VALUE_BYTES));
     let (mut rounds, mut syncs) = (Vec::new(), Vec::new());
     for round in 0..settings.rounds {
-        let tell: Tell = if round == 0 { tell } else { |_| {} };
+        let tell: CommandLogger = if round == 0 { tell } else { |_| {} };
         syncs.push(disk::fdatasync_us(&settings.dir)?);
         let mut outcomes = Vec::new();
         for &kind in &kinds {
@@ -156,10 +159,12 @@ pub(crate) async fn compare(settings: &Settings, tell: Tell) -> Result<Compared,
         rounds.push(outcomes);
     }
     let systems: Vec<Outcome> = (0..kinds.len())
-        .map(|at| middle(rounds.iter().map(|round| &round[at]).collect()))
+        .map(|at| median_outcome(rounds.iter().map(|round| &round[at]).collect()))
         .collect();
-    let ratios = PAIRS.into_iter().filter_map(|pair| divide(&systems, pair));
-    Ok(Compared {
+    let ratios = PAIRS
+        .into_iter()
+        .filter_map(|pair| pair_ratios(&systems, pair));
+    Ok(Comparison {
         works: settings.works.clone(),
         ratios: ratios.collect(),
         systems,
@@ -169,10 +174,10 @@ pub(crate) async fn compare(settings: &Settings, tell: Tell) -> Result<Compared,
 
 fn is_installed(kind: SystemKind, settings: &Settings) -> bool {
     let (program, remedy) = match kind {
-        SystemKind::Etcd => (&settings.etcd, crate::etcd::REMEDY),
-        SystemKind::Redis => (&settings.redis, redis::REMEDY),
-        SystemKind::Valkey => (&settings.valkey, redis::VALKEY_REMEDY),
-        SystemKind::Kvrocks => (&settings.kvrocks, redis::KVROCKS_REMEDY),
+        SystemKind::Etcd => (&settings.etcd, crate::etcd::INSTALL_HINT),
+        SystemKind::Redis => (&settings.redis, redis::INSTALL_HINT),
+        SystemKind::Valkey => (&settings.valkey, redis::VALKEY_INSTALL_HINT),
+        SystemKind::Kvrocks => (&settings.kvrocks, redis::KVROCKS_INSTALL_HINT),
         _ => return true,
     };
     let checked = processes::check(program, remedy);
@@ -185,10 +190,10 @@ async fn start_and_measure(
     kind: SystemKind,
     data: &Arc<Data>,
     settings: &Settings,
-    tell: Tell,
+    tell: CommandLogger,
 ) -> Result<Outcome, String> {
     match kind {
-        SystemKind::Tinykv => measure(kind, tinykv::own(settings).await?, data, settings).await,
+        SystemKind::Tinykv => measure(kind, tinykv::native(settings).await?, data, settings).await,
         SystemKind::Etcd => {
             let connections = settings.etcd_connections;
             let system = Etcd::start(&settings.etcd, &settings.dir, connections, tell).await?;
@@ -219,7 +224,7 @@ async fn start_and_measure(
                 SystemKind::Regions3 => 3,
                 _ => 1_000,
             };
-            let system = tinykv::in_regions(settings, regions).await?;
+            let system = tinykv::fixed_regions(settings, regions).await?;
             measure(kind, system, data, settings).await
         }
     }
@@ -271,10 +276,11 @@ async fn measure<S: System>(
     })
 }
 
-fn middle(rounds: Vec<&Outcome>) -> Outcome {
+fn median_outcome(rounds: Vec<&Outcome>) -> Outcome {
     let figures = (0..rounds[0].figures.len()).map(|at| {
-        let figures: Option<Vec<Figures>> = rounds.iter().map(|round| round.figures[at]).collect();
-        figures.map(|all| Figures {
+        let figures: Option<Vec<Measurements>> =
+            rounds.iter().map(|round| round.figures[at]).collect();
+        figures.map(|all| Measurements {
             per_second: median(all.iter().map(|one| one.per_second).collect()),
             p50_us: median(all.iter().map(|one| one.p50_us).collect()),
             p99_us: median(all.iter().map(|one| one.p99_us).collect()),
@@ -288,7 +294,7 @@ fn middle(rounds: Vec<&Outcome>) -> Outcome {
 }
 
 /// Returns the ratios of a pair, or `None` unless both systems were measured.
-fn divide(outcomes: &[Outcome], systems: [SystemKind; 2]) -> Option<Ratios> {
+fn pair_ratios(outcomes: &[Outcome], systems: [SystemKind; 2]) -> Option<Ratios> {
     let [dividend, divisor] = systems.map(|kind| outcomes.iter().find(|it| it.system == kind));
     let figures = dividend?.figures.iter().zip(&divisor?.figures);
     let ratios = figures.map(|(one, other)| {

@@ -11,18 +11,18 @@ const POOL_BYTES: usize = 1 << 20;
 
 /// One workload to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Work {
+pub(crate) struct Workload {
     /// The workload's name in `db_bench`.
     pub name: &'static str,
     /// Number of threads.
     pub threads: u64,
     /// Divisor of the key count: each thread performs `keys / part` operations.
-    pub part: u64,
+    pub divisor: u64,
 }
 
 /// An ordered key-value engine. Methods panic on failure, because a failed call invalidates the
 /// comparison.
-pub(crate) trait Embedded: Sync {
+pub(crate) trait EmbeddedEngine: Sync {
     /// Writes a value. It reaches the disk if `synced` is set, and the operating system's cache
     /// otherwise.
     fn put(&self, key: &[u8], value: &[u8], synced: bool);
@@ -78,8 +78,8 @@ impl Data {
     }
 
     /// Runs a workload and returns the operations per second.
-    pub(crate) fn run(&self, store: &dyn Embedded, work: Work) -> f64 {
-        let count = self.keys / work.part;
+    pub(crate) fn run(&self, store: &dyn EmbeddedEngine, work: Workload) -> f64 {
+        let count = self.keys / work.divisor;
         let begin = Instant::now();
         thread::scope(|scope| {
             for number in 0..work.threads {
@@ -89,7 +89,7 @@ impl Data {
         (count * work.threads) as f64 / begin.elapsed().as_secs_f64()
     }
 
-    fn work(&self, store: &dyn Embedded, name: &str, thread: u64, count: u64) {
+    fn work(&self, store: &dyn EmbeddedEngine, name: &str, thread: u64, count: u64) {
         let mut random = Random(0x9E37_79B9_7F4A_7C15 ^ (thread + 1));
         let mut at = 0;
         let mut value = || {

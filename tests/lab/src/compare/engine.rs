@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde::Serialize;
 
-use super::embedded::{Data, Embedded, Work};
+use super::embedded::{Data, EmbeddedEngine, Workload};
 use super::{fjall, rocksdb, tinykv};
 
 /// The data and cache sizes, which are the same for all engines.
@@ -20,7 +20,7 @@ pub(crate) struct Size {
 
 /// The results of one workload, as medians over all rounds.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Compared {
+pub(crate) struct Comparison {
     /// The workload's name in `db_bench`.
     pub work: String,
     /// Number of threads.
@@ -35,17 +35,17 @@ pub(crate) struct Compared {
     pub ratio: Option<f64>,
 }
 
-const fn work(name: &'static str, threads: u64, part: u64) -> Work {
-    Work {
+const fn work(name: &'static str, threads: u64, part: u64) -> Workload {
+    Workload {
         name,
         threads,
-        part,
+        divisor: part,
     }
 }
 
 /// The workloads to run. Each outer entry starts with an empty store, which its workloads share.
 /// Each inner list runs in one `db_bench` process.
-const PLAN: [&[&[Work]]; 4] = [
+const PLAN: [&[&[Workload]]; 4] = [
     &[&[work("fillseq", 1, 1)]],
     &[
         &[
@@ -73,19 +73,20 @@ pub(crate) fn compare(
     size: Size,
     rounds: usize,
     mut tell: impl FnMut(String),
-) -> Result<Vec<Compared>, String> {
+) -> Result<Vec<Comparison>, String> {
     let data = Data::new(size.keys, size.value_bytes);
     let has_rocksdb = rocksdb::is_installed();
-    let mut all: Vec<(Work, [Vec<f64>; 3])> = Vec::new();
+    let mut all: Vec<(Workload, [Vec<f64>; 3])> = Vec::new();
     for round in 0..rounds {
         let mut rates = [Vec::new(), Vec::new(), Vec::new()];
         for parts in PLAN {
             let works = || parts.iter().copied().flatten();
-            let ours = |open: &dyn Fn(&Path) -> Box<dyn Embedded>| -> Result<Vec<f64>, String> {
-                let place = tempfile::tempdir_in(dir).map_err(|error| error.to_string())?;
-                let store = open(&place.path().join("store"));
-                Ok(works().map(|work| data.run(&*store, *work)).collect())
-            };
+            let ours =
+                |open: &dyn Fn(&Path) -> Box<dyn EmbeddedEngine>| -> Result<Vec<f64>, String> {
+                    let place = tempfile::tempdir_in(dir).map_err(|error| error.to_string())?;
+                    let store = open(&place.path().join("store"));
+                    Ok(works().map(|work| data.run(&*store, *work)).collect())
+                };
             rates[0].extend(ours(&|dir| Box::new(tinykv::open(dir, size.cache_bytes)))?);
             rates[2].extend(ours(&|dir| Box::new(fjall::open(dir, size.cache_bytes)))?);
             let place = tempfile::tempdir_in(dir).map_err(|error| error.to_string())?;
@@ -116,7 +117,7 @@ pub(crate) fn compare(
     let compared = all.into_iter().map(|(work, rates)| {
         let [tinykv, rocksdb, fjall] = rates.map(median);
         let (tinykv, fjall) = tinykv.zip(fjall).expect("they run in every round");
-        Compared {
+        Comparison {
             work: work.name.to_owned(),
             threads: work.threads,
             tinykv,

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 
-use super::embedded::Embedded;
+use super::embedded::EmbeddedEngine;
 
 pub(super) struct Fjall {
     database: Database,
@@ -21,7 +21,7 @@ pub(super) fn open(dir: &Path, cache_bytes: u64) -> Fjall {
     }
 }
 
-impl Embedded for Fjall {
+impl EmbeddedEngine for Fjall {
     fn put(&self, key: &[u8], value: &[u8], synced: bool) {
         self.keys.insert(key, value).expect("written");
         // Without `persist`, the write may remain in a user-space buffer.

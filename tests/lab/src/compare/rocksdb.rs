@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::embedded::Work;
+use super::embedded::Workload;
 
 /// Returns whether `db_bench` can be run, and reports a skip if not.
 pub(super) fn is_installed() -> bool {
@@ -19,7 +19,7 @@ pub(super) fn is_installed() -> bool {
 /// existing one otherwise.
 pub(super) fn command(
     dir: &Path,
-    works: &[Work],
+    works: &[Workload],
     keys: u64,
     value_bytes: usize,
     cache_bytes: u64,
@@ -36,7 +36,7 @@ pub(super) fn command(
         .args(["--key_size=16", "--compression_type=lz4", "--bloom_bits=10"])
         .arg(format!("--use_existing_db={}", u8::from(!is_new)));
     if let Some(work) = works.first() {
-        let count = (keys / work.part).to_string();
+        let count = (keys / work.divisor).to_string();
         command.arg(format!("--threads={}", work.threads));
         command
             .arg(format!("--reads={count}"))
@@ -49,12 +49,12 @@ pub(super) fn command(
 ///
 /// # Errors
 /// The command cannot be run, or its output lacks a result.
-pub(super) fn run(command: &mut Command, works: &[Work]) -> Result<Vec<f64>, String> {
+pub(super) fn run(command: &mut Command, works: &[Workload]) -> Result<Vec<f64>, String> {
     let output = command.output();
     let output =
         output.map_err(|error| format!("db_bench (of rocksdb-tools) cannot be run: {error}"))?;
     let text = String::from_utf8_lossy(&output.stdout);
-    let rate = |work: &Work| {
+    let rate = |work: &Workload| {
         let line = text
             .lines()
             .find(|line| line.split_whitespace().next() == Some(work.name))?;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use tinykv_engine::{Direction, Durability, Standalone, StandaloneOptions};
 
-use super::embedded::Embedded;
+use super::embedded::EmbeddedEngine;
 
 /// Opens an engine with a cache of `cache_bytes`, and with the default filters and compression.
 pub(super) fn open(dir: &Path, cache_bytes: u64) -> Standalone {
@@ -13,7 +13,7 @@ pub(super) fn open(dir: &Path, cache_bytes: u64) -> Standalone {
     Standalone::open_dir(dir, options).expect("opened")
 }
 
-impl Embedded for Standalone {
+impl EmbeddedEngine for Standalone {
     fn put(&self, key: &[u8], value: &[u8], synced: bool) {
         let durability = match synced {
             true => Durability::Synced,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Number of buckets per power of two.
-const PARTS: usize = 16;
+const BUCKETS_PER_DOUBLING: usize = 16;
 
 /// A histogram of call latencies.
 #[derive(Clone)]
@@ -16,12 +16,12 @@ pub(crate) struct Latencies {
 impl Latencies {
     pub(crate) fn new() -> Latencies {
         Latencies {
-            buckets: vec![0; PARTS * 40],
+            buckets: vec![0; BUCKETS_PER_DOUBLING * 40],
             longest: Duration::ZERO,
         }
     }
 
-    pub(crate) fn note(&mut self, took: Duration) {
+    pub(crate) fn record(&mut self, took: Duration) {
         let micros = took.as_micros() as u64;
         let last = self.buckets.len() - 1;
         self.buckets[bucket(micros).min(last)] += 1;
@@ -44,13 +44,13 @@ impl Latencies {
     }
 
     /// Returns the latency at quantile `part`, in microseconds.
-    pub(crate) fn within(&self, part: f64) -> u64 {
+    pub(crate) fn quantile_us(&self, part: f64) -> u64 {
         let wanted = (self.count() as f64 * part).ceil() as u64;
         let mut seen = 0;
         for (number, count) in self.buckets.iter().enumerate() {
             seen += count;
             if seen >= wanted {
-                return end_of(number).min(self.longest.as_micros() as u64);
+                return bucket_max(number).min(self.longest.as_micros() as u64);
             }
         }
         0
@@ -60,12 +60,12 @@ impl Latencies {
 /// Returns the bucket of a latency. Buckets are exact below `PARTS`; above that, there are `PARTS`
 /// per power of two.
 fn bucket(micros: u64) -> usize {
-    let doublings = micros.max(PARTS as u64).ilog2() - PARTS.ilog2();
-    PARTS * doublings as usize + (micros >> doublings) as usize
+    let doublings = micros.max(BUCKETS_PER_DOUBLING as u64).ilog2() - BUCKETS_PER_DOUBLING.ilog2();
+    BUCKETS_PER_DOUBLING * doublings as usize + (micros >> doublings) as usize
 }
 
 /// Returns the largest value in a bucket.
-fn end_of(bucket: usize) -> u64 {
-    let doublings = (bucket / PARTS).saturating_sub(1) as u32;
-    (((bucket - PARTS * doublings as usize) as u64 + 1) << doublings) - 1
+fn bucket_max(bucket: usize) -> u64 {
+    let doublings = (bucket / BUCKETS_PER_DOUBLING).saturating_sub(1) as u32;
+    (((bucket - BUCKETS_PER_DOUBLING * doublings as usize) as u64 + 1) << doublings) - 1
 }

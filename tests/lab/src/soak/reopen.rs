@@ -49,8 +49,8 @@ pub(super) fn fill(dir: &Path, args: &Args) -> Outcome<()> {
 
 pub(super) fn run(dir: &Path, args: &Args) -> Outcome<Findings> {
     let mebibytes = args.mebibytes;
-    let small = killed_and_opened(&dir.join("small"), mebibytes / 4)?;
-    let large = killed_and_opened(&dir.join("large"), mebibytes)?;
+    let small = kill_and_reopen(&dir.join("small"), mebibytes / 4)?;
+    let large = kill_and_reopen(&dir.join("large"), mebibytes)?;
     let slowest = large["open_ms"].as_u64().max(small["open_ms"].as_u64());
     Ok(Findings::new(json!({ "small": small, "large": large }))
         .expect(slowest < Some(2000), "opening takes less than two seconds")
@@ -60,7 +60,7 @@ pub(super) fn run(dir: &Path, args: &Args) -> Outcome<Findings> {
         ))
 }
 
-fn killed_and_opened(dir: &Path, mebibytes: u64) -> Outcome<Value> {
+fn kill_and_reopen(dir: &Path, mebibytes: u64) -> Outcome<Value> {
     let mut child = Command::new(std::env::current_exe()?)
         .args([
             "soak",

@@ -80,11 +80,11 @@ pub(super) fn run(dir: &Path, args: &Args) -> Outcome<Findings> {
         "mebibytes_in": statistics.bytes_in >> 20,
         "writes_per_second_least": each.iter().min(),
         "seconds_without_writes": empty,
-        "p50_us": all.within(0.5),
-        "p99_us": all.within(0.99),
-        "p999_us": all.within(0.999),
+        "p50_us": all.quantile_us(0.5),
+        "p99_us": all.quantile_us(0.99),
+        "p999_us": all.quantile_us(0.999),
         "longest_ms": all.longest().as_millis() as u64,
-        "synced": { "writes": synced.count(), "p50_us": synced.within(0.5), "p999_us": synced.within(0.999) },
+        "synced": { "writes": synced.count(), "p50_us": synced.quantile_us(0.5), "p999_us": synced.quantile_us(0.999) },
         "stalled_ms": statistics.stalled.as_millis() as u64,
         "write_amplification": statistics.write_amplification(),
         "space_amplification": statistics.space_amplification(),
@@ -92,7 +92,7 @@ pub(super) fn run(dir: &Path, args: &Args) -> Outcome<Findings> {
     Ok(Findings::new(figures)
         .expect(empty == 0, "no second passes without a write")
         .expect(
-            all.within(0.999) < 50_000,
+            all.quantile_us(0.999) < 50_000,
             "999 of 1000 writes take less than 50 ms",
         ))
 }
@@ -132,7 +132,7 @@ impl Run<'_> {
             } else {
                 &mut buffered
             };
-            latencies.note(after - before);
+            latencies.record(after - before);
             let second = (after - self.begun).as_secs() as usize;
             if let Some(count) = self.by_second.get(second) {
                 count.fetch_add(1, Ordering::Relaxed);

@@ -13,7 +13,7 @@ use super::{Findings, Outcome};
 /// Number of operations per batch.
 const BATCH: u64 = 100;
 /// The memory budget of the process beyond the cache and the memtables.
-const REST_BYTES: u64 = 64 << 20;
+const OVERHEAD_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -37,7 +37,7 @@ pub(super) fn run(dir: &Path, args: &Args) -> Outcome<Findings> {
     options.engine.lsm.memtable_bytes_max = 16 << 20;
     let lsm = &options.engine.lsm;
     let memtables = lsm.memtable_bytes_max * (1 + lsm.immutable_memtables_max as u64);
-    let budget = lsm.cache_bytes_max + memtables + REST_BYTES;
+    let budget = lsm.cache_bytes_max + memtables + OVERHEAD_BYTES;
 
     let store = Standalone::open(OsEnv::shared(), dir, options.clone())?;
     let writer = Writer {

@@ -95,7 +95,7 @@ async fn start(binary: &Path) -> Result<(Cluster, RawClient), Failure> {
 
 async fn stop(mut cluster: Cluster) -> Result<Totals, Failure> {
     cluster.signal(STORE, libc::SIGTERM)?;
-    timeout(LIMIT, cluster.end_of(STORE)).await??;
+    timeout(LIMIT, cluster.wait_for_exit(STORE)).await??;
     let mut totals = Totals::default();
     for entry in cluster.log_dir().read_dir()? {
         let entry = entry?;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tinykv_client::watch::Watch;
 use tinykv_client::{Bytes, RawClient};
-use tinykv_cluster::operator::split_often;
+use tinykv_cluster::operator::split_in_batches;
 use tinykv_cluster::{Cluster, Node};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -25,7 +25,7 @@ const FLOOD_MIB: u64 = 200;
 /// The values that are written in turn to the key of every watcher that reads.
 const ROUNDS: [&str; 3] = ["before the flood", "after the flood", "last"];
 /// Time for the store's allocator to return freed memory, before each measurement.
-const SETTLE: Duration = Duration::from_secs(3);
+const ALLOCATOR_WAIT: Duration = Duration::from_secs(3);
 
 /// The results of both runs.
 #[derive(Debug, Serialize)]
@@ -37,15 +37,15 @@ pub(crate) struct Report {
     /// Number of changes that the reading watchers received.
     changes: usize,
     flood_mib: u64,
-    control_mib: Resident,
-    watched_mib: Resident,
+    control_mib: ResidentMemory,
+    watched_mib: ResidentMemory,
     /// The difference between the runs.
-    pub(crate) extra_mib: Resident,
+    pub(crate) extra_mib: ResidentMemory,
 }
 
 /// The store's resident memory without file-mapped pages, in MiB.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Resident {
+pub(crate) struct ResidentMemory {
     pub(crate) before_flood: i64,
     pub(crate) after_flood: i64,
 }
@@ -85,7 +85,7 @@ pub(crate) async fn measure(binary: &Path, regions: u64) -> Result<Report, Failu
         flood_mib: FLOOD_MIB,
         control_mib,
         watched_mib,
-        extra_mib: Resident {
+        extra_mib: ResidentMemory {
             before_flood: watched_mib.before_flood - control_mib.before_flood,
             after_flood: watched_mib.after_flood - control_mib.after_flood,
         },
@@ -95,7 +95,7 @@ pub(crate) async fn measure(binary: &Path, regions: u64) -> Result<Report, Failu
 async fn start(binary: &Path, regions: u64) -> Result<(Cluster, RawClient), Failure> {
     let (cluster, client) = setup::start(binary, 1, &["--memory", "1GiB"]).await?;
     let borders = (1..regions).map(|region| key(region * WATCHERS / regions));
-    split_often(&cluster.placements(), &Vec::from_iter(borders), LIMIT).await?;
+    split_in_batches(&cluster.placements(), &Vec::from_iter(borders), LIMIT).await?;
     Ok((cluster, client))
 }
 
@@ -104,14 +104,14 @@ async fn write_and_measure(
     cluster: &Cluster,
     client: &RawClient,
     waiting: u64,
-) -> Result<Resident, Failure> {
+) -> Result<ResidentMemory, Failure> {
     let store = cluster.process_id(Node::Store(0)).expect("it was started");
     let resident_after = async |round| -> Result<i64, Failure> {
         write_round(client, round).await?;
         cluster
             .until_metric("tinykv_engine_immutable_memtables", ..=0)
             .await?;
-        sleep(SETTLE).await;
+        sleep(ALLOCATOR_WAIT).await;
         cluster
             .until_metric("tinykv_feed_watchers", waiting..)
             .await?;
@@ -121,7 +121,7 @@ async fn write_and_measure(
     for value in flood(FLOOD_MIB) {
         client.put(key(0), value).await?;
     }
-    Ok(Resident {
+    Ok(ResidentMemory {
         before_flood,
         after_flood: resident_after(ROUNDS[1]).await?,
     })

@@ -28,8 +28,8 @@ pub(super) async fn start(
         .with_store_arguments(&["--region-split-size", "0"])
         .with_store_arguments(arguments);
     let cluster = scenario::start(planned).await?;
-    cluster.done(&["config", "set", "leader_settle_ms", "86400000"]);
-    cluster.done(&["config", "set", "merge_limit", "0"]);
+    cluster.ctl_ok(&["config", "set", "leader_settle_ms", "86400000"]);
+    cluster.ctl_ok(&["config", "set", "merge_limit", "0"]);
     let client = load::client(&cluster.placements(), LIMIT).await?;
     Ok((cluster, client))
 }

@@ -35,7 +35,7 @@ pub(crate) struct Report {
 pub(crate) async fn measure(binary: &Path) -> Result<Report, Failure> {
     // A small budget means small memtables.
     let (cluster, client) = setup::start(binary, 1, &["--memory", "512MiB"]).await?;
-    cluster.done(&["config", "set", "watch_keep_ms", &KEEP_MS.to_string()]);
+    cluster.ctl_ok(&["config", "set", "watch_keep_ms", &KEEP_MS.to_string()]);
     let mut watcher = client.watch(Watch::key("key")).await?;
     let write = async {
         for value in flood(FLOOD_MIB) {

@@ -20,7 +20,7 @@ use crate::etcd::{self, Etcd};
 use crate::processes;
 
 /// The first key of TinyKV's watched region. All watched keys begin with it.
-const WATCHED: &str = "watched";
+const WATCHED_START: &str = "watched";
 const ETCD_CONNECTIONS: usize = 8;
 /// Number of callers that put concurrently.
 const WRITERS: usize = 64;
@@ -37,13 +37,13 @@ const FAN_OUT_PUTS: usize = 3_000;
 /// The results of both systems.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
-    tinykv: Figures,
+    tinykv: Measurements,
     /// `None` if etcd is not installed.
-    etcd: Option<Figures>,
+    etcd: Option<Measurements>,
 }
 
 #[derive(Debug, Serialize)]
-struct Figures {
+struct Measurements {
     delivery: Delivery,
     puts: Rates,
     fan_out: FanOut,
@@ -76,8 +76,8 @@ struct FanOut {
 
 impl Report {
     /// Returns each aim that was measured, and whether it was met.
-    pub(crate) fn aims(&self) -> Vec<(&'static str, bool)> {
-        let Figures {
+    pub(crate) fn targets(&self) -> Vec<(&'static str, bool)> {
+        let Measurements {
             delivery,
             puts,
             fan_out,
@@ -99,25 +99,25 @@ impl Report {
 pub(crate) async fn measure(binary: &Path, etcd_program: &Path) -> Result<Report, Failure> {
     let tinykv = {
         let (cluster, client) = setup::start(binary, 3, &[]).await?;
-        split(&cluster.placements(), &[WATCHED], LIMIT).await?;
+        split(&cluster.placements(), &[WATCHED_START], LIMIT).await?;
         let stores = (0..3).filter_map(|number| cluster.process_id(Node::Store(number)));
-        let measured = figures(&System::Tinykv(client), &Vec::from_iter(stores)).await;
+        let measured = measure_system(&System::Tinykv(client), &Vec::from_iter(stores)).await;
         measured.map_err(|error| format!("{}\nTinyKV: {error}", cluster.logs()))?
     };
-    if let Err(problem) = processes::check(etcd_program, etcd::REMEDY) {
+    if let Err(problem) = processes::check(etcd_program, etcd::INSTALL_HINT) {
         tinykv_cluster::skip("etcd", &problem);
         return Ok(Report { tinykv, etcd: None });
     }
     let dir = std::env::temp_dir();
     let members = Arc::new(Etcd::start(etcd_program, &dir, ETCD_CONNECTIONS, drop).await?);
-    let measured = figures(&System::Etcd(members.clone()), &members.processes.ids()).await;
+    let measured = measure_system(&System::Etcd(members.clone()), &members.processes.ids()).await;
     let failed = |error| format!("{}\netcd: {error}", members.processes.logs());
     let etcd = Some(measured.map_err(failed)?);
     Ok(Report { tinykv, etcd })
 }
 
-async fn figures(system: &System, servers: &[u32]) -> Result<Figures, Failure> {
-    Ok(Figures {
+async fn measure_system(system: &System, servers: &[u32]) -> Result<Measurements, Failure> {
+    Ok(Measurements {
         delivery: timeout(LIMIT, delivery(system)).await??,
         puts: rates(system).await?,
         fan_out: timeout(LIMIT, fan_out(system, servers)).await??,
@@ -125,7 +125,7 @@ async fn figures(system: &System, servers: &[u32]) -> Result<Figures, Failure> {
 }
 
 async fn delivery(system: &System) -> Result<Delivery, Failure> {
-    let folder = format!("{WATCHED}/delivery");
+    let folder = format!("{WATCHED_START}/delivery");
     let mut feed = system.watch(&folder).await?;
     let (mut after_acknowledgement, mut after_request) = (Vec::new(), Vec::new());
     for number in 0..DELIVERIES {
@@ -150,7 +150,7 @@ async fn delivery(system: &System) -> Result<Delivery, Failure> {
 }
 
 async fn rates(system: &System) -> Result<Rates, Failure> {
-    let folder = format!("{WATCHED}/rate");
+    let folder = format!("{WATCHED_START}/rate");
     let mut feed = system.watch(&folder).await?;
     let (mut unwatched, mut watched) = (Vec::new(), Vec::new());
     for _ in 0..RATE_ROUNDS {
@@ -168,7 +168,7 @@ async fn rates(system: &System) -> Result<Rates, Failure> {
 }
 
 async fn fan_out(system: &System, servers: &[u32]) -> Result<FanOut, Failure> {
-    let folder = format!("{WATCHED}/fan-out");
+    let folder = format!("{WATCHED_START}/fan-out");
     let mut watchers = JoinSet::new();
     for _ in 0..FAN_OUT_WATCHERS {
         let mut feed = system.watch(&folder).await?;

@@ -13,14 +13,14 @@ use tonic::Status;
 /// An encoded request to a store, or its encoded response.
 #[derive(Clone, Debug)]
 pub(crate) struct Packet {
-    pub(crate) mark: Mark,
+    pub(crate) mark: AttemptId,
     pub(crate) method: Method,
     pub(crate) bytes: Bytes,
 }
 
 /// The client, call and attempt that a request belongs to.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mark {
+pub(crate) struct AttemptId {
     pub(crate) client: usize,
     /// Sequence number of the client's call. All attempts of a call request the same operation.
     pub(crate) call: u64,
@@ -87,7 +87,7 @@ macro_rules! methods {
             }
 
             /// Decodes a response and classifies it as the production client does.
-            pub(crate) fn verdict(self, bytes: &Bytes) -> Result<Answered, Failure> {
+            pub(crate) fn verdict(self, bytes: &Bytes) -> Result<StoreResponse, Failure> {
                 match self {
                     $(Method::$name => {
                         let decoded = <$request as Ask>::Response::decode(bytes.clone());
@@ -106,7 +106,7 @@ macro_rules! methods {
             }
 
             /// Encodes the request as a packet for the region named in `context`.
-            pub(crate) fn packet(self, mark: Mark, context: kvrpcpb::Context) -> Packet {
+            pub(crate) fn packet(self, mark: AttemptId, context: kvrpcpb::Context) -> Packet {
                 let method = self.method();
                 let bytes = match self {
                     $(Asked::$name(mut request) => {
@@ -121,42 +121,42 @@ macro_rules! methods {
 }
 
 methods!(
-    Get: kvrpcpb::RawGetRequest => Answered::Get,
-    Put: kvrpcpb::RawPutRequest => |_| Answered::Done,
-    Delete: kvrpcpb::RawDeleteRequest => |_| Answered::Done,
-    Swap: kvrpcpb::RawCasRequest => Answered::Swap,
-    Append: store::RawAppendRequest => Answered::Append,
-    Increment: store::RawIncrementRequest => Answered::Increment,
-    Scan: kvrpcpb::RawScanRequest => Answered::Scan,
-    BatchGet: kvrpcpb::RawBatchGetRequest => Answered::BatchGet,
-    BatchPut: kvrpcpb::RawBatchPutRequest => |_| Answered::Done,
-    DeleteRange: kvrpcpb::RawDeleteRangeRequest => Answered::DeleteRange,
-    Together: store::RawWriteRequest => |it| Answered::Together(it.outcome),
+    Get: kvrpcpb::RawGetRequest => StoreResponse::Get,
+    Put: kvrpcpb::RawPutRequest => |_| StoreResponse::Done,
+    Delete: kvrpcpb::RawDeleteRequest => |_| StoreResponse::Done,
+    Swap: kvrpcpb::RawCasRequest => StoreResponse::Swap,
+    Append: store::RawAppendRequest => StoreResponse::Append,
+    Increment: store::RawIncrementRequest => StoreResponse::Increment,
+    Scan: kvrpcpb::RawScanRequest => StoreResponse::Scan,
+    BatchGet: kvrpcpb::RawBatchGetRequest => StoreResponse::BatchGet,
+    BatchPut: kvrpcpb::RawBatchPutRequest => |_| StoreResponse::Done,
+    DeleteRange: kvrpcpb::RawDeleteRangeRequest => StoreResponse::DeleteRange,
+    Together: store::RawWriteRequest => |it| StoreResponse::Together(it.outcome),
     // The callers of these methods decode the responses themselves.
-    Locking: store::RawLockingRequest => |_| Answered::Done,
-    Units: store::RawUnitsRequest => |_| Answered::Done,
-    TransactionGet: kvrpcpb::GetRequest => |_| Answered::Done,
-    Prewrite: kvrpcpb::PrewriteRequest => |_| Answered::Done,
-    Commit: kvrpcpb::CommitRequest => |_| Answered::Done,
-    CheckTxnStatus: kvrpcpb::CheckTxnStatusRequest => |_| Answered::Done,
-    CheckSecondaries: kvrpcpb::CheckSecondaryLocksRequest => |_| Answered::Done,
-    Heartbeat: kvrpcpb::TxnHeartBeatRequest => |_| Answered::Done,
-    BatchRollback: kvrpcpb::BatchRollbackRequest => |_| Answered::Done,
-    ScanLock: kvrpcpb::ScanLockRequest => |_| Answered::Done,
-    PessimisticRollback: kvrpcpb::PessimisticRollbackRequest => |_| Answered::Done,
-    PessimisticLock: kvrpcpb::PessimisticLockRequest => |_| Answered::Done,
-    ResolveLock: kvrpcpb::ResolveLockRequest => |_| Answered::Done,
-    Remove: store::RawRemoveRequest => |_| Answered::Done,
-    Expire: store::RawExpireRequest => |_| Answered::Done,
-    Destroy: kvrpcpb::DeleteRangeRequest => |_| Answered::Done,
-    Feed: feed::ReadFeedRequest => |_| Answered::Done,
-    Export: backup::ExportRegionRequest => |_| Answered::Done,
-    Restore: backup::RestoreFileRequest => |_| Answered::Done,
+    Locking: store::RawLockingRequest => |_| StoreResponse::Done,
+    Units: store::RawUnitsRequest => |_| StoreResponse::Done,
+    TransactionGet: kvrpcpb::GetRequest => |_| StoreResponse::Done,
+    Prewrite: kvrpcpb::PrewriteRequest => |_| StoreResponse::Done,
+    Commit: kvrpcpb::CommitRequest => |_| StoreResponse::Done,
+    CheckTxnStatus: kvrpcpb::CheckTxnStatusRequest => |_| StoreResponse::Done,
+    CheckSecondaries: kvrpcpb::CheckSecondaryLocksRequest => |_| StoreResponse::Done,
+    Heartbeat: kvrpcpb::TxnHeartBeatRequest => |_| StoreResponse::Done,
+    BatchRollback: kvrpcpb::BatchRollbackRequest => |_| StoreResponse::Done,
+    ScanLock: kvrpcpb::ScanLockRequest => |_| StoreResponse::Done,
+    PessimisticRollback: kvrpcpb::PessimisticRollbackRequest => |_| StoreResponse::Done,
+    PessimisticLock: kvrpcpb::PessimisticLockRequest => |_| StoreResponse::Done,
+    ResolveLock: kvrpcpb::ResolveLockRequest => |_| StoreResponse::Done,
+    Remove: store::RawRemoveRequest => |_| StoreResponse::Done,
+    Expire: store::RawExpireRequest => |_| StoreResponse::Done,
+    Destroy: kvrpcpb::DeleteRangeRequest => |_| StoreResponse::Done,
+    Feed: feed::ReadFeedRequest => |_| StoreResponse::Done,
+    Export: backup::ExportRegionRequest => |_| StoreResponse::Done,
+    Restore: backup::RestoreFileRequest => |_| StoreResponse::Done,
 );
 
 /// A store's successful response.
 #[derive(Clone, Debug)]
-pub(crate) enum Answered {
+pub(crate) enum StoreResponse {
     /// The request succeeded and returns no data.
     Done,
     Get(kvrpcpb::RawGetResponse),

@@ -13,8 +13,8 @@ use tinykv_proto::store;
 
 use tinykv_checker::{Action, Operation, Outcome, Value};
 
-use super::super::workload::Wanted;
-use super::message::{Answered, Asked};
+use super::super::workload::ClientOperation;
+use super::message::{Asked, StoreResponse};
 use super::together;
 
 /// A workload request in progress.
@@ -44,12 +44,12 @@ pub(super) struct Span {
 }
 
 impl Task {
-    pub(super) fn new(wanted: Wanted) -> Task {
+    pub(super) fn new(wanted: ClientOperation) -> Task {
         let pair = |(key, value): (String, Value)| (Bytes::from(key), Bytes::from(value));
         match wanted {
-            Wanted::One { key, action } => Task::One { key, action },
-            Wanted::Together(actions) => Task::Together(actions.into_iter().collect()),
-            Wanted::Scan {
+            ClientOperation::One { key, action } => Task::One { key, action },
+            ClientOperation::Together(actions) => Task::Together(actions.into_iter().collect()),
+            ClientOperation::Scan {
                 from,
                 upto,
                 direction,
@@ -61,15 +61,15 @@ impl Task {
                 limit,
                 keys_only: false,
             })),
-            Wanted::BatchGet(keys) => {
+            ClientOperation::BatchGet(keys) => {
                 let keys = keys.into_iter().map(Bytes::from).collect();
                 Task::BatchGet(Parts::new(sort_and_deduplicate(keys)))
             }
-            Wanted::BatchPut(pairs) => {
+            ClientOperation::BatchPut(pairs) => {
                 let pairs = pairs.into_iter().map(pair).collect();
                 Task::BatchPut(Parts::new(sort_and_deduplicate(pairs)))
             }
-            Wanted::Remove { from, upto } => {
+            ClientOperation::Remove { from, upto } => {
                 Task::Remove(Removal::new(Bytes::from(from), Bytes::from(upto)))
             }
         }
@@ -107,9 +107,9 @@ impl Task {
     }
 
     /// Builds the request for the next attempt.
-    pub(super) fn asked(&mut self, route: &Route) -> Asked {
+    pub(super) fn build_request(&mut self, route: &Route) -> Asked {
         match self {
-            Task::One { key, action } => asked(key, action),
+            Task::One { key, action } => build_request(key, action),
             Task::Together(actions) => Asked::Together(together::request(actions)),
             Task::Scan(pages) => Asked::Scan(pages.request(route)),
             Task::BatchGet(parts) => Asked::BatchGet(kvrpcpb::RawBatchGetRequest {
@@ -133,9 +133,9 @@ impl Task {
 
     /// Processes a response and returns the operations that it confirms. `point` then shows whether
     /// more calls remain.
-    pub(super) fn on_told(
+    pub(super) fn on_response(
         &mut self,
-        told: Answered,
+        told: StoreResponse,
         route: &Route,
         span: Span,
         keys: &[String],
@@ -144,21 +144,21 @@ impl Task {
             (Task::One { key, action }, told) => {
                 vec![span.operation(key, action.clone(), outcome(told), false)]
             }
-            (Task::Together(actions), Answered::Together(answer)) => {
-                span.together(actions, together::outcomes(actions, &answer))
+            (Task::Together(actions), StoreResponse::Together(answer)) => {
+                span.transaction_operations(actions, together::outcomes(actions, &answer))
             }
-            (Task::Scan(pages), Answered::Scan(response)) => {
+            (Task::Scan(pages), StoreResponse::Scan(response)) => {
                 let asked = pages.request(route);
                 pages.on_answer(route, response);
-                let visited = visited(asked, pages.rest());
+                let visited = covered_range(asked, pages.rest());
                 span.reads(&in_range(keys, &visited), &pages.page)
             }
-            (Task::BatchGet(parts), Answered::BatchGet(response)) => {
+            (Task::BatchGet(parts), StoreResponse::BatchGet(response)) => {
                 let names: Vec<String> = parts.take().iter().map(text).collect();
                 span.reads(&names, &response.pairs)
             }
-            (Task::BatchPut(parts), Answered::Done) => span.puts(parts.take(), &Outcome::Done),
-            (Task::Remove(removal), Answered::DeleteRange(response)) => {
+            (Task::BatchPut(parts), StoreResponse::Done) => span.puts(parts.take(), &Outcome::Done),
+            (Task::Remove(removal), StoreResponse::DeleteRange(response)) => {
                 let asked = removal.request(route);
                 removal.on_answer(route, response);
                 let visited = (asked.start_key, asked.end_key);
@@ -175,25 +175,25 @@ impl Task {
         outcome: &Outcome,
         span: Span,
         keys: &[String],
-    ) -> (Vec<Operation>, GoesOn) {
+    ) -> (Vec<Operation>, ShouldContinue) {
         match self {
             Task::One { key, action } => {
                 let operation = span.operation(key, action.clone(), outcome.clone(), false);
-                (vec![operation], GoesOn::No)
+                (vec![operation], ShouldContinue::No)
             }
             Task::Together(actions) => (
-                span.together(actions, vec![outcome.clone(); actions.len()]),
-                GoesOn::No,
+                span.transaction_operations(actions, vec![outcome.clone(); actions.len()]),
+                ShouldContinue::No,
             ),
-            Task::Scan(_) | Task::BatchGet(_) => (Vec::new(), GoesOn::No),
-            Task::BatchPut(parts) => (span.puts(parts.take(), outcome), GoesOn::Yes),
+            Task::Scan(_) | Task::BatchGet(_) => (Vec::new(), ShouldContinue::No),
+            Task::BatchPut(parts) => (span.puts(parts.take(), outcome), ShouldContinue::Yes),
             Task::Remove(removal) => {
                 // The end of the last region contacted is unknown, so record the whole remaining
                 // range.
                 let (lower, upper) = removal.rest();
                 let rest = in_range(keys, &(lower.clone(), upper.clone()));
                 let deletions = span.deletions(&rest, outcome);
-                (deletions, GoesOn::No)
+                (deletions, ShouldContinue::No)
             }
         }
     }
@@ -201,7 +201,7 @@ impl Task {
 
 /// Whether a task continues after one of its calls has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum GoesOn {
+pub(super) enum ShouldContinue {
     Yes,
     No,
 }
@@ -242,7 +242,11 @@ impl Span {
     }
 
     /// Returns the operations of a transaction, omitting failed reads because they prove nothing.
-    fn together(self, actions: &[(String, Action)], outcomes: Vec<Outcome>) -> Vec<Operation> {
+    fn transaction_operations(
+        self,
+        actions: &[(String, Action)],
+        outcomes: Vec<Outcome>,
+    ) -> Vec<Operation> {
         let all = actions.iter().zip(outcomes);
         let all =
             all.map(|((key, action), outcome)| self.operation(key, action.clone(), outcome, true));
@@ -264,7 +268,7 @@ impl Span {
     }
 }
 
-fn asked(key: &str, action: &Action) -> Asked {
+fn build_request(key: &str, action: &Action) -> Asked {
     let key = Bytes::from(key.to_owned());
     let bytes = |value: &Value| Bytes::from(value.clone());
     match action {
@@ -301,25 +305,25 @@ fn asked(key: &str, action: &Action) -> Asked {
     }
 }
 
-fn outcome(told: Answered) -> Outcome {
+fn outcome(told: StoreResponse) -> Outcome {
     match told {
-        Answered::Get(response) => {
+        StoreResponse::Get(response) => {
             Outcome::Found((!response.not_found).then(|| text(&response.value)))
         }
-        Answered::Done => Outcome::Done,
-        Answered::Swap(response) => Outcome::Swapped {
+        StoreResponse::Done => Outcome::Done,
+        StoreResponse::Swap(response) => Outcome::Swapped {
             swapped: response.succeed,
             previous: (!response.previous_not_exist).then(|| text(&response.previous_value)),
         },
-        Answered::Append(response) => Outcome::Appended(response.length),
-        Answered::Increment(response) => Outcome::Sum(response.value),
+        StoreResponse::Append(response) => Outcome::Appended(response.length),
+        StoreResponse::Increment(response) => Outcome::Sum(response.value),
         other => panic!("one operation is answered by {other:?}"),
     }
 }
 
 /// Returns the part of the requested range that a page covered. It extends to the start of the
 /// remaining scan, or over the whole request.
-fn visited(asked: kvrpcpb::RawScanRequest, rest: (&Bytes, &Bytes)) -> (Bytes, Bytes) {
+fn covered_range(asked: kvrpcpb::RawScanRequest, rest: (&Bytes, &Bytes)) -> (Bytes, Bytes) {
     let kvrpcpb::RawScanRequest {
         start_key,
         end_key,

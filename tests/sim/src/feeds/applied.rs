@@ -12,7 +12,7 @@ use tinykv_command::journal::{Family, Span};
 use tinykv_command::value::StoredValue;
 use tinykv_keys::engine::{self, Kind};
 use tinykv_raft::{GroupId, LogIndex, Term};
-use tinykv_replica::{KeyRange, Observed, Write};
+use tinykv_replica::{KeyRange, ObservedEntry, Write};
 use tinykv_transaction::record::{self, Lock, Newest, Value, Version};
 
 /// The effect of a write on one key.
@@ -48,7 +48,7 @@ pub(super) struct AppliedWrite {
 
 /// All writes of a run.
 #[derive(Default)]
-pub(super) struct Applied {
+pub(super) struct AppliedWrites {
     numbers: BTreeMap<(GroupId, LogIndex), usize>,
     /// For each entry, the time at which the leader that proposed it applied it, if it did.
     answered: Vec<Option<Duration>>,
@@ -65,9 +65,9 @@ pub(super) struct Applied {
     locks: BTreeMap<(Bytes, u64), bool>,
 }
 
-impl Applied {
+impl AppliedWrites {
     /// Records an entry that a replica has applied. `led` is the replica's term if it is the leader.
-    pub(super) fn on_entry(&mut self, now: Duration, observed: &Observed, led: Option<Term>) {
+    pub(super) fn on_entry(&mut self, now: Duration, observed: &ObservedEntry, led: Option<Term>) {
         let next = self.entries();
         let number = *self
             .numbers

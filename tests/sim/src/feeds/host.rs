@@ -58,7 +58,7 @@ impl WatcherHost {
                 follow.wait_ms = follow.wait_ms.min(WAIT_MS_MAX);
                 limit += Duration::from_millis(follow.wait_ms);
                 if net.chance(3) {
-                    follow.bytes_max = 1 + net.below(100) as u32;
+                    follow.bytes_max = 1 + net.random_below(100) as u32;
                 }
             }
             target.timeout = target.timeout.min(limit);

@@ -12,7 +12,7 @@ use tinykv_machine::{journal, probe};
 use tinykv_proto::feed::{Cursor, ReadFeedResponse};
 use tinykv_proto::pdpb::FeedSettings;
 use tinykv_raft::{GroupId, LogIndex};
-use tinykv_replica::{Observed, Region, Write};
+use tinykv_replica::{ObservedEntry, Region, Write};
 
 /// The rate of the fastest simulated clock, rounded up.
 const CLOCK_RATE_MAX: f64 = 1.2;
@@ -47,7 +47,11 @@ pub(super) struct Read<'a> {
 
 impl Journals {
     /// Checks that an entry has the same effect on the journals of all replicas.
-    pub(super) fn on_entry(&mut self, now: Duration, observed: &Observed) -> Result<(), String> {
+    pub(super) fn on_entry(
+        &mut self,
+        now: Duration,
+        observed: &ObservedEntry,
+    ) -> Result<(), String> {
         let is_journal = |write: &&Write| match write {
             Write::Put(key, _) | Write::Delete(key) => journal::is_record(key),
             Write::DeleteRange(range) => journal::is_record(&range.start),

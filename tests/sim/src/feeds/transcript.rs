@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_command::journal::{Family, Span};
 
-use super::applied::{Applied, AppliedWrite, Content, Effect};
+use super::applied::{AppliedWrite, AppliedWrites, Content, Effect};
 
 /// The keys and options of a watch.
 #[derive(Clone, Debug)]
@@ -56,11 +56,11 @@ pub(super) struct Change {
 }
 
 /// A change with the number of its batch.
-type Received<'a> = (usize, &'a Change);
+type ReceivedChange<'a> = (usize, &'a Change);
 
 /// The highest resolved timestamp and the latest `current_at` so far.
 #[derive(Clone, Copy, Debug, Default)]
-struct Claims {
+struct Watermarks {
     resolved: Option<u64>,
     current_at: Option<Duration>,
 }
@@ -68,16 +68,16 @@ struct Claims {
 /// The state of one comparison.
 struct Comparison<'a> {
     transcript: &'a Transcript,
-    applied: &'a Applied,
+    applied: &'a AppliedWrites,
     /// The claims before each batch, and after the last.
-    claims: Vec<Claims>,
+    watermarks: Vec<Watermarks>,
     /// The batch of each entry. An undelivered entry has the number of the next batch.
     batches: BTreeMap<usize, usize>,
 }
 
 impl Transcript {
     /// Checks W1, W2, W3 and W5. Describes a write that is not delivered yet, if there is one.
-    pub(super) fn check(&self, applied: &Applied) -> Result<Option<String>, String> {
+    pub(super) fn check(&self, applied: &AppliedWrites) -> Result<Option<String>, String> {
         let Scope { family, span, .. } = &self.scope;
         let changes = self.batches.iter().flat_map(|it| &it.changes);
         let bounds = changes.flat_map(|it| [&it.key].into_iter().chain(&it.end));
@@ -99,7 +99,7 @@ impl Transcript {
         let mut comparison = Comparison {
             transcript: self,
             applied,
-            claims: self.claims(),
+            watermarks: self.watermarks(),
             batches: BTreeMap::new(),
         };
         let is_listing = self.scope.with_values && self.listing_end().is_none();
@@ -144,16 +144,16 @@ impl Transcript {
         self.batches.iter().position(|it| !it.is_listing)
     }
 
-    fn claims(&self) -> Vec<Claims> {
+    fn watermarks(&self) -> Vec<Watermarks> {
         let after = self
             .batches
             .iter()
-            .scan(Claims::default(), |claims, batch| {
+            .scan(Watermarks::default(), |claims, batch| {
                 claims.resolved = claims.resolved.max(batch.resolved);
                 claims.current_at = claims.current_at.max(batch.current_at);
                 Some(*claims)
             });
-        [Claims::default()].into_iter().chain(after).collect()
+        [Watermarks::default()].into_iter().chain(after).collect()
     }
 }
 
@@ -171,7 +171,7 @@ impl<'a> Comparison<'a> {
     fn check_key(
         &mut self,
         key: &[u8],
-        received: &[Received<'_>],
+        received: &[ReceivedChange<'_>],
     ) -> Result<Option<&'a AppliedWrite>, String> {
         let (transcript, applied) = (self.transcript, self.applied);
         let writes = applied.writes(transcript.scope.family, key);
@@ -213,7 +213,7 @@ impl<'a> Comparison<'a> {
             let batch = received
                 .get(at)
                 .map_or(transcript.batches.len(), |(batch, _)| *batch);
-            self.check_claims(write, batch)?;
+            self.check_watermarks(write, batch)?;
             if is_certain && *self.batches.entry(write.entry).or_insert(batch) != batch {
                 let other = self.batches[&write.entry];
                 return Err(format!(
@@ -222,7 +222,7 @@ impl<'a> Comparison<'a> {
             }
         }
         let listed = all.iter().find(|(_, change)| change.is_listed);
-        let first_resolved = self.claims.iter().find_map(|it| it.resolved);
+        let first_resolved = self.watermarks.iter().find_map(|it| it.resolved);
         if let Some(((_, listed), resolved)) = listed.zip(first_resolved)
             && listed.effect.commit > Some(resolved)
         {
@@ -239,7 +239,7 @@ impl<'a> Comparison<'a> {
         &self,
         writes: &[&AppliedWrite],
         start: usize,
-        received: &[Received<'_>],
+        received: &[ReceivedChange<'_>],
     ) -> bool {
         let Transcript { scope, batches, .. } = self.transcript;
         let after = |count: usize| writes[..start + count].last();
@@ -276,11 +276,11 @@ impl<'a> Comparison<'a> {
     }
 
     /// Checks that no claim before a batch covers one of its writes.
-    fn check_claims(&self, write: &AppliedWrite, batch: usize) -> Result<(), String> {
-        let Claims {
+    fn check_watermarks(&self, write: &AppliedWrite, batch: usize) -> Result<(), String> {
+        let Watermarks {
             resolved,
             current_at,
-        } = self.claims[batch];
+        } = self.watermarks[batch];
         if let Some((commit, resolved)) = write.effect.commit.zip(resolved)
             && commit <= resolved
             && !write.is_relocked

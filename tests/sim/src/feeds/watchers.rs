@@ -89,7 +89,7 @@ impl Feeds {
     async fn start(self: &Arc<Self>, family: Family, watch: impl Fn() -> Watch) -> Process {
         loop {
             let host = Arc::new(WatcherHost::new(Arc::clone(self), family));
-            let seed = self.net.below(u64::MAX);
+            let seed = self.net.random_below(u64::MAX);
             let opened = match family {
                 Family::Raw => {
                     simulation::raw_client(host.clone(), seed, CALL_TIME_MAX)
@@ -117,7 +117,7 @@ impl Feeds {
         watcher: &mut Watcher,
         checkpoint: &mut Checkpoint,
     ) -> Result<(), WatchError> {
-        let life_ms = self.net.below(self.pick(&[30, 500, 3_000]));
+        let life_ms = self.net.random_below(self.pick(&[30, 500, 3_000]));
         let death = self.net.now() + Duration::from_millis(life_ms);
         let (saves_one_in, pause_ms_max) = (self.pick(&[1, 10]), self.pick(&[1, 50, 300]));
         let mut resolved = None;

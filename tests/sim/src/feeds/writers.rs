@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use tinykv_backup::{Place, file};
+use tinykv_backup::{Location, file};
 use tinykv_client::retry::{Access, Target};
 use tinykv_client::routing::Point;
 use tinykv_client::wire::Ask;
@@ -31,15 +31,15 @@ const WRITERS: usize = 3;
 impl Feeds {
     /// Makes random writes until the faults are healed. In some seeds all writers rest for a while, so that
     /// journals without new records outlast their time limit.
-    pub(super) async fn write_until_healed(&self, place: &Place) {
+    pub(super) async fn write_until_healed(&self, place: &Location) {
         place.claim(1).await.expect("it is empty");
-        let from = self.net.now() + Duration::from_millis(1_000 + self.net.below(2_000));
+        let from = self.net.now() + Duration::from_millis(1_000 + self.net.random_below(2_000));
         let rest = from..from + Duration::from_secs(self.pick(&[0, 0, 3]));
         let writer = |_| async {
             while !self.net.is_closing() {
                 self.pause(80).await;
                 let family = self.pick(self.families);
-                match (self.net.below(25), family) {
+                match (self.net.random_below(25), family) {
                     _ if rest.contains(&self.net.now()) => {}
                     (0, _) => self.restore(family, place).await,
                     (1, _) => self.delete_range(family).await,
@@ -81,10 +81,10 @@ impl Feeds {
 
     async fn write_raw(&self) {
         let key = self.key();
-        match self.net.below(13) {
+        match self.net.random_below(13) {
             0..5 => self.put(key).await,
             5 => {
-                let ttl_ms = 1 + self.net.below(100);
+                let ttl_ms = 1 + self.net.random_below(100);
                 let request = |_: &Target| store::RawExpireRequest {
                     key: key.clone(),
                     ttl_ms,
@@ -94,7 +94,7 @@ impl Feeds {
             }
             6..8 => {
                 let request = |to: &Target| store::RawRemoveRequest {
-                    keys: self.keys_beside(&key, to),
+                    keys: self.keys_in_same_region(&key, to),
                     ..Default::default()
                 };
                 self.send(Family::Raw, &key, request).await;
@@ -125,7 +125,7 @@ impl Feeds {
     async fn put(&self, key: Bytes) {
         let request = |to: &Target| {
             let pairs = Vec::from_iter(
-                self.keys_beside(&key, to)
+                self.keys_in_same_region(&key, to)
                     .into_iter()
                     .map(|key| self.pair(key)),
             );
@@ -182,7 +182,7 @@ impl Feeds {
     }
 
     /// Restores the part of a new file that is in its first region.
-    async fn restore(&self, family: Family, place: &Place) {
+    async fn restore(&self, family: Family, place: &Location) {
         let mut writer = file::Writer::default();
         for key in self.some_keys() {
             writer.add(backup::Pair {
@@ -226,12 +226,13 @@ impl Feeds {
     }
 
     async fn commit(&self, host: Arc<ClientHost>) -> Result<(), TransactionError> {
-        let client = simulation::transaction_client(host, self.net.below(u64::MAX), TIME_MAX);
+        let client =
+            simulation::transaction_client(host, self.net.random_below(u64::MAX), TIME_MAX);
         let transaction = client.begin().await?;
         for key in self.some_keys() {
             // With fewer keys, the locks of dead clients would block most transactions.
             let key = Bytes::from([&key[..], self.pick(&["", "+1", "+2"]).as_bytes()].concat());
-            match self.net.below(12) {
+            match self.net.random_below(12) {
                 0 => transaction.lock(vec![key]).await?,
                 1 | 2 => transaction.delete(key),
                 3 => transaction.put(key, [&self.value()[..], &[b'.'; INLINE_BYTES_MAX]].concat()),
@@ -272,11 +273,11 @@ impl Feeds {
     }
 
     fn some_keys(&self) -> BTreeSet<Bytes> {
-        (0..=self.net.below(3)).map(|_| self.key()).collect()
+        (0..=self.net.random_below(3)).map(|_| self.key()).collect()
     }
 
     /// Returns a key and some others of the target's region, in ascending order.
-    fn keys_beside(&self, key: &Bytes, target: &Target) -> Vec<Bytes> {
+    fn keys_in_same_region(&self, key: &Bytes, target: &Target) -> Vec<Bytes> {
         let mut keys = self.some_keys();
         keys.retain(|key| target.route.contains(&Point::At(key.clone())));
         keys.insert(key.clone());

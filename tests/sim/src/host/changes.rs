@@ -6,17 +6,17 @@ use std::time::Duration;
 use tinykv_node::hooks::Hooks;
 use tinykv_raft::{EntryId, GroupId, PeerId, Term};
 use tinykv_replica::{
-    Event, LeaseCell, LocalBody, LocalMessage, Observed, ReadGrant, RegionChange, RegionState,
+    Event, LeaseCell, LocalBody, LocalMessage, ObservedEntry, ReadGrant, RegionChange, RegionState,
     Replica, StateMachine, SupportRenewal,
 };
 
 use super::super::event::Context;
-use super::super::invariants::{Asked, Leading, Progress};
-use super::super::watched::ADDED_OBSERVATIONS;
-use super::{Host, HostError, Running};
+use super::super::invariants::{Leadership, Progress, ReadStart};
+use super::super::observed_machine::ADDED_OBSERVATIONS;
+use super::{Host, HostError, ProcessState};
 
 /// An applied log entry.
-pub(super) struct Applied {
+pub(super) struct AppliedEntry {
     group: GroupId,
     entry: EntryId,
     /// The region's state before the entry, if this store was its leader.
@@ -32,7 +32,7 @@ impl<S: StateMachine> Host<S> {
         let store = self.id;
         if let Some(running) = &self.running {
             running.directory.apply(change);
-            running.tails.region_changed(change);
+            running.tails.on_region_changed(change);
         }
         match change {
             RegionChange::Region { peer, state } => {
@@ -77,7 +77,7 @@ impl<S: StateMachine> Host<S> {
                     running.supported.remove(group);
                     running.leads.remove(group);
                 }
-                context.invariants.on_lease_void(store, *group);
+                context.invariants.on_lease_released(store, *group);
             }
         }
         Ok(())
@@ -87,7 +87,7 @@ impl<S: StateMachine> Host<S> {
     pub(super) fn on_observed(
         &self,
         context: &mut Context,
-        observed: &Observed,
+        observed: &ObservedEntry,
     ) -> Result<(), String> {
         let (id, group, entry) = (self.id, observed.group, observed.entry);
         context.detail(format_args!(
@@ -101,7 +101,7 @@ impl<S: StateMachine> Host<S> {
             feeds.on_applied(context.now(), observed, running.leads.get(&group).copied())?;
             // Further wake-ups would hide a lost one.
             if observed.events.len() > ADDED_OBSERVATIONS {
-                running.tails.observed(observed);
+                running.tails.on_observed(observed);
             }
         }
         Ok(())
@@ -140,7 +140,7 @@ impl<S: StateMachine> Host<S> {
         let version = region.epoch.version;
         let before = before.filter(|before| before.region.epoch.version < version);
         if let Some(before) = before {
-            context.report.probe(what_changed(&before, state));
+            context.report.probe(change_probe(&before, state));
             let reached = self.versions.entry(region.id).or_default();
             if *reached >= version {
                 context.report.probe("split_replayed_after_crash");
@@ -151,7 +151,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Counts merge sources that are destroyed because a snapshot has overtaken their merge.
-    pub(super) fn note_local(&self, context: &mut Context, message: &LocalMessage) {
+    pub(super) fn count_overtaken_merges(&self, context: &mut Context, message: &LocalMessage) {
         if let LocalBody::DestroySource { recorded: Some(_) } = message.body {
             context.report.probe("source_overtaken_by_a_snapshot");
         }
@@ -217,7 +217,7 @@ impl<S: StateMachine> Host<S> {
             None => running.supported.remove(&group),
         };
         if context.random.chance(self.withholds_one_in) {
-            running.directory.void_lease(group);
+            running.directory.revoke_lease(group);
         } else if running.directory.grant_lease(&lease) {
             context.report.probe("read_in_lease");
             self.post(context, Event::ReadInLease(group));
@@ -251,14 +251,14 @@ impl<S: StateMachine> Host<S> {
         context: &Context,
         group: GroupId,
         grant: &ReadGrant,
-        asked: &Asked,
+        asked: &ReadStart,
     ) -> Result<(), HostError> {
         let Some(running) = &self.running else {
             return Ok(());
         };
         let replica = running.shards.replica(group);
         let leader = replica.filter(|replica| replica.is_leader());
-        let leading = leader.map(|leader| Leading {
+        let leading = leader.map(|leader| Leadership {
             term: leader.hard_state().term,
             configuration: leader.configuration(),
         });
@@ -279,8 +279,8 @@ impl<S: StateMachine> Host<S> {
 
     /// Returns the applied entries, each with its region's state before the resulting changes are
     /// published. The state is present only on the leader.
-    pub(super) fn applied_as_leader(&self, observed: &[Observed]) -> Vec<Applied> {
-        let applied = |observed: &Observed| Applied {
+    pub(super) fn applied_as_leader(&self, observed: &[ObservedEntry]) -> Vec<AppliedEntry> {
+        let applied = |observed: &ObservedEntry| AppliedEntry {
             group: observed.group,
             entry: observed.entry,
             before: self.region_led(observed.group).cloned(),
@@ -292,9 +292,9 @@ impl<S: StateMachine> Host<S> {
     pub(super) fn check_acknowledged(
         &self,
         context: &Context,
-        applied: &[Applied],
+        applied: &[AppliedEntry],
     ) -> Result<(), HostError> {
-        for Applied {
+        for AppliedEntry {
             group,
             entry,
             before,
@@ -330,7 +330,7 @@ impl<S: StateMachine> Host<S> {
     fn check_progress_of(
         &self,
         context: &mut Context,
-        running: &Running<S>,
+        running: &ProcessState<S>,
         group: GroupId,
         replica: &Replica<S>,
     ) -> Result<(), String> {
@@ -361,7 +361,7 @@ impl<S: StateMachine> Host<S> {
 }
 
 /// Returns the name of the probe for the change that increased a region's version.
-fn what_changed(before: &RegionState, after: &RegionState) -> &'static str {
+fn change_probe(before: &RegionState, after: &RegionState) -> &'static str {
     let is_frozen = |state: &RegionState| state.merges.freeze().is_some();
     if is_frozen(after) && !is_frozen(before) {
         "merge_frozen"

@@ -19,7 +19,7 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    pub(super) fn draw(random: &mut Prng) -> Clock {
+    pub(super) fn generate(random: &mut Prng) -> Clock {
         Clock {
             rate: random.between(820, 1_180) as u32,
             origin: Duration::from_millis(random.below(100_000)),
@@ -28,7 +28,7 @@ impl Clock {
     }
 
     /// Removes the clock's drift.
-    pub(crate) fn steady(&mut self) {
+    pub(crate) fn remove_drift(&mut self) {
         self.rate = 1_000;
     }
 

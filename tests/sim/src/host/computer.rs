@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tinykv_env::{CrashMode, Env, SimEnv};
 
-use super::{Clock, Hurt, without_faults};
+use super::{Clock, DataLossFault, without_faults};
 
 /// The directory of the engine's log.
 const LOG: &str = "data/wal";
@@ -31,7 +31,7 @@ pub(crate) struct Computer {
     /// The sequence number of the sync that will fail.
     pub(super) failing_sync: Option<u64>,
     /// The disk fault that may have lost acknowledged data. The next start must detect it unaided.
-    pub(crate) hurt: Option<Hurt>,
+    pub(crate) data_loss: Option<DataLossFault>,
 }
 
 impl Computer {
@@ -42,7 +42,7 @@ impl Computer {
     }
 
     /// Clears pauses, armed crashes, disk faults and the wall clock's offset.
-    pub(crate) fn mend(&mut self) {
+    pub(crate) fn clear_faults(&mut self) {
         self.paused_until = Duration::ZERO;
         self.sync_time = Duration::from_millis(1);
         self.env.crash_at(u64::MAX);

@@ -67,7 +67,7 @@ impl<S: StateMachine> Host<S> {
     /// Retries log writes that failed for lack of space. Truncations are written out of order,
     /// because they free space and may be queued behind the writes that need it.
     pub(super) fn retry_log(&mut self, context: &mut Context) -> Result<(), HostError> {
-        self.maintain(context)?;
+        self.maintain_log(context)?;
         let Some(running) = &mut self.running else {
             return Ok(());
         };
@@ -113,19 +113,19 @@ impl<S: StateMachine> Host<S> {
         let works = running.wal_syncing.take().unwrap_or_default();
         let mut newest = BTreeMap::new();
         for (number, work) in works {
-            self.note_durable(context, &work.batch)?;
+            self.record_durable(context, &work.batch)?;
             self.send(context, &work.messages)?;
             newest.insert(number, work.token);
         }
         for (number, token) in newest {
-            self.notice(context, number, token);
+            self.notify_synced(context, number, token);
         }
         if self
             .running
             .as_ref()
             .is_some_and(|it| it.is_maintenance_due)
         {
-            self.maintain(context)?;
+            self.maintain_log(context)?;
         }
         self.start_sync(context)
     }
@@ -133,7 +133,7 @@ impl<S: StateMachine> Host<S> {
     /// Notifies the shard of a completed sync, possibly after a delay. The messages that waited for
     /// the sync are already sent, so their responses may reach the shard first. Notifications
     /// arrive in order.
-    fn notice(&mut self, context: &mut Context, number: usize, token: PersistToken) {
+    fn notify_synced(&mut self, context: &mut Context, number: usize, token: PersistToken) {
         let is_late = context.random.chance(self.computer.late_notice_one_in);
         let now = context.now();
         let Some(running) = &mut self.running else {
@@ -159,18 +159,18 @@ impl<S: StateMachine> Host<S> {
             return Ok(());
         };
         let flush_wanted = std::mem::take(&mut running.flush_wanted);
-        self.maintain(context)?;
+        self.maintain_log(context)?;
         if flush_wanted
             && !self.engine(|running| Ok(running.engine.lsm().flush()?))?
             && let Some(running) = &mut self.running
         {
             running.flush_wanted = true;
         }
-        self.work_on_tree(context)?;
+        self.flush_and_compact(context)?;
         let Some(running) = &mut self.running else {
             return Ok(());
         };
-        let flushed = running.flushed.take_news(running.engine.lsm());
+        let flushed = running.flushed.take_advanced(running.engine.lsm());
         if !flushed.is_empty() {
             for (group, index) in &flushed {
                 context
@@ -184,7 +184,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Runs flushes and compactions, if the tree may have work pending.
-    fn work_on_tree(&mut self, context: &mut Context) -> Result<(), HostError> {
+    fn flush_and_compact(&mut self, context: &mut Context) -> Result<(), HostError> {
         for _ in 0..JOBS_MAX {
             let Some(running) = &mut self.running else {
                 return Ok(());
@@ -218,7 +218,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Recycles log segments, and makes the engine flush if the log is too long.
-    fn maintain(&mut self, context: &mut Context) -> Result<(), HostError> {
+    fn maintain_log(&mut self, context: &mut Context) -> Result<(), HostError> {
         let Some(running) = &mut self.running else {
             return Ok(());
         };
@@ -244,7 +244,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Records a batch that the log has just made durable, and checks the invariants.
-    fn note_durable(&self, context: &mut Context, batch: &Batch) -> Result<(), HostError> {
+    fn record_durable(&self, context: &mut Context, batch: &Batch) -> Result<(), HostError> {
         let Some(running) = &self.running else {
             return Ok(());
         };

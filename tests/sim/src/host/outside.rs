@@ -12,10 +12,10 @@ use tinykv_replica::{
     StoreId,
 };
 
-use super::super::envelope::{Envelope, Opened, through_the_wire};
+use super::super::envelope::{Envelope, OpenResult, round_trip_snapshot_header};
 use super::super::event::Context;
 use super::super::process::AnyHost;
-use super::{Computer, Host, HostError, Hurt, without_faults};
+use super::{Computer, DataLossFault, Host, HostError, without_faults};
 
 /// Minimum durable size of the newest segment before an older one may be damaged. Its frames prove
 /// that the older segment was durable.
@@ -35,8 +35,8 @@ impl<S: StateMachine> AnyHost for Host<S> {
     }
 
     fn crash(&mut self, mode: CrashMode) {
-        if self.computer.sync_has_failed() && self.computer.hurt.is_none() {
-            self.computer.hurt = Some(Hurt::CrashedAtFailedSync);
+        if self.computer.sync_has_failed() && self.computer.data_loss.is_none() {
+            self.computer.data_loss = Some(DataLossFault::CrashedAtFailedSync);
         }
         self.running = None;
         self.life += 1;
@@ -64,8 +64,8 @@ impl<S: StateMachine> AnyHost for Host<S> {
         running.is_some_and(|running| running.shards.stalled_since().is_some())
     }
 
-    fn hear(&mut self, context: &mut Context, from: StoreId, heartbeat: Heartbeat) {
-        let now = self.local(context);
+    fn on_heartbeat(&mut self, context: &mut Context, from: StoreId, heartbeat: Heartbeat) {
+        let now = self.local_time(context);
         if let Some(running) = &mut self.running {
             running.liveness.on_heartbeat(from, heartbeat, now);
             self.poll_liveness(context);
@@ -73,7 +73,7 @@ impl<S: StateMachine> AnyHost for Host<S> {
     }
 
     fn on_unreachable(&mut self, context: &mut Context, gone: StoreId) {
-        let now = self.local(context);
+        let now = self.local_time(context);
         if let Some(running) = &mut self.running {
             running.liveness.on_unreachable(gone, now);
         }
@@ -94,8 +94,8 @@ impl<S: StateMachine> AnyHost for Host<S> {
         }
         let opened = envelope.open(&running.roster, self.life, registered.as_ref());
         let (messages, restarted, introduced) = match opened {
-            Opened::Refused(why) => return context.report.probe(why),
-            Opened::Messages {
+            OpenResult::Refused(why) => return context.report.probe(why),
+            OpenResult::Messages {
                 messages,
                 restarted,
                 introduced,
@@ -104,7 +104,7 @@ impl<S: StateMachine> AnyHost for Host<S> {
         match (introduced, &self.resolver) {
             (Some(destination), Some(resolver)) if registered.is_none() => {
                 context.report.probe("member_introduced_itself");
-                resolver.introduced(envelope.from(), destination);
+                resolver.on_address_announced(envelope.from(), destination);
             }
             (Some(destination), None) => {
                 context.report.probe("store_announced_its_address");
@@ -144,7 +144,7 @@ impl<S: StateMachine> AnyHost for Host<S> {
                 }
             };
         }
-        let header = through_the_wire(&SnapshotHeader {
+        let header = round_trip_snapshot_header(&SnapshotHeader {
             message: send.message,
             state: RegionState::clone(&send.state),
         });
@@ -178,7 +178,7 @@ impl<S: StateMachine> AnyHost for Host<S> {
             .flip(Path::new(&path), offset, 1 << (place % 8));
         let flipped = flipped.is_ok();
         if flipped {
-            self.computer.hurt = Some(Hurt::DamagedLog);
+            self.computer.data_loss = Some(DataLossFault::DamagedLog);
         }
         flipped
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_engine::{Engine, EngineError, GroupRecovery, Recovery};
 use tinykv_node::storage::flushed::FlushedIndexes;
-use tinykv_node::transport::Roster;
+use tinykv_node::transport::StoreRegistry;
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{
     Effects, Factory, InstallRecord, LivenessConfig, RangeOwners, RecoveredReplica, RecoveredShard,
@@ -17,9 +17,9 @@ use tinykv_replica::{
 use tinykv_wal::{Batch, Damage, Record};
 
 use super::super::event::Context;
-use super::super::invariants::Found;
+use super::super::invariants::RecoveredLog;
 use super::shards::{ShardThread, Shards};
-use super::{Host, Hurt, Running, with_reader};
+use super::{DataLossFault, Host, ProcessState, with_reader};
 
 /// Maximum size of the log tail passed to a replica at startup.
 const TAIL_BYTES_MAX: usize = 256 << 10;
@@ -49,7 +49,7 @@ impl<S: StateMachine> Host<S> {
         }
         let is_new = groups.is_empty() && tombstones.is_empty();
         self.check_damage(&groups, &damaged);
-        if self.computer.hurt == Some(Hurt::FailedSync) {
+        if self.computer.data_loss == Some(DataLossFault::FailedSync) {
             // A real process does the same when it finds the failed-sync marker.
             let hit: Vec<GroupId> = groups.keys().copied().collect();
             writer.mark_damaged(&hit)?;
@@ -98,7 +98,7 @@ impl<S: StateMachine> Host<S> {
         self.config.log_was_damaged = writer.was_damaged();
         let found = divide_recovered(replicas, tombstones, self.shard_count);
         let (shards, effects) = self.recover_shards(&engine, found, factory, now);
-        self.running = Some(Running {
+        self.running = Some(ProcessState {
             is_new,
             engine,
             wal: writer,
@@ -120,7 +120,7 @@ impl<S: StateMachine> Host<S> {
             idle_since: None,
             flush_wanted: false,
             log_is_stuck: false,
-            roster: Roster::default(),
+            roster: StoreRegistry::default(),
             supported: BTreeMap::new(),
             liveness: StoreLiveness::new(self.life, LivenessConfig::default()),
         });
@@ -156,17 +156,23 @@ impl<S: StateMachine> Host<S> {
             });
             all_effects.push(effects);
         }
-        (Shards { threads, elsewhere }, all_effects)
+        (
+            Shards {
+                threads,
+                moved_groups: elsewhere,
+            },
+            all_effects,
+        )
     }
 
     /// Asserts that recovery detects real damage and reports no false damage.
     fn check_damage(&self, groups: &BTreeMap<GroupId, GroupRecovery>, damaged: &[Damage]) {
-        match self.computer.hurt {
-            Some(Hurt::DamagedLog) => assert!(
+        match self.computer.data_loss {
+            Some(DataLossFault::DamagedLog) => assert!(
                 groups.values().all(|found| found.log.damaged),
                 "D6: damage below the watermark is not seen: {groups:?}"
             ),
-            Some(Hurt::FailedSync | Hurt::CrashedAtFailedSync) => {}
+            Some(DataLossFault::FailedSync | DataLossFault::CrashedAtFailedSync) => {}
             None => assert!(
                 damaged.is_empty(),
                 "D5: a crash looks like damage: {damaged:?}"
@@ -182,10 +188,10 @@ impl<S: StateMachine> Host<S> {
         tombstones: &BTreeMap<GroupId, Bytes>,
     ) {
         let living = groups.iter().map(|(group, found)| (*group, &found.log));
-        let found = Found {
+        let found = RecoveredLog {
             groups: living.collect(),
             dead: tombstones.keys().copied().collect(),
-            is_damaged: self.computer.hurt == Some(Hurt::DamagedLog),
+            is_damaged: self.computer.data_loss == Some(DataLossFault::DamagedLog),
         };
         let applied = |group| {
             groups

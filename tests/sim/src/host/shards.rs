@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{
-    Event, GroupStatus, Peer, Presence, Replica, Shard, StateMachine, home_shard,
+    Event, GroupStatus, Peer, PeerDigest, Replica, Shard, StateMachine, home_shard,
 };
 
 /// All shards of a process. Queries see the groups of all of them.
 pub(crate) struct Shards<S: StateMachine> {
     pub(super) threads: Vec<ShardThread<S>>,
     /// The groups that are not on their home shard.
-    pub(super) elsewhere: BTreeMap<GroupId, usize>,
+    pub(super) moved_groups: BTreeMap<GroupId, usize>,
 }
 
 /// One shard and the state of its thread.
@@ -26,7 +26,7 @@ pub(super) struct ShardThread<S: StateMachine> {
 impl<S: StateMachine> Shards<S> {
     /// Returns the number of the shard that gets a group's events.
     pub(super) fn number(&self, group: GroupId) -> usize {
-        let elsewhere = self.elsewhere.get(&group).copied();
+        let elsewhere = self.moved_groups.get(&group).copied();
         elsewhere.unwrap_or_else(|| home_shard(group, self.threads.len()))
     }
 
@@ -45,12 +45,12 @@ impl<S: StateMachine> Shards<S> {
             .collect();
         self.threads[to].shard.take_over(handover);
         self.threads[to].inbox.extend(events);
-        self.elsewhere.insert(group, to);
+        self.moved_groups.insert(group, to);
         true
     }
 
     /// Returns whether a shard other than `own` has found the disk stalled.
-    pub(super) fn is_stalled_beside(&self, own: usize) -> bool {
+    pub(super) fn is_other_shard_stalled(&self, own: usize) -> bool {
         let mut others = self.all().enumerate().filter(|(number, _)| *number != own);
         others.any(|(_, shard)| shard.stalled_since().is_some())
     }
@@ -75,10 +75,10 @@ impl<S: StateMachine> Shards<S> {
         self.all().filter_map(Shard::stalled_since).min()
     }
 
-    pub(crate) fn presence(&self) -> Presence {
-        Presence(
+    pub(crate) fn presence(&self) -> PeerDigest {
+        PeerDigest(
             self.all()
-                .fold(0, |sum, shard| sum.wrapping_add(shard.presence().0)),
+                .fold(0, |sum, shard| sum.wrapping_add(shard.peer_digest().0)),
         )
     }
 

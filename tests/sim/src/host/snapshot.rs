@@ -8,7 +8,7 @@ use tinykv_env::is_shortage;
 use tinykv_lsm::{Ingest, LsmError, OriginId, WriteBatch};
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{
-    Destroy, Event, InstallRecord, KeyRange, RegionState, SnapshotHandle, SnapshotInstall,
+    DestroyRequest, Event, InstallRecord, KeyRange, RegionState, SnapshotHandle, SnapshotInstall,
     SnapshotSend, StateMachine, read_pairs,
 };
 
@@ -127,7 +127,7 @@ impl<S: StateMachine> Host<S> {
         index: LogIndex,
         record: &InstallRecord,
     ) -> Result<Ingest, EngineError> {
-        let drop: Vec<KeyRange> = record.dropped().flat_map(S::ranges).collect();
+        let drop: Vec<KeyRange> = record.dropped_regions().flat_map(S::ranges).collect();
         self.ingest_of(group, index, &record.after, &drop, record.handle)
     }
 
@@ -165,7 +165,7 @@ impl<S: StateMachine> Host<S> {
     pub(super) fn destroy(
         &mut self,
         context: &mut Context,
-        destroy: &Destroy,
+        destroy: &DestroyRequest,
     ) -> Result<(), HostError> {
         let mut batch = WriteBatch::new();
         batch.delete(S::state_key(destroy.group));

@@ -15,8 +15,8 @@ use tinykv_replica::{
 use super::super::event::Context;
 use super::super::placement::GROUP;
 use super::{
-    Content, FETCH_DELAY, Host, HostError, Job, MAINTENANCE_INTERVAL, RUN_DELAY, Running, Work,
-    with_reader,
+    Content, FETCH_DELAY, Host, HostError, Job, MAINTENANCE_INTERVAL, ProcessState, RUN_DELAY,
+    Work, with_reader,
 };
 
 /// Delay before a pool job retries after a resource shortage.
@@ -38,7 +38,9 @@ impl<S: StateMachine> Host<S> {
             let state = running.regions.get(&request.group);
             let configuration = state.map(|state| state.region.configuration());
             let now = context.now();
-            let asked = context.invariants.asked(now, request.group, configuration);
+            let asked = context
+                .invariants
+                .read_start(now, request.group, configuration);
             running.reads.insert(request.waiter, (request.group, asked));
         }
         let (shards, mut routed) = (&running.shards, Vec::new());
@@ -130,7 +132,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     pub(super) fn poll_liveness(&mut self, context: &mut Context) {
-        let now = self.local(context);
+        let now = self.local_time(context);
         let Some(running) = &mut self.running else {
             return;
         };
@@ -196,11 +198,11 @@ impl<S: StateMachine> Host<S> {
 
     /// Runs a shard on all events in its inbox.
     fn run(&mut self, context: &mut Context, number: usize) -> Result<(), HostError> {
-        let now = self.local(context);
+        let now = self.local_time(context);
         let Some(running) = &mut self.running else {
             return Ok(());
         };
-        let is_stalled = running.shards.is_stalled_beside(number);
+        let is_stalled = running.shards.is_other_shard_stalled(number);
         let thread = &mut running.shards.threads[number];
         thread.shard.set_store_stalled(is_stalled);
         thread.run_scheduled = false;
@@ -209,7 +211,7 @@ impl<S: StateMachine> Host<S> {
         }
         let asked = |event: &Event| matches!(event, Event::Propose(_) | Event::Read(_));
         let lost = |event: &Event| matches!(event, Event::StoreLost(_));
-        let was_hibernating = thread.shard.hibernating();
+        let was_hibernating = thread.shard.hibernating_count();
         let (is_asked, has_lost) = match was_hibernating {
             0 => (false, false),
             _ => (
@@ -217,7 +219,11 @@ impl<S: StateMachine> Host<S> {
                 thread.inbox.iter().any(lost),
             ),
         };
-        let late: Vec<WaiterId> = thread.inbox.iter().filter_map(|it| late(it, now)).collect();
+        let late: Vec<WaiterId> = thread
+            .inbox
+            .iter()
+            .filter_map(|it| expired_waiter(it, now))
+            .collect();
         let effects = with_reader(&self.computer.env, running.engine.lsm(), |reader| {
             thread.shard.run_once(&mut thread.inbox, now, reader)
         });
@@ -225,7 +231,7 @@ impl<S: StateMachine> Host<S> {
         if !late.is_empty() {
             context.report.probe("proposal_came_too_late");
         }
-        let hibernating = thread.shard.hibernating();
+        let hibernating = thread.shard.hibernating_count();
         if hibernating > was_hibernating {
             context.report.probe("group_slept");
         } else if hibernating < was_hibernating && has_lost {
@@ -272,12 +278,12 @@ impl<S: StateMachine> Host<S> {
             return Ok(());
         };
         match effect {
-            Effect::VoidLease(group) => {
-                running.directory.void_lease(group);
+            Effect::RevokeLease(group) => {
+                running.directory.revoke_lease(group);
                 running.supported.remove(&group);
-                context.invariants.on_lease_void(self.id, group);
+                context.invariants.on_lease_released(self.id, group);
             }
-            Effect::Route(group) => drop(running.shards.elsewhere.insert(group, number)),
+            Effect::Route(group) => drop(running.shards.moved_groups.insert(group, number)),
             Effect::CountDropped(_) => {}
             Effect::Send(messages) => self.send(context, messages.as_slice())?,
             Effect::Write(batch) => {
@@ -309,19 +315,19 @@ impl<S: StateMachine> Host<S> {
             // The simulator never requests checksums, and keeps snapshot files.
             Effect::Check(_) | Effect::Discard(_) => {}
             Effect::SendSnapshot(send) => self.send_snapshot(context, *send)?,
-            Effect::Install(install) => self.job(context, Job::Install(Box::new(install))),
+            Effect::Install(install) => self.schedule_job(context, Job::Install(Box::new(install))),
             Effect::Destroy(destroy) => {
                 context.invariants.on_destroyed(destroy.group, destroy.peer);
-                self.job(context, Job::Destroy(Box::new(destroy)));
+                self.schedule_job(context, Job::Destroy(Box::new(destroy)));
             }
             Effect::Flush => running.flush_wanted = true,
             Effect::Post(message) => {
-                self.note_local(context, &message);
+                self.count_overtaken_merges(context, &message);
                 self.post(context, Event::Local(message));
             }
             Effect::Watch(stores) => {
                 let now = self.computer.clock.local(context.now());
-                running.liveness.need(number, stores, now);
+                running.liveness.set_watched(number, stores, now);
             }
             Effect::WantSupport(stores) => running.liveness.want_support(number, stores),
             Effect::ListCommits(commits) => running.liveness.list_commits(commits),
@@ -329,7 +335,7 @@ impl<S: StateMachine> Host<S> {
                 context.report.probe("support_withdrawn_for_a_peer");
                 running
                     .liveness
-                    .withdraw(epoch, self.computer.clock.local(context.now()));
+                    .withdraw_support(epoch, self.computer.clock.local(context.now()));
             }
         }
         Ok(())
@@ -348,10 +354,13 @@ impl<S: StateMachine> Host<S> {
             return Err(HostError::Crashed);
         }
         // A peer without a durable record may have been lost with the damaged log.
-        let is_kept = context.invariants.durable.is_kept(self.id, group, peer);
+        let is_kept = context
+            .invariants
+            .durable
+            .belongs_to_peer(self.id, group, peer);
         let called = self.config.log_was_damaged && !is_kept;
         let known = called || context.invariants.durable.is_damaged(group, peer);
-        if self.computer.hurt.is_none() && !known {
+        if self.computer.data_loss.is_none() && !known {
             return Err(HostError::Violation(format!(
                 "D6: store {}: peer {peer} of group {group} calls itself damaged: {error}",
                 self.id
@@ -370,7 +379,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Schedules a pool job after a random delay.
-    fn job(&mut self, context: &mut Context, job: Job) {
+    fn schedule_job(&mut self, context: &mut Context, job: Job) {
         if self.computer.fails_in_jobs && context.random.chance(2) {
             // Crash during one of the next I/Os, when the job's record is durable or about to be.
             context.report.fault("crash_in_job");
@@ -456,7 +465,7 @@ impl<S: StateMachine> Host<S> {
     /// transient reason and may be retried.
     pub(super) fn engine(
         &mut self,
-        work: impl FnOnce(&mut Running<S>) -> Result<(), EngineError>,
+        work: impl FnOnce(&mut ProcessState<S>) -> Result<(), EngineError>,
     ) -> Result<bool, HostError> {
         let done = match &mut self.running {
             Some(running) => work(running),
@@ -487,7 +496,7 @@ impl<S: StateMachine> Host<S> {
 }
 
 /// Returns the waiter of a proposal whose deadline has passed.
-fn late(event: &Event, now: Duration) -> Option<WaiterId> {
+fn expired_waiter(event: &Event, now: Duration) -> Option<WaiterId> {
     match event {
         Event::Propose(proposal) if proposal.deadline <= now => Some(proposal.waiter),
         _ => None,
@@ -513,7 +522,7 @@ fn check_refused<R>(
     }
 }
 
-fn prefetch<S: StateMachine>(running: &Running<S>, keys: &[Bytes]) {
+fn prefetch<S: StateMachine>(running: &ProcessState<S>, keys: &[Bytes]) {
     for key in keys {
         // Prefetching is only a hint. The actual read reports any error.
         let _ = running.engine.lsm().snapshot().get(key);

@@ -19,7 +19,7 @@ use tinykv_wal::{Batch, Record, RecoveredGroup};
 /// The synced contents of all stores' logs.
 #[derive(Debug, Default)]
 pub(crate) struct Durable {
-    kept: BTreeMap<(StoreId, GroupId), Kept>,
+    groups: BTreeMap<(StoreId, GroupId), DurableGroup>,
     /// R6: the stores on which a group has been merged into another, so that its log is not needed
     /// there. A lagging leader on another store may still acknowledge entries afterwards.
     merged: BTreeSet<(StoreId, GroupId)>,
@@ -37,7 +37,7 @@ pub(crate) struct Durable {
 
 /// The durable state of one group in a store's log.
 #[derive(Clone, Copy, Debug, Default)]
-struct Kept {
+struct DurableGroup {
     /// The peer that owns the log.
     peer: PeerId,
     hard_state: HardState,
@@ -48,7 +48,7 @@ struct Kept {
 
 /// The contents of a store's log after a restart.
 #[derive(Debug)]
-pub(crate) struct Found<'a> {
+pub(crate) struct RecoveredLog<'a> {
     /// The groups with a live peer.
     pub(crate) groups: BTreeMap<GroupId, &'a RecoveredGroup>,
     /// The groups with a tombstone.
@@ -90,20 +90,20 @@ impl Durable {
                     hard_state,
                     truncated,
                     ..
-                } => self.on_birth(store, group, birth, *hard_state, *truncated)?,
+                } => self.on_peer_created(store, group, birth, *hard_state, *truncated)?,
                 Record::HardState { hard_state, .. } => {
                     self.on_hard_state(store, group, *hard_state)?;
                 }
                 Record::Entries { entries, .. } => {
                     self.on_entries(group, entries)?;
                     if let (Some(kept), Some(entry)) =
-                        (self.kept.get_mut(&(store, group)), entries.last())
+                        (self.groups.get_mut(&(store, group)), entries.last())
                     {
                         kept.last = entry.id;
                     }
                 }
                 Record::Tombstone { payload, .. } => {
-                    self.kept.remove(&(store, group));
+                    self.groups.remove(&(store, group));
                     let tombstone = TombstoneRecord::decode(payload).map_err(|error| {
                         format!("store {store} writes a tombstone of group {group} with {error}")
                     })?;
@@ -112,7 +112,7 @@ impl Durable {
                     }
                 }
                 Record::Truncated { upto, .. } | Record::Installing { snapshot: upto, .. } => {
-                    if let Some(kept) = self.kept.get_mut(&(store, group)) {
+                    if let Some(kept) = self.groups.get_mut(&(store, group)) {
                         // If the log had a different entry at this index, the whole log was
                         // discarded.
                         let is_beyond = upto.index >= kept.last.index;
@@ -130,7 +130,7 @@ impl Durable {
     }
 
     /// Records that a store's log holds a new peer.
-    fn on_birth(
+    fn on_peer_created(
         &mut self,
         store: StoreId,
         group: GroupId,
@@ -140,13 +140,13 @@ impl Durable {
     ) -> Result<(), String> {
         let birth = BirthRecord::decode(birth)
             .map_err(|error| format!("store {store} has a birth of group {group} with {error}"))?;
-        let kept = Kept {
+        let kept = DurableGroup {
             peer: birth.peer.id,
             hard_state,
             last,
             flushed: LogIndex(0),
         };
-        self.kept.insert((store, group), kept);
+        self.groups.insert((store, group), kept);
         Ok(())
     }
 
@@ -157,7 +157,7 @@ impl Durable {
         group: GroupId,
         hard_state: HardState,
     ) -> Result<(), String> {
-        let kept = self.kept.entry((store, group)).or_default();
+        let kept = self.groups.entry((store, group)).or_default();
         let before = std::mem::replace(&mut kept.hard_state, hard_state);
         let has_other_vote = before.term == hard_state.term
             && before.vote.is_some()
@@ -193,7 +193,7 @@ impl Durable {
 
     /// Records that the tree has flushed a group's entries up to `flushed`.
     pub(crate) fn on_flushed(&mut self, store: StoreId, group: GroupId, flushed: LogIndex) {
-        if let Some(kept) = self.kept.get_mut(&(store, group)) {
+        if let Some(kept) = self.groups.get_mut(&(store, group)) {
             kept.flushed = kept.flushed.max(flushed);
         }
     }
@@ -206,7 +206,7 @@ impl Durable {
             return Ok(());
         };
         let (group, from, to) = (message.group, message.from, message.to.id);
-        let kept = self.kept.get(&(from.store, group)).copied();
+        let kept = self.groups.get(&(from.store, group)).copied();
         let is_promise = match &raft.body {
             MessageBody::AppendReply(reply) => match reply.outcome {
                 AppendOutcome::Accepted { durable, .. } => {
@@ -250,7 +250,7 @@ impl Durable {
         voter: PeerId,
         term: Term,
         candidate: PeerId,
-        kept: Option<Kept>,
+        kept: Option<DurableGroup>,
     ) -> Result<(), String> {
         if let Some(kept) = kept {
             let hard_state = kept.hard_state;
@@ -318,7 +318,7 @@ impl Durable {
 
     fn has_majority(&self, entry: EntryId, region: &Region) -> bool {
         let holds = |store: StoreId| {
-            let kept = self.kept.get(&(store, region.id));
+            let kept = self.groups.get(&(store, region.id));
             kept.is_some_and(|kept| kept.last.index >= entry.index && kept.last.term >= entry.term)
                 || self.merged.contains(&(store, region.id))
         };
@@ -338,12 +338,12 @@ impl Durable {
     pub(crate) fn on_recovered(
         &mut self,
         store: StoreId,
-        found: &Found<'_>,
+        found: &RecoveredLog<'_>,
         applied: impl Fn(GroupId) -> LogIndex,
     ) -> Result<(), String> {
         let mut taken = Vec::new();
         let here = self
-            .kept
+            .groups
             .range_mut((store, GroupId(0))..=(store, GroupId(u64::MAX)));
         for ((_, group), kept) in here {
             let Some(log) = found.groups.get(group) else {
@@ -394,14 +394,14 @@ impl Durable {
             kept.last = log.last;
         }
         for (group, peer) in taken {
-            self.kept.remove(&(store, group));
+            self.groups.remove(&(store, group));
             self.damaged.insert((group, peer));
         }
         // A birth record may survive a crash without a sync. Recovery has synced it, so the checks
         // apply from here on.
         for (group, log) in found.groups.iter().filter(|(_, log)| !log.damaged) {
-            if !self.kept.contains_key(&(store, *group)) {
-                self.on_birth(store, *group, &log.birth, log.hard_state, log.last)?;
+            if !self.groups.contains_key(&(store, *group)) {
+                self.on_peer_created(store, *group, &log.birth, log.hard_state, log.last)?;
             }
         }
         Ok(())
@@ -414,8 +414,8 @@ impl Durable {
 
     /// Returns whether the store's durable state belongs to this peer. The state may belong to an
     /// older, removed peer, if its tombstone survived a crash without a recorded sync.
-    pub(crate) fn is_kept(&self, store: StoreId, group: GroupId, peer: PeerId) -> bool {
-        let kept = self.kept.get(&(store, group));
+    pub(crate) fn belongs_to_peer(&self, store: StoreId, group: GroupId, peer: PeerId) -> bool {
+        let kept = self.groups.get(&(store, group));
         kept.is_some_and(|kept| kept.peer == peer)
     }
 
@@ -426,7 +426,7 @@ impl Durable {
 
 /// Returns whether the message asks a successor to campaign, in which case the sender must hold no
 /// lease (R12).
-pub(super) fn hands_over(message: &PeerMessage) -> bool {
+pub(super) fn is_leader_transfer(message: &PeerMessage) -> bool {
     match &message.body {
         PeerBody::Raft(raft) => matches!(raft.body, MessageBody::TimeoutNow(_)),
         _ => false,

@@ -16,7 +16,7 @@ use tinykv_replica::{PeerRole, Region, RegionEpoch, StoreId};
 pub(crate) struct Placement {
     /// An id above all allocated ids.
     next_id: u64,
-    drawn: Option<(Term, Timestamp)>,
+    last_timestamp: Option<(Term, Timestamp)>,
     /// The last timestamp allocated while the leader knew the time: its term, its physical
     /// milliseconds, and the leader's monotonic clock reading.
     paced: Option<(Term, u64, Duration)>,
@@ -24,7 +24,7 @@ pub(crate) struct Placement {
     received: Vec<(u64, u64)>,
     leaderships: u64,
     /// The epoch at which each region was last returned to a caller.
-    shown: BTreeMap<GroupId, RegionEpoch>,
+    served_epochs: BTreeMap<GroupId, RegionEpoch>,
     /// The epochs of each member's routes since that member started.
     routes: BTreeMap<StoreId, BTreeMap<GroupId, RegionEpoch>>,
 }
@@ -45,14 +45,14 @@ impl Placement {
 
     /// Checks that timestamps increase, even across leader changes (M9). Returns whether the term
     /// differs from that of the previous timestamps.
-    pub(crate) fn on_drawn(
+    pub(crate) fn on_timestamps(
         &mut self,
         term: Term,
         last: Timestamp,
         count: u32,
     ) -> Result<bool, String> {
         let first = last.version() - u64::from(count - 1);
-        let before = self.drawn.replace((term, last));
+        let before = self.last_timestamp.replace((term, last));
         match before {
             Some((of, served)) if served.version() >= first => Err(format!(
                 "M9: term {term} serves timestamps from {first} to {last:?} after term {of} \
@@ -66,7 +66,7 @@ impl Placement {
     /// Checks that a leader's timestamps advance at most 5 % faster than its monotonic clock,
     /// `now`, regardless of its wall clock (C3). `now` is `None` while the leader does not know the
     /// time.
-    pub(crate) fn on_pace(
+    pub(crate) fn check_timestamp_rate(
         &mut self,
         term: Term,
         last: Timestamp,
@@ -116,8 +116,8 @@ impl Placement {
     }
 
     /// Checks that the epoch returned for a region never decreases (M8).
-    pub(crate) fn on_shown(&mut self, region: &Region) -> Result<(), String> {
-        let shown = self.shown.entry(region.id).or_insert(region.epoch);
+    pub(crate) fn on_region_served(&mut self, region: &Region) -> Result<(), String> {
+        let shown = self.served_epochs.entry(region.id).or_insert(region.epoch);
         if region.epoch.is_behind(*shown) {
             return Err(format!(
                 "M8: region {} was shown at epoch {shown} and now at {}",
@@ -136,7 +136,7 @@ impl Placement {
     /// Checks that a member's routes do not overlap (M1), and that their epochs never decrease
     /// (M8).
     pub(crate) fn on_routes(&mut self, state: &State, member: StoreId) -> Result<(), String> {
-        let routes: Vec<&Region> = state.routes().from(b"").collect();
+        let routes: Vec<&Region> = state.routes().iter_from(b"").collect();
         if let Some(pair) = routes.windows(2).find(|pair| pair[0].overlaps(pair[1])) {
             return Err(format!(
                 "M1: member {member} has overlapping routes {pair:?}"

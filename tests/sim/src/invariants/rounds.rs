@@ -29,7 +29,7 @@ const KIND_SPLIT: u8 = 2;
 #[derive(Debug, Default)]
 pub(crate) struct Rounds {
     clocks: BTreeMap<StoreId, Clock>,
-    reigns: BTreeMap<GroupId, BTreeMap<Term, Reign>>,
+    terms: BTreeMap<GroupId, BTreeMap<Term, LeaderTerm>>,
     /// The transfer tokens that release voters from their promises, by group, candidate and
     /// campaign term.
     tokens: BTreeMap<(GroupId, PeerId, Term), TransferToken>,
@@ -37,12 +37,12 @@ pub(crate) struct Rounds {
 
 /// The rounds and lease of one leader in one term.
 #[derive(Debug)]
-struct Reign {
+struct LeaderTerm {
     leader: PeerId,
     /// The rounds sent, in ascending order.
     rounds: Vec<Round>,
     /// Each peer's store, and the last round that the peer acknowledged.
-    echoed: BTreeMap<PeerId, (StoreId, Seq)>,
+    acknowledged: BTreeMap<PeerId, (StoreId, Seq)>,
     /// That round as it was when the peer first acknowledged it.
     promised: BTreeMap<PeerId, Round>,
     /// The index of the last proposed split, and the lease's expiry at that time.
@@ -77,9 +77,12 @@ impl Rounds {
         match &raft.body {
             MessageBody::Append(_) => self.on_append(now, group, raft),
             MessageBody::AppendReply(reply) => {
-                let reigns = self.reigns.get_mut(&group);
+                let reigns = self.terms.get_mut(&group);
                 if let Some(reign) = reigns.and_then(|reigns| reigns.get_mut(&raft.term)) {
-                    let (_, echoed) = reign.echoed.entry(raft.from).or_insert((store, Seq(0)));
+                    let (_, echoed) = reign
+                        .acknowledged
+                        .entry(raft.from)
+                        .or_insert((store, Seq(0)));
                     if *echoed < reply.seq {
                         *echoed = reply.seq;
                         reign
@@ -90,12 +93,12 @@ impl Rounds {
             }
             MessageBody::VoteRequest(request) if request.kind == VoteKind::Vote => {
                 self.on_campaign(group, raft.from, request);
-                return self.check_free(now, group, raft.from, raft.from, request.campaign);
+                return self.check_may_vote(now, group, raft.from, raft.from, request.campaign);
             }
             MessageBody::VoteReply(reply)
                 if reply.kind == VoteKind::Vote && reply.refusal.is_none() =>
             {
-                return self.check_free(now, group, raft.from, raft.to, reply.campaign);
+                return self.check_may_vote(now, group, raft.from, raft.to, reply.campaign);
             }
             _ => {}
         }
@@ -114,11 +117,11 @@ impl Rounds {
         let MessageBody::Append(append) = &raft.body else {
             return;
         };
-        let reigns = self.reigns.entry(group).or_default();
-        let reign = reigns.entry(raft.term).or_insert_with(|| Reign {
+        let reigns = self.terms.entry(group).or_default();
+        let reign = reigns.entry(raft.term).or_insert_with(|| LeaderTerm {
             leader: raft.from,
             rounds: Vec::new(),
-            echoed: BTreeMap::new(),
+            acknowledged: BTreeMap::new(),
             promised: BTreeMap::new(),
             split: None,
             lease: Duration::ZERO,
@@ -145,7 +148,7 @@ impl Rounds {
         }
     }
 
-    fn check_free(
+    fn check_may_vote(
         &self,
         now: Duration,
         group: GroupId,
@@ -153,12 +156,12 @@ impl Rounds {
         candidate: PeerId,
         campaign: Term,
     ) -> Result<(), String> {
-        let Some(reigns) = self.reigns.get(&group) else {
+        let Some(reigns) = self.terms.get(&group) else {
             return Ok(());
         };
         let token = self.tokens.get(&(group, candidate, campaign)).copied();
         for (term, reign) in reigns.range(..campaign) {
-            let Some((store, seq)) = reign.echoed.get(&voter).copied() else {
+            let Some((store, seq)) = reign.acknowledged.get(&voter).copied() else {
                 continue;
             };
             let is_lifted = token.is_some_and(|token| token >= TransferToken { term: *term, seq });
@@ -195,10 +198,10 @@ impl Rounds {
                 "C7: the supporters of {lease:?} are no quorum of {it:?}"
             ));
         }
-        if configuration.is_some_and(is_alone) {
+        if configuration.is_some_and(has_single_voter) {
             return Ok(());
         }
-        let reigns = self.reigns.get_mut(&lease.group);
+        let reigns = self.terms.get_mut(&lease.group);
         let reign = reigns.and_then(|reigns| reigns.get_mut(&lease.term));
         let (Some(reign), Some(clock)) = (reign, self.clocks.get(&store)) else {
             return Err(format!(
@@ -239,8 +242,8 @@ impl Rounds {
         configuration: &Configuration,
         asked: Duration,
     ) -> Result<(), String> {
-        let reign = self.reigns.get(&group).and_then(|it| it.get(&term));
-        if is_alone(configuration) {
+        let reign = self.terms.get(&group).and_then(|it| it.get(&term));
+        if has_single_voter(configuration) {
             return Ok(());
         }
         let confirmed = reign.and_then(|reign| reign.round(reign.confirmed(configuration)?));
@@ -254,7 +257,7 @@ impl Rounds {
     }
 }
 
-impl Reign {
+impl LeaderTerm {
     fn last(&self) -> Seq {
         self.rounds.last().map_or(Seq(0), |round| round.seq)
     }
@@ -270,7 +273,7 @@ impl Reign {
     fn confirmed(&self, configuration: &Configuration) -> Option<Seq> {
         let echoed = |peer: &PeerId| match *peer == self.leader {
             true => self.last(),
-            false => self.echoed.get(peer).map_or(Seq(0), |(_, seq)| *seq),
+            false => self.acknowledged.get(peer).map_or(Seq(0), |(_, seq)| *seq),
         };
         let reached = |voters: &BTreeSet<PeerId>| {
             let mut all: Vec<Seq> = voters.iter().map(echoed).collect();
@@ -286,7 +289,7 @@ impl Reign {
 }
 
 /// Returns whether the group has a single voter, which needs no acknowledgements.
-fn is_alone(configuration: &Configuration) -> bool {
+fn has_single_voter(configuration: &Configuration) -> bool {
     configuration.voters.len() == 1 && configuration.voters_outgoing.is_empty()
 }
 

@@ -20,7 +20,7 @@ type Epoch = (StoreId, SupportEpoch);
 /// All promises and bonds of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Support {
-    promises: BTreeMap<Epoch, Promised>,
+    promises: BTreeMap<Epoch, EpochPromises>,
     /// The bonds that each peer has declared since its last vote, each with its last round.
     bonds: BTreeMap<(GroupId, PeerId), BTreeMap<Epoch, TransferToken>>,
     /// The last round in which a store's peer declared each bond to a leader.
@@ -36,7 +36,7 @@ pub(crate) struct Support {
 
 /// The promises of one epoch.
 #[derive(Debug, Default)]
-struct Promised {
+struct EpochPromises {
     /// The true time until which the supporter is bound.
     hold_until: Duration,
     /// The latest expiry that the promises justify, on the supported store's clock.
@@ -128,19 +128,19 @@ impl Support {
                 *released = timeout.token.seq.max(*released);
             }
             MessageBody::VoteRequest(request) if request.kind == VoteKind::Vote => {
-                return self.check_free(now, group, raft, request.campaign);
+                return self.check_may_vote(now, group, raft, request.campaign);
             }
             MessageBody::VoteReply(reply)
                 if reply.kind == VoteKind::Vote && reply.refusal.is_none() =>
             {
-                return self.check_free(now, group, raft, reply.campaign);
+                return self.check_may_vote(now, group, raft, reply.campaign);
             }
             MessageBody::VoteRequest(_) | MessageBody::VoteReply(_) => {}
         }
         Ok(())
     }
 
-    fn check_free(
+    fn check_may_vote(
         &mut self,
         now: Duration,
         group: GroupId,

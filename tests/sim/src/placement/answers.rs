@@ -16,7 +16,7 @@ use tonic::{Code, Request, Status};
 
 use super::super::envelope::{identity, starts};
 use super::super::event::Caller;
-use super::member::{Said, tell};
+use super::member::{TaskResult, send_result};
 use super::{Question, Reply};
 
 type Heartbeat = Result<pdpb::RegionHeartbeatRequest, Status>;
@@ -36,7 +36,7 @@ impl Streams {
         request: pdpb::RegionHeartbeatRequest,
         cluster_id: u64,
         service: Service,
-        answers: mpsc::UnboundedSender<Said>,
+        answers: mpsc::UnboundedSender<TaskResult>,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let Caller::Store { id, life } = from else {
             return None;
@@ -58,15 +58,15 @@ impl Streams {
             let heartbeats = Box::pin(UnboundedReceiverStream::new(heartbeats));
             if let Ok(mut orders) = service.heartbeat_stream(heartbeats).await {
                 while let Some(Ok(order)) = orders.next().await {
-                    tell(
+                    send_result(
                         &answers,
-                        Said::Reply(from, 0, Box::new(Reply::Order(order))),
+                        TaskResult::Reply(from, 0, Box::new(Reply::Order(order))),
                     );
                 }
             }
-            tell(
+            send_result(
                 &answers,
-                Said::Reply(from, 0, Box::new(Reply::failed(false))),
+                TaskResult::Reply(from, 0, Box::new(Reply::failed(false))),
             );
         })
     }
@@ -106,7 +106,9 @@ pub(super) async fn answer(
     let was_locating = matches!(question, Question::Locate(_));
     let header = header(from, cluster_id);
     let answered = match &from {
-        Caller::Store { .. } | Caller::Client(_) => ask(service, from, header, question).await,
+        Caller::Store { .. } | Caller::Client(_) => {
+            serve_request(service, from, header, question).await
+        }
         _ => answer_admin(service, question).await,
     };
     match answered {
@@ -126,7 +128,7 @@ macro_rules! call {
 }
 
 /// Serves a request from a store or client.
-async fn ask(
+async fn serve_request(
     service: &Service,
     from: Caller,
     header: Option<pdpb::RequestHeader>,
@@ -161,7 +163,9 @@ async fn ask(
             Reply::Region(service.get_region(request).await?.into_inner())
         }
         Question::Region(it) => Reply::Region(call!(service.get_region_by_id(said!(it)))),
-        Question::Timestamps(it) => Reply::Timestamps(service.timestamps(&said!(it)).await?),
+        Question::Timestamps(it) => {
+            Reply::Timestamps(service.allocate_timestamps(&said!(it)).await?)
+        }
         Question::Members(it) => {
             let response = Pd::get_members(service, Request::new(it)).await?;
             Reply::Members(response.into_inner())

@@ -10,14 +10,14 @@ use super::{GROUP, Reply};
 
 impl Member {
     /// Records that this member has become leader, once per term.
-    pub(super) fn note_leadership(&mut self, context: &mut Context) {
+    pub(super) fn record_leadership(&mut self, context: &mut Context) {
         let id = self.host.id;
         let Some(life) = &mut self.life else {
             return;
         };
         let term = life.service.leadership().map(|leadership| leadership.term);
-        if term.is_some() && term != life.led {
-            life.led = term;
+        if term.is_some() && term != life.last_led_term {
+            life.last_led_term = term;
             life.ended = 0;
             context.trace(format_args!("member {id} leads placement in {term:?}"));
             if context.invariants.placement.on_leadership() {
@@ -38,7 +38,7 @@ impl Member {
             context.report.probe("time_beside_a_wrong_wall_clock");
         }
         let coordinator = leadership.coordinator();
-        for ended in coordinator.ended().skip(life.ended) {
+        for ended in coordinator.ended_operators().skip(life.ended) {
             life.ended += 1;
             let (action, ending) = (ended.operator.action.name(), ended.ending.to_string());
             context.trace(format_args!("operator ended: {action} {ending}"));
@@ -90,11 +90,11 @@ impl Member {
                 Some(region) => context
                     .invariants
                     .placement
-                    .on_shown(&region_from_proto(region)?),
+                    .on_region_served(&region_from_proto(region)?),
                 None => Ok(()),
             },
             Reply::MembersChanged(response) => {
-                note_refusal(context, response);
+                record_refusal(context, response);
                 Ok(())
             }
             _ => Ok(()),
@@ -137,14 +137,17 @@ impl Member {
         };
         let life = self.life.as_ref().ok_or("a process that is gone answers")?;
         let term = life
-            .led
+            .last_led_term
             .ok_or("M9: a member that never led serves timestamps")?;
-        let now = knows_time.then(|| self.host.local(context));
-        context.invariants.placement.on_pace(term, last, now)?;
+        let now = knows_time.then(|| self.host.local_time(context));
+        context
+            .invariants
+            .placement
+            .check_timestamp_rate(term, last, now)?;
         if context
             .invariants
             .placement
-            .on_drawn(term, last, response.count)?
+            .on_timestamps(term, last, response.count)?
         {
             context.report.probe("timestamp_after_failover");
         }
@@ -152,7 +155,7 @@ impl Member {
     }
 }
 
-fn note_refusal(context: &mut Context, response: &placement::ChangeMembersResponse) {
+fn record_refusal(context: &mut Context, response: &placement::ChangeMembersResponse) {
     let header = response.header.as_ref();
     if header.is_some_and(|header| header.error.is_some()) {
         context.report.probe("change_of_members_refused");

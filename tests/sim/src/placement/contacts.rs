@@ -8,12 +8,15 @@ use tinykv_replica::StoreId;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contacts {
     known: Vec<StoreId>,
-    believed: usize,
+    presumed_leader: usize,
 }
 
 impl Contacts {
     pub(crate) fn new(known: Vec<StoreId>) -> Contacts {
-        Contacts { known, believed: 0 }
+        Contacts {
+            known,
+            presumed_leader: 0,
+        }
     }
 
     /// Returns whether no member is known, which means that the cluster has no placement group.
@@ -22,34 +25,35 @@ impl Contacts {
     }
 
     /// Returns the presumed leader, which receives the next request.
-    pub(crate) fn believed(&self) -> Option<StoreId> {
-        self.known.get(self.believed).copied()
+    pub(crate) fn presumed_leader(&self) -> Option<StoreId> {
+        self.known.get(self.presumed_leader).copied()
     }
 
     /// Switches to `leader`, or to the next member if `leader` is `None` or unknown.
-    pub(crate) fn turn_to(&mut self, leader: Option<StoreId>) {
+    pub(crate) fn switch_to(&mut self, leader: Option<StoreId>) {
         let named = self.known.iter().position(|id| Some(*id) == leader);
-        self.believed = named.unwrap_or((self.believed + 1) % self.known.len().max(1));
+        self.presumed_leader =
+            named.unwrap_or((self.presumed_leader + 1) % self.known.len().max(1));
     }
 
     /// Replaces the member list, unless the new one is empty.
-    pub(crate) fn learn(&mut self, known: Vec<StoreId>) {
+    pub(crate) fn set_members(&mut self, known: Vec<StoreId>) {
         if !known.is_empty() {
-            let before = self.believed();
+            let before = self.presumed_leader();
             let same = known.iter().position(|id| Some(*id) == before);
             *self = Contacts {
                 known,
-                believed: same.unwrap_or(0),
+                presumed_leader: same.unwrap_or(0),
             };
         }
     }
 
     /// Updates the members and the leader from a member's response.
-    pub(crate) fn hear(&mut self, response: &pdpb::GetMembersResponse) {
+    pub(crate) fn on_response(&mut self, response: &pdpb::GetMembersResponse) {
         let members = response.members.iter();
-        self.learn(members.map(|it| StoreId(it.member_id)).collect());
+        self.set_members(members.map(|it| StoreId(it.member_id)).collect());
         if let Some(leader) = &response.leader {
-            self.turn_to(Some(StoreId(leader.member_id)));
+            self.switch_to(Some(StoreId(leader.member_id)));
         }
     }
 }

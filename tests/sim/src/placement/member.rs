@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tinykv_env::{CrashMode, SimEnv};
-use tinykv_node::storage::leader_priority::Shortage;
+use tinykv_node::storage::leader_priority::ShortageDetector;
 use tinykv_placement::config::InitialCluster;
 use tinykv_placement::core::{
     Core, CoreParts, KnownMembers, MemberResolver, Service, accept, joined_cluster,
@@ -20,46 +20,46 @@ use tinykv_replica::{AdminAction, Event, Factory, Region, StoreId};
 use tokio::sync::mpsc;
 
 use super::super::envelope::{identity, starts};
-use super::super::event::{Asked, Caller, Context};
+use super::super::event::{Caller, Context, PlacementCall};
 use super::super::host::{Host, HostError, Work};
+use super::super::observed_machine::ObservedMachine;
 use super::super::process::{AnyHost, Process};
 use super::super::runtime::{Runtime, Syscalls, set_clocks};
 use super::super::store::shortage;
-use super::super::watched::Watched;
 use super::answers::{Streams, answer};
 use super::platform::SimPlatform;
 use super::{Question, Reply};
 
 /// A process of the placement group.
 pub(crate) struct Member {
-    pub(crate) host: Host<Watched<Machine>>,
+    pub(crate) host: Host<ObservedMachine<Machine>>,
     /// The replicated state, as applied on this member.
     pub(crate) state: SharedState,
     /// The initial cluster that this member bootstraps, or `None` if it joined an existing one.
-    founds: Option<InitialCluster>,
+    initial_cluster: Option<InitialCluster>,
     /// The core's clocks, and a fault-free disk for the `MEMBERS` file.
     env: SimEnv,
-    shortage: Shortage,
-    pub(super) life: Option<Life>,
+    shortage: ShortageDetector,
+    pub(super) life: Option<RunningCore>,
     /// Whether the process has exited permanently.
     pub(crate) has_left: bool,
 }
 
 /// The core and its pending calls during one lifetime of the process.
-pub(super) struct Life {
+pub(super) struct RunningCore {
     pub(super) service: Service,
-    runtime: Runtime<Watched<Machine>>,
+    runtime: Runtime<ObservedMachine<Machine>>,
     streams: Streams,
-    answers: mpsc::UnboundedSender<Said>,
-    said: mpsc::UnboundedReceiver<Said>,
+    answers: mpsc::UnboundedSender<TaskResult>,
+    results: mpsc::UnboundedReceiver<TaskResult>,
     /// The last term in which this member led.
-    pub(super) led: Option<Term>,
+    pub(super) last_led_term: Option<Term>,
     /// Number of operators that had ended in that term at the last check.
     pub(super) ended: usize,
 }
 
 /// The result of one of the core's tasks.
-pub(super) enum Said {
+pub(super) enum TaskResult {
     Reply(Caller, u64, Box<Reply>),
     /// Allocated timestamps, and whether the member knew the time when it allocated them.
     Timestamps(Caller, u64, pdpb::TsoResponse, bool),
@@ -69,7 +69,7 @@ pub(super) enum Said {
 
 impl Member {
     /// Creates a member that bootstraps the group formed by `founders`.
-    pub(crate) fn founder(host: Host<Watched<Machine>>, founders: &[StoreId]) -> Member {
+    pub(crate) fn founder(host: Host<ObservedMachine<Machine>>, founders: &[StoreId]) -> Member {
         let entry = |id: &StoreId| format!("{}={}", name_of(*id), url_of(&name_of(*id)));
         let entries: Vec<String> = founders.iter().map(entry).collect();
         let name = name_of(host.id);
@@ -81,19 +81,23 @@ impl Member {
     }
 
     /// Creates a member that was added under `name` and has received its join response.
-    pub(crate) fn joining(host: Host<Watched<Machine>>, name: &str, told: JoinResponse) -> Member {
+    pub(crate) fn joining(
+        host: Host<ObservedMachine<Machine>>,
+        name: &str,
+        told: JoinResponse,
+    ) -> Member {
         let member = Member::new(host, None);
         let known = member.known_members();
         accept(told, (name, &address_of(name)), &known).expect("it was told whom it joins");
         member
     }
 
-    fn new(host: Host<Watched<Machine>>, founds: Option<InitialCluster>) -> Member {
+    fn new(host: Host<ObservedMachine<Machine>>, founds: Option<InitialCluster>) -> Member {
         Member {
             env: SimEnv::new(host.id.0),
             host,
             state: SharedState::default(),
-            founds,
+            initial_cluster: founds,
             shortage: shortage(),
             life: None,
             has_left: false,
@@ -109,7 +113,11 @@ impl Member {
         self.env.crash(CrashMode::DropUnsynced);
         let known_members = Arc::new(self.known_members());
         let joined = || joined_cluster(&known_members);
-        let cluster = self.founds.clone().or_else(joined).expect("it joined one");
+        let cluster = self
+            .initial_cluster
+            .clone()
+            .or_else(joined)
+            .expect("it joined one");
         let resolver = Arc::new(MemberResolver {
             credentials: tinykv_tls::Credentials::default(),
             cluster: cluster.clone(),
@@ -150,16 +158,16 @@ impl Member {
         let failed = answers.clone();
         runtime.spawn(async move {
             if let Err(failure) = registration.await {
-                tell(&failed, Said::Failure(failure));
+                send_result(&failed, TaskResult::Failure(failure));
             }
         });
-        self.life = Some(Life {
+        self.life = Some(RunningCore {
             service,
             runtime,
             streams: Streams::default(),
             answers,
-            said,
-            led: None,
+            results: said,
+            last_led_term: None,
             ended: 0,
         });
         Ok(())
@@ -178,22 +186,27 @@ impl Member {
             id: self.host.id,
             life: self.host.life,
         };
-        life.runtime.run(context, &mut self.host, from, note_step);
-        self.note_leadership(context);
+        life.runtime.run(context, &mut self.host, from, record_step);
+        self.record_leadership(context);
         while let Some(life) = &mut self.life
-            && let Ok(said) = life.said.try_recv()
+            && let Ok(said) = life.results.try_recv()
         {
             match said {
-                Said::Reply(to, call, reply) => {
+                TaskResult::Reply(to, call, reply) => {
                     self.check(context, &reply).map_err(HostError::Violation)?;
-                    context.tell(self.host.id, to, call, *reply);
+                    context.send_from_placement(self.host.id, to, call, *reply);
                 }
-                Said::Timestamps(to, call, response, knows_time) => {
+                TaskResult::Timestamps(to, call, response, knows_time) => {
                     self.check_timestamps(context, &response, knows_time)
                         .map_err(HostError::Violation)?;
-                    context.tell(self.host.id, to, call, Reply::Timestamps(response));
+                    context.send_from_placement(
+                        self.host.id,
+                        to,
+                        call,
+                        Reply::Timestamps(response),
+                    );
                 }
-                Said::Failure(failure) => {
+                TaskResult::Failure(failure) => {
                     context.trace(format_args!("member {} leaves: {failure}", self.host.id));
                     context.report.probe("member_left");
                     self.has_left = true;
@@ -204,12 +217,12 @@ impl Member {
     }
 
     /// Handles an incoming request.
-    pub(crate) fn on_question(
+    pub(crate) fn on_request(
         &mut self,
         context: &mut Context,
-        asked: Asked,
+        asked: PlacementCall,
     ) -> Result<(), HostError> {
-        let Asked {
+        let PlacementCall {
             from,
             call,
             question,
@@ -229,10 +242,12 @@ impl Member {
             }
             question => life.runtime.spawn(async move {
                 let said = match answer(&service, from, cluster_id, question).await {
-                    Reply::Timestamps(it) => Said::Timestamps(from, call, it, service.knows_time()),
-                    reply => Said::Reply(from, call, Box::new(reply)),
+                    Reply::Timestamps(it) => {
+                        TaskResult::Timestamps(from, call, it, service.knows_time())
+                    }
+                    reply => TaskResult::Reply(from, call, Box::new(reply)),
                 };
-                tell(&answers, said);
+                send_result(&answers, said);
             }),
         }
         self.run(context)
@@ -273,11 +288,11 @@ impl Member {
 }
 
 /// Sends a task's result to its member.
-pub(super) fn tell(answers: &mpsc::UnboundedSender<Said>, said: Said) {
+pub(super) fn send_result(answers: &mpsc::UnboundedSender<TaskResult>, said: TaskResult) {
     let _process_is_gone = answers.send(said);
 }
 
-fn note_step(context: &mut Context, event: &Event) {
+fn record_step(context: &mut Context, event: &Event) {
     let Event::Admin(request) = event else {
         return;
     };
@@ -313,7 +328,7 @@ impl Process for Member {
         let state = self.state.clone();
         let factory = || -> Factory<_> {
             let state = state.clone();
-            Box::new(move |_| Watched(Machine::new(state.clone())))
+            Box::new(move |_| ObservedMachine(Machine::new(state.clone())))
         };
         self.host.start(context, factory)?;
         self.begin_core()?;
@@ -329,7 +344,7 @@ impl Process for Member {
                 }
             }
             Work::Tick => {
-                self.host.follow_space(context, &mut self.shortage);
+                self.host.check_space(context, &mut self.shortage);
                 self.check_leadership(context)
                     .map_err(HostError::Violation)?;
                 self.host.work(context, Work::Tick)?;

@@ -8,14 +8,14 @@
 use tinykv_keys::KeyView;
 use tinykv_node::convert::peer_to_proto;
 use tinykv_placement::convert::region_to_proto;
-use tinykv_placement::schedule::Manual;
+use tinykv_placement::schedule::ManualRequest;
 use tinykv_placement::state::{self, Command};
 use tinykv_proto::pdpb;
 use tinykv_proto::placement::{self, add_operator_request as wished};
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, Region};
 
-use super::super::envelope::travelled;
+use super::super::envelope::round_trip;
 
 /// Defines an enum of messages that are encoded and decoded in transit, plus variants that are
 /// passed unchanged.
@@ -38,7 +38,7 @@ macro_rules! messages {
             /// Returns the message as the receiver decodes it.
             pub(crate) fn over_the_wire(self) -> $name {
                 match self {
-                    $($name::$message(it) => $name::$message(travelled(&it)),)*
+                    $($name::$message(it) => $name::$message(round_trip(&it)),)*
                     $other => $travelled,
                 }
             }
@@ -143,26 +143,26 @@ impl Reply {
 }
 
 /// Builds an operator request as the command line tool sends it.
-pub(crate) fn request(region: GroupId, request: Manual) -> placement::AddOperatorRequest {
+pub(crate) fn request(region: GroupId, request: ManualRequest) -> placement::AddOperatorRequest {
     let action = match request {
-        Manual::Split { keys } => wished::Action::Split(placement::SplitAtKeys { keys }),
-        Manual::TransferLeader { to } => {
+        ManualRequest::Split { keys } => wished::Action::Split(placement::SplitAtKeys { keys }),
+        ManualRequest::TransferLeader { to } => {
             let store_id = to.0;
             wished::Action::TransferLeader(placement::TransferLeaderTo { store_id })
         }
-        Manual::AddPeer { to } => {
+        ManualRequest::AddPeer { to } => {
             let store_id = to.0;
             wished::Action::AddPeer(placement::AddPeerOn { store_id })
         }
-        Manual::RemovePeer { from } => {
+        ManualRequest::RemovePeer { from } => {
             let store_id = from.0;
             wished::Action::RemovePeer(placement::RemovePeerFrom { store_id })
         }
-        Manual::MovePeer { from, to } => wished::Action::MovePeer(placement::MovePeer {
+        ManualRequest::MovePeer { from, to } => wished::Action::MovePeer(placement::MovePeer {
             from_store_id: from.0,
             to_store_id: to.0,
         }),
-        Manual::Merge { target } => wished::Action::Merge(placement::MergeInto {
+        ManualRequest::Merge { target } => wished::Action::Merge(placement::MergeInto {
             target_region_id: target.0,
         }),
     };
@@ -175,7 +175,7 @@ pub(crate) fn request(region: GroupId, request: Manual) -> placement::AddOperato
 
 /// Builds a lookup response in the caller's key encoding. The response is empty if no region was
 /// found.
-pub(crate) fn located(
+pub(crate) fn lookup_response(
     found: Option<(Region, Option<Peer>)>,
     key_view: KeyView,
 ) -> pdpb::GetRegionResponse {

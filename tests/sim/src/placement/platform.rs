@@ -8,30 +8,30 @@ use tinykv_env::{Env, SimEnv};
 use tinykv_node::regions::directory::{Directory, RegionView};
 use tinykv_placement::core::{Platform, PlatformFuture};
 use tinykv_placement::machine::Machine;
-use tinykv_placement::readiness::Knowledge;
+use tinykv_placement::readiness::SupportedVersions;
 use tinykv_placement::state::Reply as Applied;
-use tinykv_process::identity::Starts;
+use tinykv_process::identity::StartHistory;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };
 use tinykv_raft::{PeerId, Term};
 use tinykv_replica::{
-    AdminAction, AdminRequest, Birth, Command, Event, GroupStatus, Outcome, Proposal, StoreId,
+    AdminAction, AdminRequest, BirthParams, Command, Event, GroupStatus, Outcome, Proposal, StoreId,
 };
 use tokio::sync::{oneshot, watch};
 use tonic::Status;
 
+use super::super::observed_machine::ObservedMachine;
 use super::super::runtime::{Syscall, Syscalls};
-use super::super::watched::Watched;
 use super::{GROUP, Question, Reply};
 
 /// The simulator's implementation of placement's `Platform`.
 pub(super) struct SimPlatform {
     pub(super) directory: Arc<Directory>,
-    pub(super) starts: Starts,
+    pub(super) starts: StartHistory,
     pub(super) env: SimEnv,
-    pub(super) syscalls: Arc<Syscalls<Watched<Machine>>>,
+    pub(super) syscalls: Arc<Syscalls<ObservedMachine<Machine>>>,
 }
 
 impl SimPlatform {
@@ -43,7 +43,7 @@ impl SimPlatform {
     ) -> PlatformFuture<'static, Result<T, Status>> {
         let (done, answer) = oneshot::channel();
         let member = StoreId(member.0);
-        self.syscalls.make(Syscall::Call(member, question, done));
+        self.syscalls.push(Syscall::Call(member, question, done));
         Box::pin(async move {
             let answer = answer.await.ok().and_then(read);
             answer.ok_or_else(|| Status::unavailable("the member says no"))
@@ -69,16 +69,16 @@ impl Platform for SimPlatform {
         Some((lease.term, lease.valid_until.get()))
     }
 
-    fn changes(&self) -> watch::Receiver<()> {
-        self.directory.changes()
+    fn watch_peer(&self) -> watch::Receiver<()> {
+        self.directory.subscribe_changes()
     }
 
     fn status(&self) -> PlatformFuture<'_, Option<GroupStatus>> {
-        self.syscalls.look(|shard| shard.status(GROUP))
+        self.syscalls.inspect(|shard| shard.status(GROUP))
     }
 
-    fn create(&self, birth: Birth) {
-        self.syscalls.make(Syscall::Post(Event::Create(birth)));
+    fn create(&self, birth: BirthParams) {
+        self.syscalls.push(Syscall::Post(Event::Create(birth)));
     }
 
     fn propose(
@@ -101,7 +101,7 @@ impl Platform for SimPlatform {
         self.syscalls.request(event)
     }
 
-    fn admin(
+    fn propose_admin(
         &self,
         action: AdminAction,
         deadline: Duration,
@@ -117,7 +117,7 @@ impl Platform for SimPlatform {
         self.syscalls.request(event)
     }
 
-    fn starts(&self) -> Starts {
+    fn starts(&self) -> StartHistory {
         self.starts.clone()
     }
 
@@ -125,8 +125,8 @@ impl Platform for SimPlatform {
         Box::pin(std::future::ready(()))
     }
 
-    fn prepare_for(&self, _wanted: u32) -> PlatformFuture<'_, Knowledge> {
-        let knowledge = Knowledge::told(CLUSTER_VERSION_MAX, CLUSTER_VERSION_MAX);
+    fn prepare_for(&self, _wanted: u32) -> PlatformFuture<'_, SupportedVersions> {
+        let knowledge = SupportedVersions::from_proto(CLUSTER_VERSION_MAX, CLUSTER_VERSION_MAX);
         Box::pin(std::future::ready(knowledge))
     }
 

@@ -10,10 +10,10 @@ use tokio::sync::oneshot;
 use super::super::client::Packet;
 use super::super::host::Shards;
 use super::super::placement::{Question, Reply};
-use super::super::transactions::Errand;
+use super::super::transactions::RelayedCall;
 
 /// A closure that inspects a shard.
-type Look<S> = Box<dyn FnOnce(&Shards<S>) + Send>;
+type Inspector<S> = Box<dyn FnOnce(&Shards<S>) + Send>;
 
 /// A request to the simulator. Most variants that have a result carry a channel for it.
 pub(crate) enum Syscall<S: StateMachine> {
@@ -23,7 +23,7 @@ pub(crate) enum Syscall<S: StateMachine> {
     /// Posts an event to the shard.
     Post(Event),
     /// Inspects the shard.
-    Look(Look<S>),
+    Inspect(Inspector<S>),
     /// Sends a request to the shard and awaits its response.
     Request(
         Box<dyn FnOnce(WaiterId) -> Event + Send>,
@@ -32,9 +32,9 @@ pub(crate) enum Syscall<S: StateMachine> {
     /// Calls a placement member.
     Call(StoreId, Question, oneshot::Sender<Reply>),
     /// Sends a message to a placement member without awaiting a response.
-    Tell(StoreId, Question),
+    Notify(StoreId, Question),
     /// Calls the leader of the region that holds a transactional key, on any store.
-    CallLeader(Errand),
+    CallLeader(RelayedCall),
     /// Sends a response to a client.
     Answer(Packet),
     /// Reports an error from an operation that can fail only on a faulty disk.
@@ -53,7 +53,7 @@ impl<S: StateMachine> Default for Syscalls<S> {
 }
 
 impl<S: StateMachine> Syscalls<S> {
-    pub(crate) fn make(&self, syscall: Syscall<S>) {
+    pub(crate) fn push(&self, syscall: Syscall<S>) {
         let mut syscalls = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         syscalls.push(syscall);
     }
@@ -64,13 +64,13 @@ impl<S: StateMachine> Syscalls<S> {
 
     /// Returns a future that makes a syscall when first polled, and resolves to its result. The
     /// future stays pending if no result is delivered.
-    pub(crate) fn ask<'a, T: Send + 'static>(
+    pub(crate) fn invoke<'a, T: Send + 'static>(
         &'a self,
         syscall: impl FnOnce(oneshot::Sender<T>) -> Syscall<S> + Send + 'a,
     ) -> PlatformFuture<'a, T> {
         Box::pin(async move {
             let (done, outcome) = oneshot::channel();
-            self.make(syscall(done));
+            self.push(syscall(done));
             match outcome.await {
                 Ok(outcome) => outcome,
                 Err(_) => std::future::pending().await,
@@ -79,20 +79,20 @@ impl<S: StateMachine> Syscalls<S> {
     }
 
     pub(crate) fn sleep(&self, time: Duration) -> PlatformFuture<'_, ()> {
-        self.ask(move |done| Syscall::Sleep(time, done))
+        self.invoke(move |done| Syscall::Sleep(time, done))
     }
 
     /// Inspects the shard with `look` and returns the result.
-    pub(crate) fn look<T: Send + 'static>(
+    pub(crate) fn inspect<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Shards<S>) -> T + Send + 'static,
     ) -> PlatformFuture<'_, T> {
         let tell = move |done: oneshot::Sender<T>| {
-            Syscall::Look(Box::new(move |shard: &Shards<S>| {
+            Syscall::Inspect(Box::new(move |shard: &Shards<S>| {
                 let _gave_up_waiting = done.send(look(shard));
             }))
         };
-        self.ask(tell)
+        self.invoke(tell)
     }
 
     /// Sends an event to the shard and returns its response.
@@ -100,6 +100,6 @@ impl<S: StateMachine> Syscalls<S> {
         &self,
         event: impl FnOnce(WaiterId) -> Event + Send + 'static,
     ) -> PlatformFuture<'_, Outcome<S::Reply>> {
-        self.ask(move |done| Syscall::Request(Box::new(event), done))
+        self.invoke(move |done| Syscall::Request(Box::new(event), done))
     }
 }

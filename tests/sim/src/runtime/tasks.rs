@@ -12,15 +12,15 @@ type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(crate) struct Tasks {
     tasks: BTreeMap<u64, (Task, Waker)>,
     last: u64,
-    woken: Arc<Woken>,
+    woken: Arc<ReadySet>,
 }
 
 /// The numbers of the tasks that are ready to run. The wake order is ignored, because it may differ
 /// between runs.
 #[derive(Debug, Default)]
-struct Woken(Mutex<BTreeSet<u64>>);
+struct ReadySet(Mutex<BTreeSet<u64>>);
 
-impl Woken {
+impl ReadySet {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<u64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -28,7 +28,7 @@ impl Woken {
 
 struct TaskWaker {
     number: u64,
-    woken: Arc<Woken>,
+    woken: Arc<ReadySet>,
 }
 
 impl Wake for TaskWaker {

@@ -30,7 +30,7 @@ impl Store {
             } = packet;
             let is_misdirected = listener != Listener::Own(to);
             let bytes = match listener {
-                Listener::Twin(_) => {
+                Listener::Foreign(_) => {
                     context.report.probe("call_reached_another_cluster");
                     method.for_cluster(FOREIGN_CLUSTER, bytes)
                 }
@@ -50,7 +50,7 @@ impl Store {
                     }),
                     Err(status) => Syscall::Fail(status.message().to_owned()),
                 };
-                platform.syscalls.make(syscall);
+                platform.syscalls.push(syscall);
             });
             life.runtime.spawn(match method.access() {
                 // Transactions are not tracked, because a coordinator proposes many commands for
@@ -61,7 +61,7 @@ impl Store {
                 _ => serve,
             });
         }
-        self.settle(context)
+        self.run_until_blocked(context)
     }
 
     /// Handles the shard's response to a request.
@@ -77,7 +77,7 @@ impl Store {
             Outcome::Ok(Answer::Applied { reply, .. }) => match (reply, write) {
                 (Reply::Blocked(_), Some(mark)) => {
                     context.report.probe("write_met_raw_lock");
-                    context.fates.on_refused(mark);
+                    context.proposed_writes.on_refused(mark);
                 }
                 (Reply::Locking(locking::Answer::LockLost), _) => {
                     context.report.probe("raw_lock_lost")
@@ -89,7 +89,7 @@ impl Store {
             },
             Outcome::DefinitelyNot(refusal) => {
                 if let Some(mark) = write {
-                    context.fates.on_refused(mark);
+                    context.proposed_writes.on_refused(mark);
                 } else if let Refusal::EpochNotMatch { .. } = refusal {
                     context.report.probe("outdated_order_ignored");
                 }

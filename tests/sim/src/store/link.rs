@@ -33,8 +33,8 @@ struct State {
 
 impl State {
     /// Closes the stream unless it is connected to the presumed leader.
-    fn follow(&mut self) {
-        let believed = self.contacts.believed();
+    fn close_stale_stream(&mut self) {
+        let believed = self.contacts.presumed_leader();
         self.stream.take_if(|(member, _)| Some(*member) != believed);
     }
 }
@@ -59,7 +59,7 @@ impl Link {
 
     /// Returns the presumed leader.
     pub(super) fn member(&self) -> Option<StoreId> {
-        self.lock().contacts.believed()
+        self.lock().contacts.presumed_leader()
     }
 
     /// Returns whether the member list is due for a refresh, and if so schedules the next one.
@@ -72,27 +72,27 @@ impl Link {
         is_due
     }
 
-    pub(super) fn learn(&self, members: Vec<StoreId>) {
+    pub(super) fn set_members(&self, members: Vec<StoreId>) {
         let mut state = self.lock();
-        state.contacts.learn(members);
-        state.follow();
+        state.contacts.set_members(members);
+        state.close_stale_stream();
     }
 
     /// Updates the members and the leader from a member's response.
-    pub(super) fn hear(&self, members: &pdpb::GetMembersResponse) {
+    pub(super) fn on_response(&self, members: &pdpb::GetMembersResponse) {
         let mut state = self.lock();
-        state.contacts.hear(members);
-        state.follow();
+        state.contacts.on_response(members);
+        state.close_stale_stream();
     }
 
     /// Switches to the next member, because `member` is unresponsive or not the leader.
-    pub(super) fn turn_away(&self, member: StoreId) {
+    pub(super) fn skip_member(&self, member: StoreId) {
         let mut state = self.lock();
-        if state.contacts.believed() == Some(member) {
-            state.contacts.turn_to(None);
+        if state.contacts.presumed_leader() == Some(member) {
+            state.contacts.switch_to(None);
             state.contacts_due = Duration::ZERO;
         }
-        state.follow();
+        state.close_stale_stream();
     }
 
     /// Opens the stream of region heartbeats.

@@ -12,12 +12,12 @@ use tinykv_command::Reply as Applied;
 use tinykv_env::{Env, SimEnv};
 use tinykv_lsm::Lsm;
 use tinykv_machine::apply::StoreMachine;
-use tinykv_node::handle::Target;
+use tinykv_node::handle::RequestTarget;
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
 use tinykv_node::regions::directory::Directory;
 use tinykv_node::transport::Unreachable;
-use tinykv_process::identity::Starts;
+use tinykv_process::identity::StartHistory;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::store::{
     RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
@@ -25,21 +25,22 @@ use tinykv_proto::store::{
 use tinykv_proto::{metapb, pdpb, placement};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{
-    AdminAction, AdminRequest, Command, Event, GroupStatus, Outcome, Presence, Proposal,
+    AdminAction, AdminRequest, Command, Event, GroupStatus, Outcome, PeerDigest, Proposal,
     ReadRequest, RegionEpoch, StoreId,
 };
 use tinykv_store::context::convert;
 use tinykv_store::context::placement::CallError;
 use tinykv_store::context::platform::{
-    Called, ClusterCalls, LocalNode, Orders, PlatformFuture, RegionAnswer, RegionCall, Runtime,
+    ClusterCalls, LocalNode, Orders, PlacementFuture, PlatformFuture, RegionAnswer, RegionCall,
+    Runtime,
 };
 use tinykv_transaction::Timestamp;
 use tokio::sync::mpsc;
 
+use super::super::observed_machine::ObservedMachine;
 use super::super::placement::{Question, Reply};
 use super::super::runtime::{Syscall, Syscalls};
-use super::super::transactions::Errand;
-use super::super::watched::Watched;
+use super::super::transactions::RelayedCall;
 use super::link::Link;
 use super::writes::Writes;
 
@@ -52,16 +53,16 @@ const POOL_DELAY_MS_MAX: u64 = 80;
 
 /// The simulator's implementation of the store's `Platform`.
 pub(super) struct SimPlatform {
-    pub(super) syscalls: Arc<Syscalls<Watched<StoreMachine>>>,
+    pub(super) syscalls: Arc<Syscalls<ObservedMachine<StoreMachine>>>,
     pub(super) env: SimEnv,
-    pub(super) starts: Starts,
+    pub(super) starts: StartHistory,
     pub(super) directory: Arc<Directory>,
     pub(super) lsm: Lsm,
     pub(super) latencies: Latencies,
     pub(super) link: Arc<Link>,
     pub(super) condition: Mutex<Condition>,
     pub(super) writes: Arc<Writes>,
-    pub(super) backups: tinykv_backup::Place,
+    pub(super) backups: tinykv_backup::Location,
     /// Whether some results of the pool arrive late, so that other requests overtake them.
     pub(super) has_slow_pool: bool,
     /// The settings that replace placement's in a seed with watchers.
@@ -79,14 +80,14 @@ pub(super) struct Condition {
 }
 
 impl SimPlatform {
-    async fn errand<T: Send + 'static>(
+    async fn relay_call<T: Send + 'static>(
         &self,
         deadline: Duration,
-        errand: impl FnOnce(tokio::sync::oneshot::Sender<T>) -> Errand + Send,
+        errand: impl FnOnce(tokio::sync::oneshot::Sender<T>) -> RelayedCall + Send,
     ) -> Option<T> {
         tokio::select! {
             biased;
-            answer = self.syscalls.ask(|done| Syscall::CallLeader(errand(done))) => Some(answer),
+            answer = self.syscalls.invoke(|done| Syscall::CallLeader(errand(done))) => Some(answer),
             () = self.syscalls.sleep(deadline.saturating_sub(self.env.now())) => None,
         }
     }
@@ -108,23 +109,23 @@ impl SimPlatform {
         &'a self,
         question: Question,
         read: impl FnOnce(Reply) -> Option<Result<T, CallError>> + Send + 'a,
-    ) -> Called<'a, T> {
+    ) -> PlacementFuture<'a, T> {
         Box::pin(async move {
             let member = self.link.member().ok_or_else(no_answer)?;
             if self.link.is_outdated(self.env.now()) {
                 let members = Question::Members(pdpb::GetMembersRequest::default());
-                self.syscalls.make(Syscall::Tell(member, members));
+                self.syscalls.push(Syscall::Notify(member, members));
             }
             let answer = self
                 .syscalls
-                .ask(move |done| Syscall::Call(member, question, done));
+                .invoke(move |done| Syscall::Call(member, question, done));
             let reply = tokio::select! {
                 biased;
                 reply = answer => read(reply),
                 () = self.syscalls.sleep(CALL_TIME_MAX) => None,
             };
             reply.unwrap_or_else(|| {
-                self.link.turn_away(member);
+                self.link.skip_member(member);
                 Err(no_answer())
             })
         })
@@ -139,7 +140,10 @@ fn no_answer() -> CallError {
 }
 
 /// Returns the response, or an error if its header reports a rejection.
-fn accepted<T>(header: Option<&pdpb::ResponseHeader>, answer: T) -> Option<Result<T, CallError>> {
+fn check_header<T>(
+    header: Option<&pdpb::ResponseHeader>,
+    answer: T,
+) -> Option<Result<T, CallError>> {
     let error = header.and_then(|header| header.error.as_ref());
     Some(match error {
         None => Ok(answer),
@@ -150,7 +154,7 @@ fn accepted<T>(header: Option<&pdpb::ResponseHeader>, answer: T) -> Option<Resul
     })
 }
 
-fn found(reply: Reply) -> Option<Result<Option<metapb::Region>, CallError>> {
+fn region_from_reply(reply: Reply) -> Option<Result<Option<metapb::Region>, CallError>> {
     match reply {
         Reply::Region(it) => Some(Ok(it.region)),
         _ => None,
@@ -158,7 +162,7 @@ fn found(reply: Reply) -> Option<Result<Option<metapb::Region>, CallError>> {
 }
 
 impl Runtime for SimPlatform {
-    fn backup_place(&self, _: &str) -> Result<tinykv_backup::Place, tinykv_backup::Error> {
+    fn backup_place(&self, _: &str) -> Result<tinykv_backup::Location, tinykv_backup::Error> {
         Ok(self.backups.clone())
     }
 
@@ -179,7 +183,7 @@ impl Runtime for SimPlatform {
             Some(mark) => self.writes.execute(mark, task),
             None => task,
         };
-        self.syscalls.make(Syscall::Spawn(task));
+        self.syscalls.push(Syscall::Spawn(task));
     }
 
     fn run_blocking(
@@ -209,7 +213,7 @@ impl LocalNode for SimPlatform {
         groups: &'a [GroupId],
     ) -> PlatformFuture<'a, BTreeMap<GroupId, GroupStatus>> {
         let groups = groups.to_vec();
-        self.syscalls.look(move |shard| {
+        self.syscalls.inspect(move |shard| {
             let status = |group| Some((group, shard.status(group)?));
             groups.into_iter().filter_map(status).collect()
         })
@@ -217,7 +221,7 @@ impl LocalNode for SimPlatform {
 
     fn propose(
         &self,
-        target: Target,
+        target: RequestTarget,
         command: Command,
     ) -> PlatformFuture<'static, Outcome<Applied>> {
         let (writes, syscalls) = (Arc::clone(&self.writes), Arc::clone(&self.syscalls));
@@ -239,7 +243,11 @@ impl LocalNode for SimPlatform {
         Box::pin(async move { syscalls.request(event).await })
     }
 
-    fn read(&self, target: Target, epoch: RegionEpoch) -> PlatformFuture<'_, Outcome<Applied>> {
+    fn read(
+        &self,
+        target: RequestTarget,
+        epoch: RegionEpoch,
+    ) -> PlatformFuture<'_, Outcome<Applied>> {
         self.syscalls.request(move |waiter| {
             Event::Read(ReadRequest {
                 group: target.group,
@@ -269,7 +277,7 @@ impl LocalNode for SimPlatform {
 
     fn destroy(&self, group: GroupId, peer: PeerId) {
         let destroy = Event::Destroy { group, peer };
-        self.syscalls.make(Syscall::Post(destroy));
+        self.syscalls.push(Syscall::Post(destroy));
     }
 
     fn tombstones(
@@ -278,16 +286,16 @@ impl LocalNode for SimPlatform {
         count_max: usize,
     ) -> PlatformFuture<'_, Vec<(GroupId, PeerId)>> {
         self.syscalls
-            .look(move |shard| shard.tombstones(above).take(count_max).collect())
+            .inspect(move |shard| shard.tombstones(above).take(count_max).collect())
     }
 
     fn forget_tombstone(&self, group: GroupId, peer: PeerId) {
         let forget = Event::ForgetTombstone { group, peer };
-        self.syscalls.make(Syscall::Post(forget));
+        self.syscalls.push(Syscall::Post(forget));
     }
 
-    fn presence(&self) -> PlatformFuture<'_, Option<Presence>> {
-        self.syscalls.look(|shard| Some(shard.presence()))
+    fn peer_digest(&self) -> PlatformFuture<'_, Option<PeerDigest>> {
+        self.syscalls.inspect(|shard| Some(shard.presence()))
     }
 
     fn latencies(&self) -> &Latencies {
@@ -296,10 +304,10 @@ impl LocalNode for SimPlatform {
 
     fn new_peers_from(&self, first: PeerId) {
         self.syscalls
-            .make(Syscall::Post(Event::NewPeersFrom(first)));
+            .push(Syscall::Post(Event::NewPeersFrom(first)));
     }
 
-    fn unreachable(&self) -> Vec<Unreachable> {
+    fn unreachable_stores(&self) -> Vec<Unreachable> {
         self.condition(|it| it.unreachable.clone())
     }
 
@@ -311,12 +319,12 @@ impl LocalNode for SimPlatform {
         let is_low = self.is_out_of_space();
         if is_low && self.writes.current().is_some() {
             self.syscalls
-                .make(Syscall::Probe("write_came_to_a_full_disk"));
+                .push(Syscall::Probe("write_came_to_a_full_disk"));
         }
         is_low
     }
 
-    fn shortage_lasts(&self) -> bool {
+    fn is_shortage_lasting(&self) -> bool {
         self.condition(|it| it.shortage_lasts)
     }
 
@@ -330,7 +338,7 @@ impl LocalNode for SimPlatform {
 }
 
 impl ClusterCalls for SimPlatform {
-    fn put_store(&self, store: metapb::Store) -> Called<'_, ()> {
+    fn put_store(&self, store: metapb::Store) -> PlacementFuture<'_, ()> {
         let request = pdpb::PutStoreRequest {
             store: Some(store),
             cluster_version_max: CLUSTER_VERSION_MAX,
@@ -338,33 +346,33 @@ impl ClusterCalls for SimPlatform {
             ..pdpb::PutStoreRequest::default()
         };
         self.call(Question::PutStore(request), |reply| match reply {
-            Reply::StorePut(it) => accepted(it.header.as_ref(), ()),
+            Reply::StorePut(it) => check_header(it.header.as_ref(), ()),
             _ => None,
         })
     }
 
-    fn allocate(&self, count: u32) -> Called<'_, RangeInclusive<u64>> {
+    fn allocate(&self, count: u32) -> PlacementFuture<'_, RangeInclusive<u64>> {
         let request = pdpb::AllocIdRequest {
             count,
             ..pdpb::AllocIdRequest::default()
         };
         self.call(Question::FreshId(request), move |reply| match reply {
             Reply::FreshId(it) => {
-                accepted(it.header.as_ref(), it.id + 1 - u64::from(count)..=it.id)
+                check_header(it.header.as_ref(), it.id + 1 - u64::from(count)..=it.id)
             }
             _ => None,
         })
     }
 
-    fn timestamp(&self) -> Called<'_, Timestamp> {
+    fn timestamp(&self) -> PlacementFuture<'_, Timestamp> {
         let request = pdpb::TsoRequest {
             count: 1,
             ..pdpb::TsoRequest::default()
         };
         self.call(Question::Timestamps(request), |reply| match reply {
-            Reply::Timestamps(it) => accepted(
+            Reply::Timestamps(it) => check_header(
                 it.header.as_ref(),
-                convert::timestamp(it.timestamp.unwrap_or_default()),
+                convert::timestamp_from_proto(it.timestamp.unwrap_or_default()),
             ),
             _ => None,
         })
@@ -373,11 +381,11 @@ impl ClusterCalls for SimPlatform {
     fn store_heartbeat(
         &self,
         heartbeat: pdpb::StoreHeartbeatRequest,
-    ) -> Called<'_, pdpb::StoreHeartbeatResponse> {
+    ) -> PlacementFuture<'_, pdpb::StoreHeartbeatResponse> {
         self.call(Question::StoreHeartbeat(heartbeat), |reply| match reply {
             Reply::StoreHeartbeat(mut it) => {
                 it.feeds = it.feeds.map(|sent| self.feed_settings.unwrap_or(sent));
-                accepted(it.header.clone().as_ref(), it)
+                check_header(it.header.clone().as_ref(), it)
             }
             _ => None,
         })
@@ -386,9 +394,9 @@ impl ClusterCalls for SimPlatform {
     fn report_lock_waits(
         &self,
         report: placement::ReportLockWaitsRequest,
-    ) -> Called<'_, Vec<placement::Deadlock>> {
+    ) -> PlacementFuture<'_, Vec<placement::Deadlock>> {
         self.call(Question::LockWaits(report), |reply| match reply {
-            Reply::Deadlocks(it) => accepted(it.header.as_ref(), it.deadlocks),
+            Reply::Deadlocks(it) => check_header(it.header.as_ref(), it.deadlocks),
             _ => None,
         })
     }
@@ -396,34 +404,37 @@ impl ClusterCalls for SimPlatform {
     fn region_heartbeats(
         &self,
         mut heartbeats: mpsc::Receiver<pdpb::RegionHeartbeatRequest>,
-    ) -> Called<'_, Orders> {
+    ) -> PlacementFuture<'_, Orders> {
         Box::pin(async move {
             let member = self.link.member().ok_or_else(no_answer)?;
             let syscalls = Arc::clone(&self.syscalls);
             let send = async move {
                 while let Some(heartbeat) = heartbeats.recv().await {
-                    syscalls.make(Syscall::Tell(member, Question::RegionHeartbeat(heartbeat)));
+                    syscalls.push(Syscall::Notify(
+                        member,
+                        Question::RegionHeartbeat(heartbeat),
+                    ));
                 }
             };
-            self.syscalls.make(Syscall::Spawn(Box::pin(send)));
+            self.syscalls.push(Syscall::Spawn(Box::pin(send)));
             Ok(self.link.open(member))
         })
     }
 
-    fn region(&self, region: GroupId) -> Called<'_, Option<metapb::Region>> {
+    fn region(&self, region: GroupId) -> PlacementFuture<'_, Option<metapb::Region>> {
         let request = pdpb::GetRegionByIdRequest {
             region_id: region.0,
             ..pdpb::GetRegionByIdRequest::default()
         };
-        self.call(Question::Region(request), found)
+        self.call(Question::Region(request), region_from_reply)
     }
 
-    fn region_at<'a>(&'a self, key: &'a [u8]) -> Called<'a, Option<metapb::Region>> {
+    fn region_at<'a>(&'a self, key: &'a [u8]) -> PlacementFuture<'a, Option<metapb::Region>> {
         let request = pdpb::GetRegionRequest {
             region_key: key.to_vec().into(),
             ..pdpb::GetRegionRequest::default()
         };
-        self.call(Question::Locate(request), found)
+        self.call(Question::Locate(request), region_from_reply)
     }
 
     fn ask_batch_split<'a>(
@@ -431,7 +442,7 @@ impl ClusterCalls for SimPlatform {
         region: metapb::Region,
         keys: &'a [Bytes],
         reason: pdpb::SplitReason,
-    ) -> Called<'a, (Vec<pdpb::SplitId>, Vec<Bytes>)> {
+    ) -> PlacementFuture<'a, (Vec<pdpb::SplitId>, Vec<Bytes>)> {
         let request = pdpb::AskBatchSplitRequest {
             region: Some(region),
             split_count: u32::try_from(keys.len()).unwrap_or(u32::MAX),
@@ -440,12 +451,12 @@ impl ClusterCalls for SimPlatform {
             ..pdpb::AskBatchSplitRequest::default()
         };
         self.call(Question::SplitIds(request), |reply| match reply {
-            Reply::SplitIds(it) => accepted(it.header.as_ref(), (it.ids, it.split_keys)),
+            Reply::SplitIds(it) => check_header(it.header.as_ref(), (it.ids, it.split_keys)),
             _ => None,
         })
     }
 
-    fn report_batch_split(&self, regions: Vec<metapb::Region>) -> Called<'_, ()> {
+    fn report_batch_split(&self, regions: Vec<metapb::Region>) -> PlacementFuture<'_, ()> {
         let request = pdpb::ReportBatchSplitRequest {
             regions,
             ..pdpb::ReportBatchSplitRequest::default()
@@ -462,8 +473,8 @@ impl ClusterCalls for SimPlatform {
         call: RegionCall,
         deadline: Duration,
     ) -> PlatformFuture<'_, Option<RegionAnswer>> {
-        Box::pin(self.errand(deadline, |done| {
-            Errand::Transactional(key, Box::new(call), done)
+        Box::pin(self.relay_call(deadline, |done| {
+            RelayedCall::Transactional(key, Box::new(call), done)
         }))
     }
 
@@ -474,8 +485,8 @@ impl ClusterCalls for SimPlatform {
         deadline: Duration,
     ) -> PlatformFuture<'_, Option<RawLockingResponse>> {
         let limit = deadline.saturating_sub(self.env.now());
-        Box::pin(self.errand(deadline, move |done| {
-            Errand::Raw(key, Box::new(request), limit, done)
+        Box::pin(self.relay_call(deadline, move |done| {
+            RelayedCall::Raw(key, Box::new(request), limit, done)
         }))
     }
 
@@ -486,8 +497,8 @@ impl ClusterCalls for SimPlatform {
         deadline: Duration,
     ) -> PlatformFuture<'_, Option<RawUnitsResponse>> {
         let limit = deadline.saturating_sub(self.env.now());
-        Box::pin(self.errand(deadline, move |done| {
-            Errand::Pages(key, Box::new(request), limit, done)
+        Box::pin(self.relay_call(deadline, move |done| {
+            RelayedCall::Pages(key, Box::new(request), limit, done)
         }))
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tinykv_env::Env;
-use tinykv_node::storage::leader_priority::Shortage;
+use tinykv_node::storage::leader_priority::ShortageDetector;
 use tinykv_raft::LeaderPriority;
 use tinykv_replica::{Event, StateMachine};
 
@@ -16,20 +16,20 @@ use super::super::host::Host;
 const RESERVE_BYTES: u64 = 64 << 10;
 
 /// Returns a shortage tracker with shorter delays than in production.
-pub(crate) fn shortage() -> Shortage {
-    Shortage::new(Duration::from_millis(100), Duration::from_millis(500))
+pub(crate) fn shortage() -> ShortageDetector {
+    ShortageDetector::new(Duration::from_millis(100), Duration::from_millis(500))
 }
 
 impl<S: StateMachine> Host<S> {
     /// Checks the free disk space, and changes the leader priority if necessary.
-    pub(crate) fn follow_space(&mut self, context: &mut Context, shortage: &mut Shortage) {
-        let now = self.local(context);
+    pub(crate) fn check_space(&mut self, context: &mut Context, shortage: &mut ShortageDetector) {
+        let now = self.local_time(context);
         let Ok(available) = self.computer.env.available_space(Path::new("")) else {
             return;
         };
         let is_roomy = available >= RESERVE_BYTES;
         let has_space = is_roomy && !self.is_out_of_space();
-        let Some(leader_priority) = shortage.look(has_space, now) else {
+        let Some(leader_priority) = shortage.update(has_space, now) else {
             return;
         };
         match leader_priority {

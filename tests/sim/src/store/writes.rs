@@ -1,6 +1,6 @@
 //! Attributes a store's proposals to the client writes that caused them.
 //!
-//! Production code is unaware of the [`Mark`]. The mark is therefore attached to the task that
+//! Production code is unaware of the [`AttemptId`]. The mark is therefore attached to the task that
 //! serves the call, and inherited by the tasks that it spawns.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tinykv_replica::WaiterId;
 use tinykv_store::context::platform::PlatformFuture;
 
-use super::super::client::Mark;
+use super::super::client::AttemptId;
 
 /// The marks of the running task and of recent proposals.
 #[derive(Default)]
@@ -19,8 +19,8 @@ pub(super) struct Writes(Mutex<State>);
 #[derive(Default)]
 struct State {
     /// The mark of the write that the running task is executing.
-    current: Option<Mark>,
-    proposed: BTreeMap<WaiterId, Mark>,
+    current: Option<AttemptId>,
+    proposed: BTreeMap<WaiterId, AttemptId>,
 }
 
 impl Writes {
@@ -31,7 +31,7 @@ impl Writes {
     /// Wraps `task` so that `mark` is current whenever the task is polled.
     pub(super) fn execute(
         self: &Arc<Writes>,
-        mark: Mark,
+        mark: AttemptId,
         mut task: PlatformFuture<'static, ()>,
     ) -> PlatformFuture<'static, ()> {
         let writes = Arc::clone(self);
@@ -44,16 +44,16 @@ impl Writes {
     }
 
     /// Returns the mark of the write that the running task is executing.
-    pub(super) fn current(&self) -> Option<Mark> {
+    pub(super) fn current(&self) -> Option<AttemptId> {
         self.lock().current
     }
 
-    pub(super) fn on_proposed(&self, waiter: WaiterId, mark: Mark) {
+    pub(super) fn on_proposed(&self, waiter: WaiterId, mark: AttemptId) {
         self.lock().proposed.insert(waiter, mark);
     }
 
     /// Returns the writes proposed since the last call.
-    pub(super) fn take_proposed(&self) -> BTreeMap<WaiterId, Mark> {
+    pub(super) fn take_proposed(&self) -> BTreeMap<WaiterId, AttemptId> {
         std::mem::take(&mut self.lock().proposed)
     }
 }

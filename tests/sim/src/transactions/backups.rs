@@ -10,11 +10,11 @@ use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_backup::{Place, add, file};
+use tinykv_backup::{Location, add_tally, file};
 use tinykv_keys::{Bounds, KeyView};
 use tinykv_proto::backup::{ExportRegionRequest, Family, File, Part, RestoreFileRequest, Tally};
 
-use super::net::{GaveUp, Net};
+use super::net::{CallFailed, Net};
 use super::text;
 use tinykv_checker::{Action, Operation, Outcome};
 use tinykv_isolation::history::History;
@@ -23,7 +23,7 @@ use tinykv_isolation::jobs::list;
 pub(super) struct Backups {
     pub(super) net: Arc<Net>,
     pub(super) history: Arc<History>,
-    pub(super) place: Place,
+    pub(super) place: Location,
     /// All raw keys. The accounts use the same names.
     pub(super) keys: Vec<String>,
     /// The channel for reads of raw keys and for violations.
@@ -38,15 +38,15 @@ impl Backups {
             let _is_tried_again = self.back_up(&mut previous).await;
             let pause_ms_max = if self.net.chance(2) { 1 } else { 3_000 };
             self.net
-                .sleep(Duration::from_millis(self.net.below(pause_ms_max)))
+                .sleep(Duration::from_millis(self.net.random_below(pause_ms_max)))
                 .await;
         }
     }
 
-    async fn back_up(&self, previous: &mut BTreeMap<String, Part>) -> Result<(), GaveUp> {
+    async fn back_up(&self, previous: &mut BTreeMap<String, Part>) -> Result<(), CallFailed> {
         let timestamp = self.net.timestamp().await;
         self.net
-            .sleep(Duration::from_millis(self.net.below(300)))
+            .sleep(Duration::from_millis(self.net.random_below(300)))
             .await;
         let mut parts: Vec<Part> = Vec::new();
         for key in &self.keys {
@@ -80,7 +80,7 @@ impl Backups {
         key: &str,
         timestamp: u64,
         known: Option<&Part>,
-    ) -> Result<Part, GaveUp> {
+    ) -> Result<Part, CallFailed> {
         let begun = self.net.now();
         let request = ExportRegionRequest {
             timestamp,
@@ -103,8 +103,8 @@ impl Backups {
                 .read_file(described)
                 .await
                 .expect("it was written");
-            for block in file::blocks(described, contents).expect("it is whole") {
-                let pairs = file::pairs(&block).expect("it is whole");
+            for block in file::verified_blocks(described, contents).expect("it is whole") {
+                let pairs = file::decode_pairs(&block).expect("it is whole");
                 values.extend(
                     pairs
                         .iter()
@@ -145,7 +145,7 @@ impl Backups {
 
     /// Restores a file under a new prefix. Raw keys go into a keyspace, so that clients' scans do
     /// not see them.
-    async fn restore(&self, file: &File, timestamp: u64) -> Result<(), GaveUp> {
+    async fn restore(&self, file: &File, timestamp: u64) -> Result<(), CallFailed> {
         let mut file = file.clone();
         match file.family() {
             Family::Raw => file.set_family(Family::KeyspaceRaw),
@@ -169,8 +169,11 @@ impl Backups {
                     keeps_values: self.net.now().as_micros().is_multiple_of(2),
                     ..Default::default()
                 };
-                let answer = self.net.call_by(KeyView::Encoded, key, request).await?;
-                add(&mut tally, &answer.tally.unwrap_or_default());
+                let answer = self
+                    .net
+                    .call_with_view(KeyView::Encoded, key, request)
+                    .await?;
+                add_tally(&mut tally, &answer.tally.unwrap_or_default());
                 key = answer.resume_key;
             }
         }

@@ -60,7 +60,7 @@ impl ClientHost {
     fn lock_ttl(&self, requested: u64) -> u64 {
         match self.net.chance(10) {
             true => requested,
-            false => 200 + self.net.below(2_000),
+            false => 200 + self.net.random_below(2_000),
         }
     }
 
@@ -75,7 +75,7 @@ impl ClientHost {
         if self.is_dead.load(Ordering::Relaxed) {
             return std::future::pending().await;
         }
-        let limit_ms = self.net.chance(8).then(|| 1 + self.net.below(4));
+        let limit_ms = self.net.chance(8).then(|| 1 + self.net.random_below(4));
         let mut is_duplicated = false;
         let sent = self
             .net
@@ -133,7 +133,7 @@ impl ClientHost {
         let start = request.lock_ts;
         let response = self.attempt(target, request).await?;
         if response.commit_version != 0 {
-            self.history.saw_commit(start, response.commit_version);
+            self.history.on_commit_seen(start, response.commit_version);
         }
         Ok(response)
     }

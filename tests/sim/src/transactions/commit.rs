@@ -6,15 +6,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_proto::kvrpcpb as pb;
 
-use super::net::{GaveUp, Miss};
+use super::net::{AttemptError, CallFailed};
 use super::teller::{ABSENT, Plan, TRIES_MAX, Teller};
-use tinykv_isolation::history::{Action, Fate, Write};
+use tinykv_isolation::history::{Action, TransactionStatus, Write};
 
 impl Teller {
-    pub(super) async fn commit(&self, plan: &Plan) -> Result<(), GaveUp> {
+    pub(super) async fn commit(&self, plan: &Plan) -> Result<(), CallFailed> {
         let keys = plan.writes.iter().map(|write| &write.key[..]);
-        let is_together = self.net.are_together(keys);
-        match self.net.below(3) {
+        let is_together = self.net.are_in_one_region(keys);
+        match self.net.random_below(3) {
             0 if is_together => self.commit_at_once(plan).await,
             1 => self.commit_asynchronously(plan).await,
             _ => self.commit_in_two_phases(plan).await,
@@ -22,14 +22,14 @@ impl Teller {
     }
 
     /// Fails at random, to simulate a teller that crashes between two messages.
-    pub(super) fn live_on(&self) -> Result<(), GaveUp> {
+    pub(super) fn maybe_crash(&self) -> Result<(), CallFailed> {
         match self.net.chance(20) {
-            true => Err(GaveUp),
+            true => Err(CallFailed),
             false => Ok(()),
         }
     }
 
-    pub(super) async fn commit_at_once(&self, plan: &Plan) -> Result<(), GaveUp> {
+    pub(super) async fn commit_at_once(&self, plan: &Plan) -> Result<(), CallFailed> {
         let request = pb::PrewriteRequest {
             try_one_pc: true,
             ..self.prewrite(plan, &plan.writes)
@@ -43,16 +43,16 @@ impl Teller {
             .await?
             .one_pc_commit_ts;
         if commit == 0 {
-            return Err(GaveUp);
+            return Err(CallFailed);
         }
         assert!(
             commit > refused_until,
             "K8: a commit that was answered with an error took effect at {commit}"
         );
         self.history.probe("transaction_in_one_phase");
-        let fate = Fate::Committed(commit);
+        let fate = TransactionStatus::Committed(commit);
         self.history
-            .decided(plan.number, fate, Some(self.net.now()));
+            .record_outcome(plan.number, fate, Some(self.net.now()));
         match self.net.chance(4) {
             true => self.replay(&plan.writes[0].key, request, commit).await,
             false => Ok(()),
@@ -63,13 +63,13 @@ impl Teller {
     /// for the commit's outcome.
     ///
     /// Returns the version of the read if the commit was rejected, and otherwise 0.
-    async fn abandon(&self, key: &str, request: pb::PrewriteRequest) -> Result<u64, GaveUp> {
+    async fn abandon(&self, key: &str, request: pb::PrewriteRequest) -> Result<u64, CallFailed> {
         let version = self.net.timestamp().await;
         let answer = self.net.call_once(key, request, Some(1)).await;
         self.read(key, version).await?;
         Ok(match answer {
-            Err(Miss::Refused) => version,
-            Ok(_) | Err(Miss::Unknown) => 0,
+            Err(AttemptError::Refused) => version,
+            Ok(_) | Err(AttemptError::Unknown) => 0,
         })
     }
 
@@ -80,10 +80,10 @@ impl Teller {
         key: &str,
         mut request: pb::PrewriteRequest,
         commit: u64,
-    ) -> Result<(), GaveUp> {
+    ) -> Result<(), CallFailed> {
         let version = self.net.range_version(key);
         self.net
-            .sleep(Duration::from_millis(self.net.below(600)))
+            .sleep(Duration::from_millis(self.net.random_below(600)))
             .await;
         // After a split, the other keys may belong to another region.
         request.mutations.truncate(1);
@@ -103,7 +103,7 @@ impl Teller {
 
     /// Runs an asynchronous commit. The transaction is committed as soon as all keys are locked,
     /// without any further message.
-    async fn commit_asynchronously(&self, plan: &Plan) -> Result<(), GaveUp> {
+    async fn commit_asynchronously(&self, plan: &Plan) -> Result<(), CallFailed> {
         let primary = &plan.writes[0].key;
         let mut commit = 0;
         for write in &plan.writes {
@@ -118,18 +118,18 @@ impl Teller {
             let locked = self.lock(&write.key, request).await?.min_commit_ts;
             assert!(locked > plan.start, "a commit has to have a time");
             commit = commit.max(locked);
-            self.live_on()?;
+            self.maybe_crash()?;
         }
         self.history.probe("transaction_committed_asynchronously");
-        let fate = Fate::Committed(commit);
+        let fate = TransactionStatus::Committed(commit);
         self.history
-            .decided(plan.number, fate, Some(self.net.now()));
+            .record_outcome(plan.number, fate, Some(self.net.now()));
         for Write { key, .. } in &plan.writes {
             if self.net.chance(4) {
-                return Err(GaveUp);
+                return Err(CallFailed);
             }
             self.net
-                .call(key, commit_of(plan.start, commit, key))
+                .call(key, commit_request(plan.start, commit, key))
                 .await?;
         }
         Ok(())
@@ -160,7 +160,7 @@ impl Teller {
             start_version: plan.start,
             for_update_ts: plan.for_update,
             pessimistic_actions: vec![check.into(); writes.len()],
-            lock_ttl: 200 + self.net.below(2_000),
+            lock_ttl: 200 + self.net.random_below(2_000),
             min_commit_ts: plan.start.max(plan.for_update) + 1,
             ..pb::PrewriteRequest::default()
         }
@@ -171,7 +171,7 @@ impl Teller {
         &self,
         key: &str,
         request: pb::PrewriteRequest,
-    ) -> Result<pb::PrewriteResponse, GaveUp> {
+    ) -> Result<pb::PrewriteResponse, CallFailed> {
         for _ in 0..TRIES_MAX {
             let mut answer = self.net.call(key, request.clone()).await?;
             let Some(error) = answer.errors.pop() else {
@@ -187,13 +187,18 @@ impl Teller {
             if error.already_exist.is_some() {
                 self.history.probe("insertion_came_second");
             }
-            self.meet(*error.locked.ok_or(GaveUp)?, 0).await?;
+            self.resolve_lock(*error.locked.ok_or(CallFailed)?, 0)
+                .await?;
         }
-        Err(GaveUp)
+        Err(CallFailed)
     }
 }
 
-pub(super) fn commit_of(start_version: u64, commit_version: u64, key: &str) -> pb::CommitRequest {
+pub(super) fn commit_request(
+    start_version: u64,
+    commit_version: u64,
+    key: &str,
+) -> pb::CommitRequest {
     pb::CommitRequest {
         start_version,
         keys: vec![Bytes::from(key.to_owned())],

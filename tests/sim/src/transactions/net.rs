@@ -17,14 +17,14 @@ use tinykv_replica::StoreId;
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
 
-use super::super::client::{Asked, Mark, Packet};
+use super::super::client::{Asked, AttemptId, Packet};
 use crate::envelope::CLUSTER;
 
 /// Total time limit of a call.
 const DEADLINE: Duration = Duration::from_secs(3);
 
 /// Timeout of a timestamp request, after which it is retried, possibly on another member.
-const DRAW_TIME_MAX: Duration = Duration::from_millis(400);
+const TIMESTAMP_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Maximum delay of a duplicated request, in milliseconds.
 const LATE_MS_MAX: u64 = 4_000;
@@ -38,7 +38,7 @@ pub(crate) enum Syscall {
     /// Looks up the region that holds a key.
     Locate(KeyView, Bytes, oneshot::Sender<pdpb::GetRegionResponse>),
     /// Requests a timestamp from placement.
-    Draw(oneshot::Sender<u64>),
+    Timestamp(oneshot::Sender<u64>),
     Sleep(Duration, oneshot::Sender<()>),
     Spawn(Task),
 }
@@ -64,11 +64,11 @@ struct State {
 
 /// The error of a call that failed permanently or whose outcome is unknown.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct GaveUp;
+pub(super) struct CallFailed;
 
 /// The reason that a single attempt failed, as TiKV's clients classify it.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Miss {
+pub(super) enum AttemptError {
     /// The request had no effect. TiKV's clients infer this from all region errors except one.
     Refused,
     /// The request, or a late copy of it, may take effect.
@@ -115,7 +115,7 @@ impl Net {
     }
 
     /// Returns a random number below `end`.
-    pub(crate) fn below(&self, end: u64) -> u64 {
+    pub(crate) fn random_below(&self, end: u64) -> u64 {
         self.state().random.below(end)
     }
 
@@ -124,7 +124,7 @@ impl Net {
     }
 
     /// Makes a syscall and waits for its result. Stays pending if no result is delivered.
-    async fn ask<T>(&self, syscall: impl FnOnce(oneshot::Sender<T>) -> Syscall) -> T {
+    async fn invoke<T>(&self, syscall: impl FnOnce(oneshot::Sender<T>) -> Syscall) -> T {
         let (done, outcome) = oneshot::channel();
         self.state().syscalls.push(syscall(done));
         match outcome.await {
@@ -134,7 +134,7 @@ impl Net {
     }
 
     pub(crate) async fn sleep(&self, time: Duration) {
-        self.ask(|done| Syscall::Sleep(time, done)).await;
+        self.invoke(|done| Syscall::Sleep(time, done)).await;
     }
 
     /// Requests a new timestamp from placement, retrying until it gets one.
@@ -142,14 +142,14 @@ impl Net {
         loop {
             tokio::select! {
                 biased;
-                drawn = self.ask(Syscall::Draw) => return drawn,
-                () = self.sleep(DRAW_TIME_MAX) => {}
+                drawn = self.invoke(Syscall::Timestamp) => return drawn,
+                () = self.sleep(TIMESTAMP_TIMEOUT) => {}
             }
         }
     }
 
     /// Returns whether the cached routes place all keys in the same region.
-    pub(super) fn are_together<'a>(&self, keys: impl Iterator<Item = &'a str>) -> bool {
+    pub(super) fn are_in_one_region<'a>(&self, keys: impl Iterator<Item = &'a str>) -> bool {
         let mut regions = keys.map(|key| {
             let point = Point::At(Bytes::from(key.to_owned()));
             self.state().routes[0]
@@ -174,30 +174,33 @@ impl Net {
         self: &Arc<Net>,
         key: &str,
         request: R,
-    ) -> Result<R::Response, GaveUp>
+    ) -> Result<R::Response, CallFailed>
     where
         R: Ask + Clone + Into<Asked>,
     {
-        self.call_by(KeyView::Encoded, Bytes::from(key.to_owned()), request)
+        self.call_with_view(KeyView::Encoded, Bytes::from(key.to_owned()), request)
             .await
     }
 
     /// Sends a request like `call`, for either a raw or a transactional key.
-    pub(super) async fn call_by<R>(
+    pub(super) async fn call_with_view<R>(
         self: &Arc<Net>,
         key_view: KeyView,
         key: Bytes,
         request: R,
-    ) -> Result<R::Response, GaveUp>
+    ) -> Result<R::Response, CallFailed>
     where
         R: Ask + Clone + Into<Asked>,
     {
         let attempt = move |target| {
-            let (request, limit_ms) = (request.clone(), self.chance(8).then(|| 1 + self.below(4)));
+            let (request, limit_ms) = (
+                request.clone(),
+                self.chance(8).then(|| 1 + self.random_below(4)),
+            );
             async move { self.send(&target, request, limit_ms).await }
         };
         let retried = self.retry(Access::Read, key_view, key, DEADLINE, attempt);
-        retried.await.map_err(|_| GaveUp)
+        retried.await.map_err(|_| CallFailed)
     }
 
     /// Makes attempts at the leader of a key's region, by the client's rules for retries.
@@ -250,23 +253,23 @@ impl Net {
         key: &str,
         request: R,
         limit_ms: Option<u64>,
-    ) -> Result<R::Response, Miss> {
+    ) -> Result<R::Response, AttemptError> {
         let (now, point) = (self.now(), Point::At(key.to_owned().into()));
         let mut call = Call::new(Access::Read, point, now, DEADLINE, 0);
         let Step::Send(target) = call.next(&self.state().routes[0], now) else {
-            return Err(Miss::Refused);
+            return Err(AttemptError::Refused);
         };
         let copies = self.state().late_copies;
         let answer = self.send(&target, request, limit_ms).await;
         answer.map_err(|failure| match failure {
-            Failure::Undetermined { .. } => Miss::Unknown,
-            _ if !failure.is_answer() || self.state().late_copies > copies => Miss::Unknown,
-            _ => Miss::Refused,
+            Failure::Undetermined { .. } => AttemptError::Unknown,
+            _ if !failure.is_answer() || self.state().late_copies > copies => AttemptError::Unknown,
+            _ => AttemptError::Refused,
         })
     }
 
     /// Sends a request like `call`, on behalf of a store.
-    pub(super) async fn call_as(
+    pub(super) async fn call_as_store(
         self: &Arc<Net>,
         key: &str,
         call: RegionCall,
@@ -318,7 +321,7 @@ impl Net {
     where
         R: Ask + Into<Asked>,
     {
-        let mark = self.mark();
+        let mark = self.next_attempt_id();
         let asked: Asked = request.into();
         let mut context = wire::context(target, CLUSTER);
         if let Some(limit_ms) = limit_ms {
@@ -353,7 +356,7 @@ impl Net {
     ) -> Result<R::Response, Failure> {
         let packet = request
             .into()
-            .packet(self.mark(), wire::context(target, CLUSTER));
+            .packet(self.next_attempt_id(), wire::context(target, CLUSTER));
         self.exchange::<R>(target, packet).await
     }
 
@@ -365,7 +368,7 @@ impl Net {
         let to = StoreId(target.peer.store.0);
         let answer = tokio::select! {
             biased;
-            answer = self.ask(|done| Syscall::Send(to, packet, done)) => answer?,
+            answer = self.invoke(|done| Syscall::Send(to, packet, done)) => answer?,
             () = self.sleep(target.timeout) => {
                 return Err(Failure::TimedOut { after: target.timeout });
             }
@@ -380,7 +383,7 @@ impl Net {
         key: &Bytes,
     ) -> Result<Route, LookupFailure> {
         let found = self
-            .ask(|done| Syscall::Locate(key_view, key.clone(), done))
+            .invoke(|done| Syscall::Locate(key_view, key.clone(), done))
             .await;
         let region = match key_view {
             KeyView::Raw => found.region,
@@ -392,10 +395,10 @@ impl Net {
         })
     }
 
-    fn mark(&self) -> Mark {
+    fn next_attempt_id(&self) -> AttemptId {
         let mut state = self.state();
         state.last += 1;
-        Mark {
+        AttemptId {
             client: self.index,
             call: state.last,
             attempt: state.last,
@@ -405,10 +408,10 @@ impl Net {
     /// Resends a request after a long delay, and ignores the response.
     fn send_late(self: &Arc<Net>, to: StoreId, mut packet: Packet) {
         let net = Arc::clone(self);
-        packet.mark = self.mark();
+        packet.mark = self.next_attempt_id();
         self.state().late_copies += 1;
         self.spawn(async move {
-            let delay = Duration::from_millis(net.below(LATE_MS_MAX));
+            let delay = Duration::from_millis(net.random_below(LATE_MS_MAX));
             net.sleep(delay).await;
             let (done, _) = oneshot::channel();
             net.state().syscalls.push(Syscall::Send(to, packet, done));

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tinykv_client::{Error, TransactionClient, TransactionError, simulation};
 use tinykv_env::Prng;
-use tinykv_isolation::history::{Action, Fate, Transaction, Write};
+use tinykv_isolation::history::{Action, Transaction, TransactionStatus, Write};
 use tinykv_isolation::jobs::Job;
 
 use super::client_host::ClientHost;
-use super::net::GaveUp;
+use super::net::CallFailed;
 use super::teller::Teller;
 use super::text;
 
@@ -22,9 +22,9 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(3);
 /// A transaction that also deletes a key of this length is too large for an asynchronous commit.
 pub(crate) const LONG_KEY_BYTES: usize = 4_100;
 
-impl From<TransactionError> for GaveUp {
-    fn from(_: TransactionError) -> GaveUp {
-        GaveUp
+impl From<TransactionError> for CallFailed {
+    fn from(_: TransactionError) -> CallFailed {
+        CallFailed
     }
 }
 
@@ -33,7 +33,7 @@ impl Teller {
     pub(super) async fn run_program(self) {
         while !self.net.is_closing() {
             let host = Arc::new(ClientHost::new(self.net.clone(), self.history.clone()));
-            let seed = self.net.below(u64::MAX);
+            let seed = self.net.random_below(u64::MAX);
             let client = simulation::transaction_client(host.clone(), seed, CALL_TIME_MAX);
             tokio::select! {
                 biased;
@@ -41,13 +41,13 @@ impl Teller {
                 () = self.run_jobs(&client, &host) => {}
             }
         }
-        self.history.on_left();
+        self.history.on_client_finished();
     }
 
     async fn run_jobs(&self, client: &TransactionClient, host: &ClientHost) {
         while !self.net.is_closing() {
-            let mut random = Prng::new(self.net.below(u64::MAX));
-            let job = Job::draw(&mut random, self.net.now(), &self.accounts);
+            let mut random = Prng::new(self.net.random_below(u64::MAX));
+            let job = Job::generate(&mut random, self.net.now(), &self.accounts);
             // Programs drop transactions at any point, as after a timeout of their own.
             let patience_ms = if random.chance(8) {
                 random.below(100)
@@ -70,9 +70,9 @@ impl Teller {
         client: &TransactionClient,
         host: &ClientHost,
         job: &Job,
-    ) -> Result<(), GaveUp> {
+    ) -> Result<(), CallFailed> {
         let begun = self.net.now();
-        let is_pessimistic = job.reserves || self.net.chance(3) && !job.is_blind;
+        let is_pessimistic = job.is_pessimistic || self.net.chance(3) && !job.is_blind;
         let transaction = match is_pessimistic {
             true => client.begin_pessimistic().await?,
             false => client.begin().await?,
@@ -97,7 +97,11 @@ impl Teller {
                     Action::Lock => transaction.lock(vec![key.clone().into()]).await?,
                 }
                 let key = key.clone();
-                writes.push(Write { key, action, seen });
+                writes.push(Write {
+                    key,
+                    action,
+                    read_ts: seen,
+                });
             }
             found.push((key.clone(), before));
         }
@@ -113,17 +117,21 @@ impl Teller {
             begun,
             found,
             writes,
-            fate: Fate::Open,
-            known: None,
+            status: TransactionStatus::Open,
+            acknowledged_at: None,
         });
         match transaction.commit().await {
-            Ok(at) => self
-                .history
-                .decided(number, Fate::Committed(at.0), Some(self.net.now())),
+            Ok(at) => self.history.record_outcome(
+                number,
+                TransactionStatus::Committed(at.0),
+                Some(self.net.now()),
+            ),
             Err(TransactionError::Call(Error::Undetermined { .. })) => {
                 self.history.probe("client_commit_undetermined")
             }
-            Err(_) => self.history.decided(number, Fate::RolledBack, None),
+            Err(_) => self
+                .history
+                .record_outcome(number, TransactionStatus::RolledBack, None),
         }
         Ok(())
     }
@@ -134,7 +142,7 @@ impl Teller {
         transaction: &tinykv_client::Transaction,
         host: &ClientHost,
         key: &str,
-    ) -> Result<(Option<String>, u64), GaveUp> {
+    ) -> Result<(Option<String>, u64), CallFailed> {
         let value = transaction.get_for_update(key.to_owned()).await?;
         let (value, seen) = (value.as_ref().map(text), host.for_update());
         assert_eq!(value, self.read(key, seen).await?, "T1: {key} at {seen}");

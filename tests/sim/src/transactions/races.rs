@@ -6,59 +6,59 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_proto::kvrpcpb as pb;
 
-use super::net::GaveUp;
-use super::reserve::lock_request;
+use super::net::CallFailed;
+use super::pessimistic::lock_request;
 use super::teller::{Plan, Teller};
 use super::text;
-use tinykv_isolation::history::{Action, Fate, Transaction, Write};
+use tinykv_isolation::history::{Action, Transaction, TransactionStatus, Write};
 
 /// The interval between a teller's reads while it waits for a region to change, and the maximum
 /// number of such reads.
-const WATCH_INTERVAL: Duration = Duration::from_millis(40);
-const WATCHES_MAX: u32 = 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
+const POLLS_MAX: u32 = 20;
 
 impl Teller {
     /// Repeatedly commits a transaction that predates a region's latest reads, each time the
     /// region's leader or range changes. Runs until the bank closes.
-    pub(super) async fn chase_changes(self) {
-        let account = &self.accounts[self.net.below(self.accounts.len() as u64) as usize];
+    pub(super) async fn race_region_changes(self) {
+        let account = &self.accounts[self.net.random_below(self.accounts.len() as u64) as usize];
         let key = format!("{account}+late");
         while !self.net.is_closing() {
             let began = (self.net.now(), self.net.timestamp().await);
-            let _may_have_died = self.write_behind_readers(&key, began, WATCHES_MAX).await;
-            self.net.sleep(WATCH_INTERVAL).await;
+            let _may_have_died = self.commit_after_reads(&key, began, POLLS_MAX).await;
+            self.net.sleep(POLL_INTERVAL).await;
         }
-        self.history.on_left();
+        self.history.on_client_finished();
     }
 
-    /// Like [`Teller::chase_changes`], for the two ends of the key range in turn.
-    pub(super) async fn chase_merges(self, ends: [String; 2]) {
+    /// Like [`Teller::race_region_changes`], for the two ends of the key range in turn.
+    pub(super) async fn race_merges(self, ends: [String; 2]) {
         let [mut key, mut other] = ends.map(|key| format!("{key}+late"));
         while !self.net.is_closing() {
             let (begun, start) = (self.net.now(), self.net.timestamp().await);
             // After this commit, the other key's leader needs no new timestamp for its term or for
             // `start`. Only a merge can make it ask for one.
             let later = (self.net.now(), self.net.timestamp().await);
-            let _may_have_died = self.write_behind_readers(&other, later, 0).await;
+            let _may_have_died = self.commit_after_reads(&other, later, 0).await;
             let _may_have_died = self
-                .write_behind_readers(&key, (begun, start), WATCHES_MAX)
+                .commit_after_reads(&key, (begun, start), POLLS_MAX)
                 .await;
             std::mem::swap(&mut key, &mut other);
         }
-        self.history.on_left();
+        self.history.on_client_finished();
     }
 
     /// Tests that a transaction that started before a former leader's reads commits after them
     /// (X1).
-    async fn write_behind_readers(
+    async fn commit_after_reads(
         &self,
         key: &str,
         (begun, start): (Duration, u64),
         watches_max: u32,
-    ) -> Result<(), GaveUp> {
+    ) -> Result<(), CallFailed> {
         let before = self.read(key, start).await?;
         for _ in 0..watches_max {
-            self.net.sleep(WATCH_INTERVAL).await;
+            self.net.sleep(POLL_INTERVAL).await;
             let version = self.net.timestamp().await;
             let request = pb::GetRequest {
                 key: Bytes::from(key.to_owned()),
@@ -77,15 +77,15 @@ impl Teller {
         let writes = vec![Write {
             key: key.to_owned(),
             action: Action::Put(format!("late#{start}")),
-            seen: start,
+            read_ts: start,
         }];
         let number = self.history.begin(Transaction {
             start,
             begun,
             found: vec![(key.to_owned(), before)],
             writes: writes.clone(),
-            fate: Fate::Open,
-            known: None,
+            status: TransactionStatus::Open,
+            acknowledged_at: None,
         });
         let plan = Plan {
             number,
@@ -98,7 +98,7 @@ impl Teller {
 
     /// Acts as a client with a fast clock that expires the primary key's pessimistic lock. It then
     /// resolves the lock on another key while the transaction commits (X3).
-    pub(super) async fn lose_reservation(&self, plan: &Plan) -> Result<(), GaveUp> {
+    pub(super) async fn expire_pessimistic_lock(&self, plan: &Plan) -> Result<(), CallFailed> {
         let [primary, other, ..] = &plan.writes[..] else {
             return Ok(());
         };
@@ -125,9 +125,9 @@ impl Teller {
 
     /// Locks a key pessimistically just before the safe point passes the transaction. Once a
     /// resolver has found no prewrite on the key, every later prewrite must fail (X3).
-    pub(super) async fn reserve_at_the_safe_point(&self) -> Result<(), GaveUp> {
+    pub(super) async fn lock_at_safe_point(&self) -> Result<(), CallFailed> {
         // Placement never allocates a timestamp with this logical part.
-        let ago = (1_000 + self.net.below(4_000)) << 18;
+        let ago = (1_000 + self.net.random_below(4_000)) << 18;
         let start = (self.net.timestamp().await - ago) | 1 << 17;
         let key = format!("{}+{start}", self.accounts[0]);
         let reserve = pb::PessimisticLockRequest {
@@ -138,7 +138,7 @@ impl Teller {
         if !self.net.call(&key, reserve).await?.errors.is_empty() {
             return Ok(());
         }
-        let pause = Duration::from_millis(self.net.below(600));
+        let pause = Duration::from_millis(self.net.random_below(600));
         self.net.sleep(pause).await;
         let ask = pb::CheckSecondaryLocksRequest {
             keys: vec![Bytes::from(key.clone())],
@@ -151,7 +151,7 @@ impl Teller {
         let write = Write {
             key: key.clone(),
             action: Action::Lock,
-            seen: start,
+            read_ts: start,
         };
         let plan = Plan {
             number: 0,

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use tinykv_env::Prng;
 use tinykv_proto::kvrpcpb::{self as pb, Context};
 
-use super::net::{GaveUp, Net};
-use super::reserve::STALE_TTL_MS;
+use super::net::{CallFailed, Net};
+use super::pessimistic::STALE_TTL_MS;
 use super::text;
-use tinykv_isolation::history::{Action, Fate, History, Transaction, Write};
+use tinykv_isolation::history::{Action, History, Transaction, TransactionStatus, Write};
 use tinykv_isolation::jobs::{Job, list};
 
 /// Maximum number of attempts on a locked key before a transaction gives up.
@@ -39,7 +39,7 @@ pub(super) struct Teller {
 }
 
 /// The result of trying to resolve another transaction's lock.
-pub(super) enum Met {
+pub(super) enum LockResolution {
     /// The lock is removed, or will be.
     Resolved,
     /// The lock's transaction will commit after the reader's timestamp.
@@ -52,32 +52,32 @@ impl Teller {
     /// Runs random transactions and reads until the bank closes.
     pub(super) async fn work(self) {
         while !self.net.is_closing() {
-            let _may_have_died = match self.net.below(20) {
-                0..4 => self.look_back().await,
-                4 => self.read_at_length().await,
-                5 if self.net.chance(2) => self.look_ahead().await,
-                5 => self.reserve_at_the_safe_point().await,
+            let _may_have_died = match self.net.random_below(20) {
+                0..4 => self.read_past().await,
+                4 => self.read_snapshot_twice().await,
+                5 if self.net.chance(2) => self.read_future().await,
+                5 => self.lock_at_safe_point().await,
                 _ => {
-                    let mut random = Prng::new(self.net.below(u64::MAX));
-                    let job = Job::draw(&mut random, self.net.now(), &self.accounts);
+                    let mut random = Prng::new(self.net.random_below(u64::MAX));
+                    let job = Job::generate(&mut random, self.net.now(), &self.accounts);
                     self.transact(&job).await
                 }
             };
-            let pause = Duration::from_millis(self.net.below(80));
+            let pause = Duration::from_millis(self.net.random_below(80));
             self.net.sleep(pause).await;
         }
-        self.history.on_left();
+        self.history.on_client_finished();
     }
 
     /// Determines the outcome of each transaction, and reads all accounts a final time.
     pub(super) async fn audit(self, tellers: usize) {
-        while self.history.left() < tellers {
+        while self.history.finished_clients() < tellers {
             self.net.sleep(Duration::from_millis(50)).await;
         }
-        while let Some((number, transaction)) = self.history.open_one() {
+        while let Some((number, transaction)) = self.history.find_undecided() {
             let primary = &transaction.writes[0].key;
-            if let Ok(fate) = self.ask(primary, transaction.start).await {
-                self.history.decided(number, fate, None);
+            if let Ok(fate) = self.query_outcome(primary, transaction.start).await {
+                self.history.record_outcome(number, fate, None);
             }
         }
         // Retry with a new snapshot if necessary: a read that waits for locks may outlast the short
@@ -88,7 +88,7 @@ impl Teller {
             for key in self.accounts.iter().flat_map(|it| [it.clone(), list(it)]) {
                 match self.read(&key, now).await {
                     Ok(value) => found.push((key, value)),
-                    Err(GaveUp) => continue 'snapshot,
+                    Err(CallFailed) => continue 'snapshot,
                 }
             }
             break (begun, now, found);
@@ -98,14 +98,18 @@ impl Teller {
             begun,
             found,
             writes: Vec::new(),
-            fate: Fate::Committed(now),
-            known: None,
+            status: TransactionStatus::Committed(now),
+            acknowledged_at: None,
         });
         self.history.on_audited();
     }
 
     /// Queries a transaction's outcome, and forces a decision if it is still open.
-    pub(super) async fn ask(&self, primary: &str, start: u64) -> Result<Fate, GaveUp> {
+    pub(super) async fn query_outcome(
+        &self,
+        primary: &str,
+        start: u64,
+    ) -> Result<TransactionStatus, CallFailed> {
         let request = pb::CheckTxnStatusRequest {
             primary_key: Bytes::from(primary.to_owned()),
             lock_ts: start,
@@ -115,19 +119,19 @@ impl Teller {
         };
         let status = self.net.call(primary, request).await?;
         Ok(match status.commit_version {
-            _ if status.error.is_some() => Fate::Open,
+            _ if status.error.is_some() => TransactionStatus::Open,
             0 if status.forgotten => {
                 self.history.probe("fate_forgotten");
-                Fate::Forgotten
+                TransactionStatus::Forgotten
             }
-            0 => Fate::RolledBack,
-            commit => Fate::Committed(commit),
+            0 => TransactionStatus::RolledBack,
+            commit => TransactionStatus::Committed(commit),
         })
     }
 
     /// Reads all accounts at a timestamp in the past.
-    async fn look_back(&self) -> Result<(), GaveUp> {
-        let ago_ms = self.net.below(3_000);
+    async fn read_past(&self) -> Result<(), CallFailed> {
+        let ago_ms = self.net.random_below(3_000);
         let version = self.net.timestamp().await - (ago_ms << 18);
         for account in &self.accounts {
             self.read(account, version).await?;
@@ -138,44 +142,44 @@ impl Teller {
 
     /// Reads at a future timestamp that placement has not allocated. The history shows whether a
     /// store accepted it.
-    async fn look_ahead(&self) -> Result<(), GaveUp> {
+    async fn read_future(&self) -> Result<(), CallFailed> {
         const YEAR_MS: u64 = 365 * 24 * 3_600_000;
         let version = self.net.timestamp().await + (YEAR_MS << 18);
         self.read(&self.accounts[0], version).await.map(drop)
     }
 
     /// Reads all accounts twice at the same timestamp, with a pause in between.
-    async fn read_at_length(&self) -> Result<(), GaveUp> {
+    async fn read_snapshot_twice(&self) -> Result<(), CallFailed> {
         let version = self.net.timestamp().await;
         for _ in 0..2 {
             for account in &self.accounts {
                 self.read(account, version).await?;
             }
-            let pause = Duration::from_millis(self.net.below(3_000));
+            let pause = Duration::from_millis(self.net.random_below(3_000));
             self.net.sleep(pause).await;
         }
         Ok(())
     }
 
     /// Runs a job as a transaction.
-    async fn transact(&self, job: &Job) -> Result<(), GaveUp> {
+    async fn transact(&self, job: &Job) -> Result<(), CallFailed> {
         let begun = self.net.now();
         let start = self.net.timestamp().await;
-        let is_pessimistic = job.reserves || self.net.chance(3) && !job.is_blind;
+        let is_pessimistic = job.is_pessimistic || self.net.chance(3) && !job.is_blind;
         let mut transaction = Transaction {
             start,
             begun,
             found: Vec::new(),
             writes: Vec::new(),
-            fate: Fate::Open,
-            known: None,
+            status: TransactionStatus::Open,
+            acknowledged_at: None,
         };
         if is_pessimistic && self.net.chance(6) {
             self.leave_stale_lock(job, start).await?;
         }
         for (index, key) in job.keys.iter().enumerate() {
             let (before, seen) = match is_pessimistic {
-                true => self.reserve(key, &job.keys[0], start).await?,
+                true => self.lock_pessimistically(key, &job.keys[0], start).await?,
                 false if job.is_blind => (None, start),
                 false => (self.read(key, start).await?, start),
             };
@@ -183,11 +187,15 @@ impl Teller {
             let action = job.action(index, before.as_deref(), start);
             if let Some(action) = action.or(is_pessimistic.then_some(Action::Lock)) {
                 let key = key.clone();
-                transaction.writes.push(Write { key, action, seen });
+                transaction.writes.push(Write {
+                    key,
+                    action,
+                    read_ts: seen,
+                });
             }
             transaction.found.push((key.clone(), before));
             if job.pause_ms_max > 0 {
-                let pause = Duration::from_millis(self.net.below(job.pause_ms_max));
+                let pause = Duration::from_millis(self.net.random_below(job.pause_ms_max));
                 self.net.sleep(pause).await;
             }
         }
@@ -195,10 +203,10 @@ impl Teller {
             transaction.writes.push(Write {
                 key: format!("{}{ABSENT}", job.keys[0]),
                 action: Action::Lock,
-                seen: start,
+                read_ts: start,
             });
         }
-        let for_update = transaction.writes.iter().map(|write| write.seen).max();
+        let for_update = transaction.writes.iter().map(|write| write.read_ts).max();
         let plan = Plan {
             start,
             for_update: for_update.filter(|_| is_pessimistic).unwrap_or_default(),
@@ -206,12 +214,12 @@ impl Teller {
             number: self.history.begin(transaction),
         };
         if is_pessimistic && self.net.chance(4) {
-            self.lose_reservation(&plan).await?;
+            self.expire_pessimistic_lock(&plan).await?;
         }
         match plan.writes.is_empty() {
             true => {
-                let fate = Fate::Committed(start);
-                self.history.decided(plan.number, fate, None);
+                let fate = TransactionStatus::Committed(start);
+                self.history.record_outcome(plan.number, fate, None);
                 Ok(())
             }
             false => self.commit(&plan).await,
@@ -219,7 +227,7 @@ impl Teller {
     }
 
     /// Reads a key at `version`, resolving any locks in the way.
-    pub(super) async fn read(&self, key: &str, version: u64) -> Result<Option<String>, GaveUp> {
+    pub(super) async fn read(&self, key: &str, version: u64) -> Result<Option<String>, CallFailed> {
         let mut later = Vec::new();
         for _ in 0..TRIES_MAX {
             let request = pb::GetRequest {
@@ -244,18 +252,22 @@ impl Teller {
             if error.abort.contains("safe point") {
                 self.history.probe("past_was_gone");
             }
-            let lock = *error.locked.ok_or(GaveUp)?;
+            let lock = *error.locked.ok_or(CallFailed)?;
             let start = lock.lock_version;
-            if let Met::Later = self.meet(lock, version).await? {
+            if let LockResolution::Later = self.resolve_lock(lock, version).await? {
                 later.push(start);
             }
         }
-        Err(GaveUp)
+        Err(CallFailed)
     }
 
     /// Checks the status of a lock's transaction at its primary key, and resolves the lock if the
     /// transaction is decided.
-    pub(super) async fn meet(&self, lock: pb::LockInfo, caller: u64) -> Result<Met, GaveUp> {
+    pub(super) async fn resolve_lock(
+        &self,
+        lock: pb::LockInfo,
+        caller: u64,
+    ) -> Result<LockResolution, CallFailed> {
         let now = self.net.timestamp().await;
         let is_expired = (lock.lock_version >> 18) + lock.lock_ttl < now >> 18;
         if lock.lock_ttl == STALE_TTL_MS {
@@ -275,12 +287,12 @@ impl Teller {
         if status.error.is_some() || status.lock_ttl > 0 {
             if status.action() == pb::Action::MinCommitTsPushed && caller != 0 {
                 self.history.probe("lock_passed_over");
-                return Ok(Met::Later);
+                return Ok(LockResolution::Later);
             }
             self.net
-                .sleep(Duration::from_millis(20 + self.net.below(60)))
+                .sleep(Duration::from_millis(20 + self.net.random_below(60)))
                 .await;
-            return Ok(Met::Open);
+            return Ok(LockResolution::Open);
         }
         self.history.probe(match status.commit_version {
             0 => "orphan_rolled_back",
@@ -297,6 +309,6 @@ impl Teller {
             ..pb::ResolveLockRequest::default()
         };
         self.net.call(&key, request).await?;
-        Ok(Met::Resolved)
+        Ok(LockResolution::Resolved)
     }
 }

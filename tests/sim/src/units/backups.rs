@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_backup::{Place, file};
+use tinykv_backup::{Location, file};
 use tinykv_keys::Bounds;
 use tinykv_machine::probe;
 use tinykv_proto::backup::{Cursor, ExportRegionRequest, Family, File, RestoreFileRequest};
@@ -19,7 +19,7 @@ use crate::transactions::text;
 const TIME_MAX: Duration = Duration::from_secs(1);
 
 impl Application {
-    pub(super) async fn take_backups(&self, place: Place) {
+    pub(super) async fn take_backups(&self, place: Location) {
         place.claim(1).await.expect("it is empty");
         while !self.net.is_closing() {
             let _may_fail = self
@@ -31,7 +31,7 @@ impl Application {
 
     /// Records the export of a key's region as one unit that reads it. Volatile keys are left out, because
     /// a backup may hold what has expired.
-    async fn back_up(&self, place: &Place, key: &'static str) -> Option<()> {
+    async fn back_up(&self, place: &Location, key: &'static str) -> Option<()> {
         let (timestamp, begin) = (self.net.timestamp().await, self.net.now());
         let request = ExportRegionRequest {
             timestamp,
@@ -46,10 +46,10 @@ impl Application {
         let mut holder = None;
         for described in &part.files {
             let bytes = place.read_file(described).await.expect("it was written");
-            let blocks = file::blocks(described, bytes).expect("it is whole");
+            let blocks = file::verified_blocks(described, bytes).expect("it is whole");
             for pair in blocks
                 .iter()
-                .flat_map(|it| file::pairs(it).expect("it is whole"))
+                .flat_map(|it| file::decode_pairs(it).expect("it is whole"))
             {
                 match (contents.get_mut(&pair.key[..]), described.family()) {
                     (Some(words), Family::Collections) => {

@@ -119,13 +119,13 @@ impl Application {
         if self.net.chance(20) && self.state().history.allows_unknown() {
             now.0 = now
                 .0
-                .saturating_sub(CALL_LIFETIME_MS - self.net.below(LATE_MS_MAX / 2));
+                .saturating_sub(CALL_LIFETIME_MS - self.net.random_below(LATE_MS_MAX / 2));
         }
         let mut attempts = Attempts::new(
             units,
             pipeline.grants.clone(),
             now,
-            self.net.below(u64::MAX),
+            self.net.random_below(u64::MAX),
         );
         attempts.call.spans_regions = pipeline.spans_regions;
         attempts
@@ -208,7 +208,7 @@ impl Application {
         }
         let (net, delay) = (
             Arc::clone(&self.net),
-            self.time_below(self.pick(&[1, 20, 200, LATE_MS_MAX])),
+            self.random_duration(self.pick(&[1, 20, 200, LATE_MS_MAX])),
         );
         let late_until = self.state().late_until.max(net.now() + delay);
         self.state().late_until = late_until;

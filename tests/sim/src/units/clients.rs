@@ -18,7 +18,7 @@ impl Application {
     pub(super) async fn work(&self) {
         while !self.net.is_closing() {
             self.pause(60).await;
-            match self.net.below(30) {
+            match self.net.random_below(30) {
                 0..3 => self.watch_and_execute().await,
                 3 => {
                     let command = self.pick(&[
@@ -80,7 +80,7 @@ impl Application {
     fn pipeline(&self) -> Pipeline {
         let count = || {
             if self.net.chance(6) {
-                2 + self.net.below(2)
+                2 + self.net.random_below(2)
             } else {
                 1
             }

@@ -39,10 +39,10 @@ pub(super) enum Topic {
 
 impl Topic {
     /// Returns all topics, with one that makes up more than half, so that its commands meet.
-    pub(super) fn draw(net: &Net) -> Vec<Topic> {
+    pub(super) fn random_mix(net: &Net) -> Vec<Topic> {
         use Topic::{FieldExpiry, Jobs, KeyExpiry, Queues, Trees};
         let all = [Queues, Jobs, Jobs, Trees, KeyExpiry, FieldExpiry];
-        [all, [all[net.below(all.len() as u64) as usize]; 6]].concat()
+        [all, [all[net.random_below(all.len() as u64) as usize]; 6]].concat()
     }
 }
 
@@ -86,8 +86,8 @@ impl Application {
 
     fn queue_command(&self) -> String {
         let [key, other] = [(); 2].map(|()| self.pick(&["active", "queue"]));
-        match self.net.below(8) {
-            0..3 => format!("RPUSH {key} {}", self.values(1 + self.net.below(2))),
+        match self.net.random_below(8) {
+            0..3 => format!("RPUSH {key} {}", self.values(1 + self.net.random_below(2))),
             3..5 => format!("LPOP {key}"),
             5..7 => format!("LMOVE {key} {other} LEFT RIGHT"),
             _ => read(key),
@@ -95,7 +95,7 @@ impl Application {
     }
 
     fn job_command(&self) -> String {
-        match self.net.below(10) {
+        match self.net.random_below(10) {
             0..4 => format!("EVALSHA add 2 count queue {}", self.value()),
             4..7 => format!("EVALSHA take 0 queue {}", self.pick(&["active", "log"])),
             7 if self.net.chance(20) => "EVALSHA long 1 count".to_owned(),
@@ -107,13 +107,21 @@ impl Application {
     }
 
     fn tree_command(&self) -> String {
-        match self.net.below(16) {
+        match self.net.random_below(16) {
             0..2 => format!("RPUSH log {}", self.values(8)),
             2 => "LTRIM log -20 -1".to_owned(),
             3 => "LMOVE log active LEFT RIGHT".to_owned(),
             4 => self.set_all_fields(),
-            5..9 => format!("HSET fields f{} {}", self.net.below(FIELDS), self.value()),
-            9..11 => format!("ZADD delayed {} {}", self.net.below(50), self.value()),
+            5..9 => format!(
+                "HSET fields f{} {}",
+                self.net.random_below(FIELDS),
+                self.value()
+            ),
+            9..11 => format!(
+                "ZADD delayed {} {}",
+                self.net.random_below(50),
+                self.value()
+            ),
             11 => "ZPOPMIN delayed".to_owned(),
             12 => self
                 .pick(&["COPY log cache REPLACE", "DEL active"])
@@ -123,8 +131,11 @@ impl Application {
     }
 
     fn key_expiry_command(&self) -> String {
-        let (key, ms) = (self.pick(&["cache", "lease"]), 1 + self.net.below(100));
-        match self.net.below(10) {
+        let (key, ms) = (
+            self.pick(&["cache", "lease"]),
+            1 + self.net.random_below(100),
+        );
+        match self.net.random_below(10) {
             0 => format!("SET lease {} NX PX {ms}", self.value()),
             1 => format!("RPUSH cache {}", self.values(6)),
             2..4 => format!("PEXPIRE {key} {ms}"),
@@ -137,9 +148,9 @@ impl Application {
     fn field_expiry_command(&self) -> String {
         let (field, ms) = (
             self.pick(&["f0", "f0", "f0", "f1"]),
-            1 + self.net.below(100),
+            1 + self.net.random_below(100),
         );
-        match self.net.below(10) {
+        match self.net.random_below(10) {
             0..2 => format!("HSET online {field} {}", self.value()),
             2..4 => format!("HPEXPIRE online {ms} FIELDS 1 {field}"),
             4..6 => format!("EVALSHA call 1 online HPERSIST online FIELDS 1 {field}"),

@@ -29,7 +29,7 @@ enum Value<'a> {
     SortedSet(BTreeSet<(u64, &'a str)>),
 }
 
-type Checked<T> = Result<T, &'static str>;
+type CommandResult<T> = Result<T, &'static str>;
 
 /// Returns a key's contents if they have this type. A missing key gets empty contents.
 macro_rules! open {
@@ -105,7 +105,7 @@ impl<'a> Model<'a> {
         self.values.remove(key).is_some()
     }
 
-    fn command(&mut self, words: &[&'a str]) -> Checked<String> {
+    fn command(&mut self, words: &[&'a str]) -> CommandResult<String> {
         let flag = |is_set: bool| u8::from(is_set).to_string();
         Ok(match *words {
             ["GET", key] => match open!(self, key, String) {
@@ -161,7 +161,7 @@ impl<'a> Model<'a> {
         })
     }
 
-    fn list_command(&mut self, words: &[&'a str]) -> Checked<String> {
+    fn list_command(&mut self, words: &[&'a str]) -> CommandResult<String> {
         Ok(match *words {
             ["RPUSH", key, ref values @ ..] => self.push(key, values)?.to_string(),
             ["LPOP", key] => open!(self, key, List).pop_front().unwrap_or(NIL).to_owned(),
@@ -191,7 +191,12 @@ impl<'a> Model<'a> {
         })
     }
 
-    fn hash_command(&mut self, name: &str, key: &'a str, rest: &[&'a str]) -> Checked<String> {
+    fn hash_command(
+        &mut self,
+        name: &str,
+        key: &'a str,
+        rest: &[&'a str],
+    ) -> CommandResult<String> {
         let hash = open!(self, key, Hash);
         Ok(match (name, rest) {
             ("HSET", pairs) => {
@@ -217,7 +222,7 @@ impl<'a> Model<'a> {
         })
     }
 
-    fn script(&mut self, name: &str, arguments: &[&'a str]) -> Checked<String> {
+    fn script(&mut self, name: &str, arguments: &[&'a str]) -> CommandResult<String> {
         Ok(match (name, arguments) {
             ("add", &[counter, queue, value]) => {
                 let id = self.increment(counter)?;
@@ -236,14 +241,14 @@ impl<'a> Model<'a> {
         })
     }
 
-    fn increment(&mut self, key: &'a str) -> Checked<usize> {
+    fn increment(&mut self, key: &'a str) -> CommandResult<usize> {
         let text = open!(self, key, String);
         let number = format!("0{text}").parse::<usize>().map_err(|_| "ERR")? + 1;
         *text = number.to_string();
         Ok(number)
     }
 
-    fn push(&mut self, key: &'a str, values: &[&'a str]) -> Checked<usize> {
+    fn push(&mut self, key: &'a str, values: &[&'a str]) -> CommandResult<usize> {
         let list = open!(self, key, List);
         list.extend(values);
         Ok(list.len())

@@ -23,7 +23,7 @@ impl Application {
         while !self.net.is_closing() && self.state().history.allows_unknown() {
             self.pause(500).await;
             let key = self.pick(SHARED_KEYS);
-            match self.net.below(4) {
+            match self.net.random_below(4) {
                 0..2 => self.retry(key, |to| self.delete_range(to, key)).await,
                 2 => self.retry(key, |to| self.delete(to, key)).await,
                 _ => {

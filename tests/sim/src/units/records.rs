@@ -14,7 +14,7 @@ use tinykv_types::verify::verify;
 struct Records(BTreeMap<Bytes, Bytes>);
 
 /// Describes a lock, a transaction's record, a damaged tree or a page outside all trees, if there is one.
-pub(crate) fn problem_of_records(pairs: &[(Bytes, Bytes)]) -> Option<String> {
+pub(crate) fn find_record_problem(pairs: &[(Bytes, Bytes)]) -> Option<String> {
     let keys = |kind| {
         pairs
             .iter()

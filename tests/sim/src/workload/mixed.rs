@@ -10,7 +10,7 @@ use tinykv_env::Prng;
 use tinykv_checker::{Action, Operation};
 
 use super::super::report::Report;
-use super::{BEHIND_REGISTERS, Keys, Seen, Wanted, Workload};
+use super::{ClientOperation, Keys, LastSeenValues, REGISTERS_END, Workload};
 
 /// The kinds of operations, each with its maximum weight.
 const KINDS: [(Kind, u64); 10] = [
@@ -46,16 +46,16 @@ pub(super) struct Mixed {
     keys: Keys,
     all: Vec<String>,
     /// The kinds to choose from, each repeated according to its weight.
-    lots: Vec<Kind>,
+    weighted_kinds: Vec<Kind>,
     /// Longest pause between two operations, in milliseconds.
     pause_ms_max: u64,
     random: Prng,
-    seen: Vec<Seen>,
+    seen: Vec<LastSeenValues>,
     tags: u64,
 }
 
 impl Mixed {
-    pub(super) fn draw(keys: Keys, clients: usize, random: Prng) -> Mixed {
+    pub(super) fn generate(keys: Keys, clients: usize, random: Prng) -> Mixed {
         let mut random = random;
         let mut lots = vec![Kind::Get, Kind::Put];
         for (kind, most) in KINDS {
@@ -65,10 +65,10 @@ impl Mixed {
         Mixed {
             all: keys.all(),
             keys,
-            lots,
+            weighted_kinds: lots,
             pause_ms_max: random.between(6, 18),
             random,
-            seen: (0..clients).map(|_| Seen::default()).collect(),
+            seen: (0..clients).map(|_| LastSeenValues::default()).collect(),
             tags: 0,
         }
     }
@@ -85,30 +85,30 @@ impl Mixed {
     }
 
     /// Picks two to four random keys, from the registers or from all keys.
-    fn some(&mut self, from: fn(&Mixed) -> &[String]) -> Vec<String> {
+    fn pick_keys(&mut self, from: fn(&Mixed) -> &[String]) -> Vec<String> {
         let count = self.random.between(2, 4);
         (0..count).map(|_| self.pick(from)).collect()
     }
 
-    fn together(&mut self, client: usize, now: Duration) -> Wanted {
+    fn transaction(&mut self, client: usize, now: Duration) -> ClientOperation {
         let mut actions = BTreeMap::new();
         while actions.len() < 2 {
             match self.next(client, now) {
-                Wanted::One { key, action } => actions.extend([(key, action)]),
-                Wanted::BatchGet(keys) => {
+                ClientOperation::One { key, action } => actions.extend([(key, action)]),
+                ClientOperation::BatchGet(keys) => {
                     actions.extend(keys.into_iter().map(|key| (key, Action::Get)))
                 }
-                Wanted::BatchPut(pairs) => {
+                ClientOperation::BatchPut(pairs) => {
                     actions.extend(pairs.into_iter().map(|(key, it)| (key, Action::Put(it))))
                 }
-                Wanted::Together(more) => actions.extend(more),
-                Wanted::Scan { .. } | Wanted::Remove { .. } => {}
+                ClientOperation::Together(more) => actions.extend(more),
+                ClientOperation::Scan { .. } | ClientOperation::Remove { .. } => {}
             }
         }
-        Wanted::Together(actions)
+        ClientOperation::Together(actions)
     }
 
-    fn scan(&mut self) -> Wanted {
+    fn scan(&mut self) -> ClientOperation {
         // Each bound is a key, or empty for an unbounded scan.
         let one = self.pick(|this| &this.all);
         let other = self.pick(|this| &this.all);
@@ -117,7 +117,7 @@ impl Mixed {
             true => String::new(),
             false => bound,
         };
-        Wanted::Scan {
+        ClientOperation::Scan {
             from: or_none(from, &mut self.random),
             upto: or_none(upto, &mut self.random),
             direction: match self.random.chance(3) {
@@ -132,41 +132,42 @@ impl Mixed {
 impl Workload for Mixed {
     fn allow_transactions(&mut self) {
         let weight = self.random.between(0, 3);
-        self.lots.extend((0..weight).map(|_| Kind::Together));
+        self.weighted_kinds
+            .extend((0..weight).map(|_| Kind::Together));
     }
 
-    fn next(&mut self, client: usize, now: Duration) -> Wanted {
-        let lot = self.random.below(self.lots.len() as u64) as usize;
+    fn next(&mut self, client: usize, now: Duration) -> ClientOperation {
+        let lot = self.random.below(self.weighted_kinds.len() as u64) as usize;
         let register = self.pick(|this| &this.keys.registers);
-        match self.lots[lot] {
-            Kind::Get => Wanted::get(&self.pick(|this| &this.all)),
-            Kind::Put => Wanted::one(&register, Action::Put(self.tag(client))),
-            Kind::Delete => Wanted::one(&register, Action::Delete),
+        match self.weighted_kinds[lot] {
+            Kind::Get => ClientOperation::get(&self.pick(|this| &this.all)),
+            Kind::Put => ClientOperation::one(&register, Action::Put(self.tag(client))),
+            Kind::Delete => ClientOperation::one(&register, Action::Delete),
             Kind::Swap => {
                 let expected = self.seen[client].get(&register);
                 let new = self.tag(client);
-                Wanted::one(&register, Action::CompareAndSwap { expected, new })
+                ClientOperation::one(&register, Action::CompareAndSwap { expected, new })
             }
             Kind::Append => {
                 let element = self.tag(client) + ";";
                 let list = self.pick(|this| &this.keys.lists);
-                Wanted::one(&list, Action::Append(element))
+                ClientOperation::one(&list, Action::Append(element))
             }
             Kind::Increment => {
                 let counter = self.pick(|this| &this.keys.counters);
-                Wanted::one(&counter, Action::Increment(1))
+                ClientOperation::one(&counter, Action::Increment(1))
             }
-            Kind::Together => self.together(client, now),
+            Kind::Together => self.transaction(client, now),
             Kind::Scan => self.scan(),
-            Kind::BatchGet => Wanted::BatchGet(self.some(|this| &this.all)),
+            Kind::BatchGet => ClientOperation::BatchGet(self.pick_keys(|this| &this.all)),
             Kind::BatchPut => {
-                let keys = self.some(|this| &this.keys.registers);
+                let keys = self.pick_keys(|this| &this.keys.registers);
                 let put = |key| (key, self.tag(client));
-                Wanted::BatchPut(keys.into_iter().map(put).collect())
+                ClientOperation::BatchPut(keys.into_iter().map(put).collect())
             }
-            Kind::Remove => Wanted::Remove {
+            Kind::Remove => ClientOperation::Remove {
                 from: register,
-                upto: BEHIND_REGISTERS.to_owned(),
+                upto: REGISTERS_END.to_owned(),
             },
         }
     }
@@ -177,7 +178,7 @@ impl Workload for Mixed {
 
     fn on_finished(&mut self, client: usize, operations: &[Operation], _report: &mut Report) {
         for operation in operations {
-            self.seen[client].note(operation);
+            self.seen[client].record(operation);
         }
     }
 }

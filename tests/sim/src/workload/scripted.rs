@@ -10,7 +10,7 @@ use tinykv_env::Prng;
 use tinykv_checker::{Action, Operation, Outcome, Value};
 
 use super::super::report::Report;
-use super::{Keys, Wanted, Workload, write_to};
+use super::{ClientOperation, Keys, Workload, write_to};
 
 /// Number of phases generated in advance, far more than a run has time for.
 const PHASES: usize = 100;
@@ -19,7 +19,7 @@ const PHASES: usize = 100;
 const FIRST_BALANCE: i64 = 100;
 
 /// Maximum number of notes on the board. Older notes are dropped unread.
-const BOARD_MAX: usize = 8;
+const RECENT_WRITES_MAX: usize = 8;
 
 /// The activity of all clients for a period of time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ enum Phase {
     /// All clients access the same key.
     HotKey(String),
     /// Batches and scans advance through the key space in order.
-    March,
+    Sweep,
     /// All clients pause, so the Raft groups are idle.
     Idle,
     /// All clients send requests without pausing.
@@ -48,7 +48,7 @@ pub(super) struct Scripted {
     begin: Option<Duration>,
     actors: Vec<Actor>,
     /// Recent writes that other clients can read back.
-    board: VecDeque<Note>,
+    recent_writes: VecDeque<RecentWrite>,
     /// The clients with an operation in flight on the hot key.
     at_hot_key: BTreeSet<usize>,
     tags: u64,
@@ -56,7 +56,7 @@ pub(super) struct Scripted {
 
 /// A recently written key and its writer.
 #[derive(Debug)]
-struct Note {
+struct RecentWrite {
     key: String,
     writer: usize,
 }
@@ -64,8 +64,8 @@ struct Note {
 /// A client's position in its script.
 struct Actor {
     random: Prng,
-    part: Part,
-    /// The index of the client's next register in the `March` phase.
+    script: Script,
+    /// The index of the client's next register in the `Sweep` phase.
     at: usize,
     /// Whether the current operation is the client's first after an idle phase.
     slept: bool,
@@ -73,7 +73,7 @@ struct Actor {
 
 /// The script that a client is running.
 #[derive(Debug)]
-enum Part {
+enum Script {
     Nothing,
     /// A transfer, with its remaining steps.
     Transfer(Transfer),
@@ -83,7 +83,7 @@ enum Part {
     Reading,
     Hot,
     /// A batch write starting at this register, which a scan will follow.
-    Marched(usize),
+    Swept(usize),
 }
 
 #[derive(Clone, Debug)]
@@ -99,7 +99,7 @@ struct Transfer {
 }
 
 impl Scripted {
-    pub(super) fn draw(keys: Keys, clients: usize, random: Prng) -> Scripted {
+    pub(super) fn generate(keys: Keys, clients: usize, random: Prng) -> Scripted {
         let mut random = random;
         let all = keys.all();
         let mut until = Duration::ZERO;
@@ -109,7 +109,7 @@ impl Scripted {
                 0..3 => Phase::Transfers,
                 3..5 => Phase::ReadElsewhere,
                 5..7 => Phase::HotKey(random.pick(&all).cloned().unwrap_or_default()),
-                7..9 => Phase::March,
+                7..9 => Phase::Sweep,
                 9 => Phase::Idle,
                 _ => Phase::Burst,
             };
@@ -122,7 +122,7 @@ impl Scripted {
         }
         let actor = |_| Actor {
             random: random.fork(),
-            part: Part::Nothing,
+            script: Script::Nothing,
             at: 0,
             slept: false,
         };
@@ -132,7 +132,7 @@ impl Scripted {
             all,
             phases,
             begin: None,
-            board: VecDeque::new(),
+            recent_writes: VecDeque::new(),
             at_hot_key: BTreeSet::new(),
             tags: 0,
         }
@@ -163,13 +163,13 @@ impl Scripted {
 
     /// Returns the next step of a transfer: a read of an account, or a compare-and-swap on the
     /// value read.
-    fn transfer(&mut self, client: usize, transfer: &Transfer) -> Wanted {
+    fn transfer(&mut self, client: usize, transfer: &Transfer) -> ClientOperation {
         let account = match transfer.taken {
             true => &transfer.to,
             false => &transfer.from,
         };
         let Some(held) = &transfer.read else {
-            return Wanted::get(account);
+            return ClientOperation::get(account);
         };
         let change = match transfer.taken {
             true => transfer.amount,
@@ -177,7 +177,7 @@ impl Scripted {
         };
         let new = format!("{}@{}", balance(held.as_ref()) + change, self.tag(client));
         let expected = held.clone();
-        Wanted::one(account, Action::CompareAndSwap { expected, new })
+        ClientOperation::one(account, Action::CompareAndSwap { expected, new })
     }
 
     fn new_transfer(&mut self, client: usize) -> Transfer {
@@ -193,24 +193,27 @@ impl Scripted {
     }
 
     /// Returns a read of a key that another client has written, or else a write for others to read.
-    fn read_elsewhere(&mut self, client: usize) -> Wanted {
-        let note = self.board.iter().position(|note| note.writer != client);
-        if let Some(note) = note.and_then(|at| self.board.remove(at)) {
-            self.actors[client].part = Part::Reading;
-            return Wanted::get(&note.key);
+    fn read_elsewhere(&mut self, client: usize) -> ClientOperation {
+        let note = self
+            .recent_writes
+            .iter()
+            .position(|note| note.writer != client);
+        if let Some(note) = note.and_then(|at| self.recent_writes.remove(at)) {
+            self.actors[client].script = Script::Reading;
+            return ClientOperation::get(&note.key);
         }
         let index = self.actors[client].random.below(self.all.len() as u64);
         let key = self.all[index as usize].clone();
-        self.actors[client].part = Part::Writing(key.clone());
+        self.actors[client].script = Script::Writing(key.clone());
         let tag = self.tag(client);
         write_to(&key, tag)
     }
 
-    fn hot(&mut self, client: usize, key: &str) -> Wanted {
-        self.actors[client].part = Part::Hot;
+    fn hot(&mut self, client: usize, key: &str) -> ClientOperation {
+        self.actors[client].script = Script::Hot;
         self.at_hot_key.insert(client);
         match self.actors[client].random.chance(3) {
-            true => Wanted::get(key),
+            true => ClientOperation::get(key),
             false => {
                 let tag = self.tag(client);
                 write_to(key, tag)
@@ -219,12 +222,12 @@ impl Scripted {
     }
 
     /// Returns a batch write of adjacent registers, or a scan of the batch that was just written.
-    fn march(&mut self, client: usize) -> Wanted {
+    fn sweep(&mut self, client: usize) -> ClientOperation {
         let registers = self.keys.registers.clone();
-        if let Part::Marched(at) = self.actors[client].part {
-            self.actors[client].part = Part::Nothing;
+        if let Script::Swept(at) = self.actors[client].script {
+            self.actors[client].script = Script::Nothing;
             let reverse = self.actors[client].random.chance(2);
-            return Wanted::Scan {
+            return ClientOperation::Scan {
                 from: registers[at].clone(),
                 upto: registers.get(at + 3).cloned().unwrap_or_default(),
                 direction: match reverse {
@@ -236,18 +239,18 @@ impl Scripted {
         }
         let at = self.actors[client].at % registers.len();
         self.actors[client].at = at + 1;
-        self.actors[client].part = Part::Marched(at);
+        self.actors[client].script = Script::Swept(at);
         let neighbours = registers.iter().skip(at).take(3);
         let pairs = neighbours.map(|key| (key.clone(), self.tag(client)));
-        Wanted::BatchPut(pairs.collect())
+        ClientOperation::BatchPut(pairs.collect())
     }
 
-    fn burst(&mut self, client: usize) -> Wanted {
+    fn burst(&mut self, client: usize) -> ClientOperation {
         let index = self.actors[client].random.below(self.all.len() as u64);
         let key = self.all[index as usize].clone();
         match self.actors[client].random.below(4) {
-            0 => Wanted::get(&key),
-            1 => Wanted::BatchGet(self.all.clone()),
+            0 => ClientOperation::get(&key),
+            1 => ClientOperation::BatchGet(self.all.clone()),
             _ => {
                 let tag = self.tag(client);
                 write_to(&key, tag)
@@ -256,13 +259,13 @@ impl Scripted {
     }
 
     /// Advances a transfer with the result of its last step.
-    fn on_transfer(transfer: Transfer, operation: &Operation, report: &mut Report) -> Part {
+    fn on_transfer(transfer: Transfer, operation: &Operation, report: &mut Report) -> Script {
         let mut transfer = transfer;
         match &operation.outcome {
             Outcome::Found(found) => transfer.read = Some(found.clone()),
             Outcome::Swapped { swapped: true, .. } if transfer.taken => {
                 report.probe("transfer_done");
-                return Part::Nothing;
+                return Script::Nothing;
             }
             Outcome::Swapped { swapped: true, .. } => {
                 transfer.taken = true;
@@ -272,34 +275,34 @@ impl Scripted {
                 transfer.tries_left -= 1;
                 transfer.read = Some(previous.clone());
             }
-            _ => return Part::Nothing,
+            _ => return Script::Nothing,
         }
-        Part::Transfer(transfer)
+        Script::Transfer(transfer)
     }
 }
 
 impl Workload for Scripted {
-    fn next(&mut self, client: usize, now: Duration) -> Wanted {
+    fn next(&mut self, client: usize, now: Duration) -> ClientOperation {
         let (phase, _) = self.phase(now);
-        let part = std::mem::replace(&mut self.actors[client].part, Part::Nothing);
+        let part = std::mem::replace(&mut self.actors[client].script, Script::Nothing);
         match (phase, part) {
             // A transfer in progress is completed even if the phase has changed.
-            (_, Part::Transfer(transfer)) => {
+            (_, Script::Transfer(transfer)) => {
                 let wanted = self.transfer(client, &transfer);
-                self.actors[client].part = Part::Transfer(transfer);
+                self.actors[client].script = Script::Transfer(transfer);
                 wanted
             }
             (Phase::Transfers, _) => {
                 let transfer = self.new_transfer(client);
                 let wanted = self.transfer(client, &transfer);
-                self.actors[client].part = Part::Transfer(transfer);
+                self.actors[client].script = Script::Transfer(transfer);
                 wanted
             }
             (Phase::ReadElsewhere, _) => self.read_elsewhere(client),
             (Phase::HotKey(key), _) => self.hot(client, &key),
-            (Phase::March, part) => {
-                self.actors[client].part = part;
-                self.march(client)
+            (Phase::Sweep, part) => {
+                self.actors[client].script = part;
+                self.sweep(client)
             }
             (Phase::Idle | Phase::Burst, _) => self.burst(client),
         }
@@ -315,7 +318,7 @@ impl Workload for Scripted {
             }
             Phase::Burst => 0,
             Phase::HotKey(_) => actor.random.below(15),
-            Phase::Transfers | Phase::ReadElsewhere | Phase::March => actor.random.between(1, 20),
+            Phase::Transfers | Phase::ReadElsewhere | Phase::Sweep => actor.random.between(1, 20),
         };
         Duration::from_millis(ms)
     }
@@ -326,41 +329,41 @@ impl Workload for Scripted {
         if std::mem::take(&mut actor.slept) && succeeded {
             report.probe("woke_after_idle");
         }
-        let part = std::mem::replace(&mut actor.part, Part::Nothing);
-        actor.part = match (part, operations) {
-            (Part::Transfer(transfer), [operation]) => {
+        let part = std::mem::replace(&mut actor.script, Script::Nothing);
+        actor.script = match (part, operations) {
+            (Script::Transfer(transfer), [operation]) => {
                 Scripted::on_transfer(transfer, operation, report)
             }
-            (Part::Writing(key), _) if succeeded => {
+            (Script::Writing(key), _) if succeeded => {
                 let writer = client;
-                self.board.push_back(Note { key, writer });
-                if self.board.len() > BOARD_MAX {
-                    self.board.pop_front();
+                self.recent_writes.push_back(RecentWrite { key, writer });
+                if self.recent_writes.len() > RECENT_WRITES_MAX {
+                    self.recent_writes.pop_front();
                 }
-                Part::Nothing
+                Script::Nothing
             }
-            (Part::Reading, _) if succeeded => {
+            (Script::Reading, _) if succeeded => {
                 report.probe("read_elsewhere");
-                Part::Nothing
+                Script::Nothing
             }
-            (Part::Hot, _) => {
+            (Script::Hot, _) => {
                 if succeeded && self.at_hot_key.len() > 1 {
                     report.probe("hot_key_contended");
                 }
                 self.at_hot_key.remove(&client);
-                Part::Nothing
+                Script::Nothing
             }
-            (Part::Marched(at), _) => {
+            (Script::Swept(at), _) => {
                 if at + 1 == self.keys.registers.len() {
                     report.probe("marched_through");
                 }
-                Part::Marched(at)
+                Script::Swept(at)
             }
-            (Part::Nothing, _) if succeeded && operations.len() == self.all.len() => {
+            (Script::Nothing, _) if succeeded && operations.len() == self.all.len() => {
                 report.probe("all_keys_in_a_burst");
-                Part::Nothing
+                Script::Nothing
             }
-            _ => Part::Nothing,
+            _ => Script::Nothing,
         };
     }
 }

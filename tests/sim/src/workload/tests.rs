@@ -11,12 +11,12 @@ use tinykv_checker::Action;
 use super::super::report::Report;
 use super::mixed::Mixed;
 use super::scripted::Scripted;
-use super::{Keys, Wanted, Workload};
+use super::{ClientOperation, Keys, Workload};
 
 const CLIENTS: usize = 3;
 
 /// Returns the first `steps` operations of a generator, in a run where no request is answered.
-fn wanted(workload: &mut dyn Workload, steps: u64) -> Vec<Wanted> {
+fn wanted(workload: &mut dyn Workload, steps: u64) -> Vec<ClientOperation> {
     let mut report = Report::default();
     let mut now = Duration::ZERO;
     let step = |step: u64| {
@@ -31,16 +31,16 @@ fn wanted(workload: &mut dyn Workload, steps: u64) -> Vec<Wanted> {
 
 fn generators(seed: u64) -> Vec<(Keys, Box<dyn Workload>)> {
     let mut random = Prng::new(seed);
-    let keys = Keys::draw(1, &mut random);
-    let mixed = Mixed::draw(keys.clone(), CLIENTS, random.fork());
-    let scripted = Scripted::draw(keys.clone(), CLIENTS, random.fork());
+    let keys = Keys::generate(1, &mut random);
+    let mixed = Mixed::generate(keys.clone(), CLIENTS, random.fork());
+    let scripted = Scripted::generate(keys.clone(), CLIENTS, random.fork());
     vec![(keys.clone(), Box::new(mixed)), (keys, Box::new(scripted))]
 }
 
-fn written(wanted: &Wanted) -> Vec<(String, Action)> {
+fn written(wanted: &ClientOperation) -> Vec<(String, Action)> {
     match wanted {
-        Wanted::One { key, action } => vec![(key.clone(), action.clone())],
-        Wanted::BatchPut(pairs) => pairs
+        ClientOperation::One { key, action } => vec![(key.clone(), action.clone())],
+        ClientOperation::BatchPut(pairs) => pairs
             .iter()
             .map(|(key, value)| (key.clone(), Action::Put(value.clone())))
             .collect(),
@@ -74,8 +74,8 @@ fn values_are_unique_and_operations_match_their_key_type() {
 
 #[test]
 fn every_operation_kind_is_generated_across_seeds() {
-    let kind = |wanted: &Wanted| match wanted {
-        Wanted::One { action, .. } => match action {
+    let kind = |wanted: &ClientOperation| match wanted {
+        ClientOperation::One { action, .. } => match action {
             Action::Get => "get",
             Action::Put(_) => "put",
             Action::Delete => "delete",
@@ -83,11 +83,11 @@ fn every_operation_kind_is_generated_across_seeds() {
             Action::Append(_) => "append",
             Action::Increment(_) => "increment",
         },
-        Wanted::Scan { .. } => "scan",
-        Wanted::BatchGet(_) => "batch get",
-        Wanted::BatchPut(_) => "batch put",
-        Wanted::Together(_) => unreachable!("they were not allowed"),
-        Wanted::Remove { .. } => "remove",
+        ClientOperation::Scan { .. } => "scan",
+        ClientOperation::BatchGet(_) => "batch get",
+        ClientOperation::BatchPut(_) => "batch put",
+        ClientOperation::Together(_) => unreachable!("they were not allowed"),
+        ClientOperation::Remove { .. } => "remove",
     };
     let mut kinds = [BTreeSet::new(), BTreeSet::new()];
     for seed in 0..20 {

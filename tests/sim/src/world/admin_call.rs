@@ -1,6 +1,6 @@
 //! Administrators' requests to placement: drain a store, evict its leaders, or scatter the regions.
 
-use tinykv_placement::state::{State, StoreLife};
+use tinykv_placement::state::{State, StoreLifecycle};
 use tinykv_proto::placement::{
     DrainRequest, EvictLeadersRequest, Eviction, Leaving, ScatterRequest,
 };
@@ -28,7 +28,8 @@ impl World {
                 ..ScatterRequest::default()
             }),
         };
-        self.context.ask(Caller::Operator, to, 0, question);
+        self.context
+            .send_to_placement(Caller::Operator, to, 0, question);
         true
     }
 }
@@ -36,7 +37,7 @@ impl World {
 /// Builds a request that drains `store`, or that cancels the drain in progress if there is one.
 fn drain(state: &State, store: StoreId) -> Question {
     let mut stores = state.stores().values();
-    let leaving = stores.find(|store| store.life == StoreLife::Leaving);
+    let leaving = stores.find(|store| store.life == StoreLifecycle::Leaving);
     let (store, leaving) = match leaving {
         Some(leaving) => (leaving.id, Leaving::End),
         None => (store, Leaving::Begin),
@@ -50,7 +51,7 @@ fn drain(state: &State, store: StoreId) -> Question {
 
 /// Builds a request that toggles leader eviction for `store`.
 fn evict_leaders(state: &State, store: StoreId) -> Question {
-    let eviction = match state.evicted().contains(&store) {
+    let eviction = match state.evicted_stores().contains(&store) {
         true => Eviction::End,
         false => Eviction::Begin,
     };

@@ -9,14 +9,14 @@ use tinykv_replica::{Peer, Region, StoreId};
 
 use tinykv_checker::Action;
 
-use super::super::client::{Finished, Mark, Next, Packet};
-use super::super::event::{NOTICE_DELAY, SimEvent, client_address};
-use super::super::placement::located;
-use super::super::workload::{self, Wanted};
+use super::super::client::{AttemptId, NextAction, Packet, TaskResult};
+use super::super::event::{DISCONNECT_DELAY, SimEvent, client_address};
+use super::super::placement::lookup_response;
+use super::super::workload::{self, ClientOperation};
 use super::{World, drill};
 
 impl World {
-    pub(super) fn begin(&mut self, client: usize) {
+    pub(super) fn begin_task(&mut self, client: usize) {
         let now = self.context.now();
         if !self.clients[client].is_idle() {
             return;
@@ -32,26 +32,26 @@ impl World {
                     self.last_writes += 1;
                     workload::write_to(&key, format!("last-{}", self.last_writes))
                 }
-                (None, Some(key)) => Wanted::get(&key),
-                (None, None) if !healed.is_scanned => Wanted::scan_all(),
+                (None, Some(key)) => ClientOperation::get(&key),
+                (None, None) if !healed.is_scanned => ClientOperation::scan_all(),
                 (None, None) => return,
             },
         };
         let next = self.clients[client].begin(now, wanted);
-        self.next(client, next);
+        self.perform_action(client, next);
     }
 
-    pub(super) fn next(&mut self, client: usize, next: Next) {
+    pub(super) fn perform_action(&mut self, client: usize, next: NextAction) {
         let context = &mut self.context;
         match next {
-            Next::Nothing => {}
-            Next::Send { to, packet, remind } => {
+            NextAction::Nothing => {}
+            NextAction::Send { to, packet, remind } => {
                 let attempt = packet.mark.attempt;
                 context.call(client, to, packet);
-                let reminder = SimEvent::Remind { client, attempt };
+                let reminder = SimEvent::ClientTimer { client, attempt };
                 context.schedule.after(remind, reminder);
             }
-            Next::Locate {
+            NextAction::Locate {
                 key,
                 attempt,
                 remind,
@@ -62,57 +62,57 @@ impl World {
                     key,
                 };
                 context.schedule.after(Duration::ZERO, locate);
-                let reminder = SimEvent::Remind { client, attempt };
+                let reminder = SimEvent::ClientTimer { client, attempt };
                 context.schedule.after(remind, reminder);
             }
-            Next::Wait { attempt, remind } => {
-                let reminder = SimEvent::Remind { client, attempt };
+            NextAction::Wait { attempt, remind } => {
+                let reminder = SimEvent::ClientTimer { client, attempt };
                 context.schedule.after(remind, reminder);
             }
-            Next::Finished(finished) => self.finished(client, finished),
+            NextAction::Finished(finished) => self.on_task_finished(client, finished),
         }
     }
 
     /// Delivers a store's response to its client.
     pub(super) fn on_answer(&mut self, packet: &Packet) {
-        let Mark {
+        let AttemptId {
             client, attempt, ..
         } = packet.mark;
         if self.is_bank(client) {
             let bytes = packet.bytes.clone();
-            return self.at_bank(|bank| bank.on_answer(attempt, Ok(bytes)));
+            return self.with_bank(|bank| bank.on_answer(attempt, Ok(bytes)));
         }
         let now = self.context.now();
         let next = self.clients[client].on_answer(now, attempt, &packet.bytes);
-        self.next(client, next);
+        self.perform_action(client, next);
     }
 
     /// Notifies a client that its connection to a store broke.
     pub(super) fn on_broken(&mut self, client: usize, attempt: u64, sent: bool) {
         if self.is_bank(client) {
             let cause = "it broke".to_owned();
-            return self.at_bank(|bank| bank.on_answer(attempt, Err(Failure::Lost { cause })));
+            return self.with_bank(|bank| bank.on_answer(attempt, Err(Failure::Lost { cause })));
         }
         let next = self.clients[client].on_broken(self.context.now(), attempt, sent);
-        self.next(client, next);
+        self.perform_action(client, next);
     }
 
     /// Fires a client's timer.
-    pub(super) fn on_reminder(&mut self, client: usize, attempt: u64) {
+    pub(super) fn on_client_timer(&mut self, client: usize, attempt: u64) {
         if self.is_bank(client) {
-            return self.at_bank(|bank| bank.on_time(attempt));
+            return self.with_bank(|bank| bank.on_time(attempt));
         }
-        let next = self.clients[client].on_reminder(self.context.now(), attempt);
-        self.next(client, next);
+        let next = self.clients[client].on_timer(self.context.now(), attempt);
+        self.perform_action(client, next);
     }
 
     /// Refuses a connection to a stopped store. The client may get no response at all, as from a
     /// machine that is down.
-    pub(super) fn refuse_connection(&mut self, at: StoreId, mark: Mark) {
+    pub(super) fn refuse_connection(&mut self, at: StoreId, mark: AttemptId) {
         if self.vanished.contains(&at) {
             return;
         }
-        let Mark {
+        let AttemptId {
             client, attempt, ..
         } = mark;
         let context = &mut self.context;
@@ -142,7 +142,7 @@ impl World {
                     sent: true,
                 };
                 self.context.report.probe("connection_broke");
-                self.context.schedule.after(NOTICE_DELAY, broken);
+                self.context.schedule.after(DISCONNECT_DELAY, broken);
             }
         }
     }
@@ -151,18 +151,18 @@ impl World {
     /// simulator supplies the current route, which may be stale by the time it is used.
     pub(super) fn locate(&mut self, client: usize, attempt: u64, key: Bytes) {
         if !self.members.is_empty() {
-            return self.ask_to_locate(client, attempt, key);
+            return self.request_route(client, attempt, key);
         }
-        let route = located(
-            self.omniscience(|region| region.contains(&key)),
+        let route = lookup_response(
+            self.find_newest_region(|region| region.contains(&key)),
             KeyView::Raw,
         );
         let next = self.clients[client].on_route(self.context.now(), attempt, route);
-        self.next(client, next);
+        self.perform_action(client, next);
     }
 
     /// Returns the newest region that satisfies `holds`, and its leader.
-    pub(super) fn omniscience(
+    pub(super) fn find_newest_region(
         &self,
         holds: impl Fn(&Region) -> bool,
     ) -> Option<(Region, Option<Peer>)> {
@@ -175,14 +175,14 @@ impl World {
         Some((region, leader))
     }
 
-    fn finished(&mut self, client: usize, finished: Finished) {
+    fn on_task_finished(&mut self, client: usize, finished: TaskResult) {
         for operation in &finished.operations {
             self.context.trace(format_args!(
                 "client {client} {} {:?} -> {:?}",
                 operation.key, operation.action, operation.outcome
             ));
         }
-        let Finished {
+        let TaskResult {
             operations,
             is_scan,
             succeeded,

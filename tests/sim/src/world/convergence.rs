@@ -9,19 +9,19 @@ use tinykv_replica::{PeerRole, Region};
 use tinykv_store::context::convert::region_to_proto;
 
 use super::super::event::SimEvent;
-use super::super::network::Weather;
+use super::super::network::Conditions;
 use super::super::transactions::Bank;
-use super::super::units::problem_of_records;
+use super::super::units::find_record_problem;
 use super::World;
 
 /// Time limit for a healed cluster to accept writes in every region, and for all replicas to agree.
 pub(super) const LIVENESS_LIMIT: Duration = Duration::from_secs(15);
 /// The interval between convergence checks.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The progress of the liveness phase.
 #[derive(Debug)]
-pub(super) struct Healed {
+pub(super) struct LivenessPhase {
     until: Duration,
     /// Keys that still need a final write.
     pub(super) unwritten: Vec<String>,
@@ -29,12 +29,12 @@ pub(super) struct Healed {
     pub(super) unread: Vec<String>,
     /// Whether a scan of all keys has completed.
     pub(super) is_scanned: bool,
-    is_whole: bool,
+    has_converged: bool,
 }
 
-impl Healed {
-    pub(super) fn is_whole(&self) -> bool {
-        self.is_whole
+impl LivenessPhase {
+    pub(super) fn has_converged(&self) -> bool {
+        self.has_converged
     }
 }
 
@@ -42,11 +42,11 @@ impl World {
     /// Heals all faults and starts the liveness phase.
     pub(super) fn heal(&mut self) -> Result<(), String> {
         self.context.trace(format_args!("healed"));
-        self.context.network.heal(Some(Weather::FAIR));
-        self.tell_contacts();
+        self.context.network.heal(Some(Conditions::HEALTHY));
+        self.distribute_contacts();
         let addresses = self.addresses();
         for at in &addresses {
-            self.host(*at).computer().mend();
+            self.host(*at).computer().clear_faults();
             let (host, context) = self.host_and_context(*at);
             host.set_leader_priority(context, LeaderPriority::Normal);
         }
@@ -56,13 +56,13 @@ impl World {
         } else {
             &self.keys[..]
         };
-        self.healed = Some(Healed {
+        self.healed = Some(LivenessPhase {
             until: self.context.now() + LIVENESS_LIMIT,
             // Write only every other key, so that the rest are compared as the faults left them.
             unwritten: keys.iter().step_by(2).cloned().collect(),
             unread: keys.to_vec(),
             is_scanned: keys.is_empty(),
-            is_whole: false,
+            has_converged: false,
         });
         for at in addresses {
             if !self.host(at).is_running() {
@@ -73,22 +73,24 @@ impl World {
             let begin = SimEvent::Begin { client };
             self.context.schedule.after(Duration::ZERO, begin);
         }
-        self.at_bank(|bank| bank.close());
-        self.context.schedule.after(LOOK_INTERVAL, SimEvent::Look);
+        self.with_bank(|bank| bank.close());
+        self.context
+            .schedule
+            .after(POLL_INTERVAL, SimEvent::CheckConvergence);
         Ok(())
     }
 
     /// Checks whether the cluster has converged. If not, schedules another check, or fails once the
     /// time limit has passed.
-    pub(super) fn look(&mut self) -> Result<(), String> {
+    pub(super) fn check_convergence(&mut self) -> Result<(), String> {
         let now = self.context.now();
-        let problem = self.problem();
+        let problem = self.convergence_problem();
         let Some(healed) = &mut self.healed else {
             return Ok(());
         };
         match problem {
             None => {
-                healed.is_whole = true;
+                healed.has_converged = true;
                 Ok(())
             }
             Some(problem) if now >= healed.until => Err(format!(
@@ -96,18 +98,20 @@ impl World {
             )),
             Some(_) => {
                 self.finish_moves();
-                self.tell_lost_peers();
+                self.notify_lost_peers();
                 for client in 0..self.clients.len() {
-                    self.begin(client);
+                    self.begin_task(client);
                 }
-                self.context.schedule.after(LOOK_INTERVAL, SimEvent::Look);
+                self.context
+                    .schedule
+                    .after(POLL_INTERVAL, SimEvent::CheckConvergence);
                 Ok(())
             }
         }
     }
 
     /// Returns the first reason that the cluster has not converged, if any.
-    fn problem(&self) -> Option<String> {
+    fn convergence_problem(&self) -> Option<String> {
         let healed = self.healed.as_ref()?;
         if let Some(key) = healed.unwritten.first() {
             return Some(format!("key {key} cannot be written"));
@@ -118,23 +122,27 @@ impl World {
         if self.clients.iter().any(|client| !client.is_idle()) {
             return Some("an operation has no end".to_owned());
         }
-        if let Some(problem) = self.bank.as_ref().and_then(Bank::problem) {
+        if let Some(problem) = self.bank.as_ref().and_then(Bank::pending_work) {
             return Some(problem);
         }
         if !healed.is_scanned {
             return Some("a scan has no end".to_owned());
         }
         let regions = self.newest_regions();
-        let torn = gap_or_overlap(&regions).or_else(|| self.ghost(&regions));
+        let torn = gap_or_overlap(&regions).or_else(|| self.find_stale_peer(&regions));
         let torn = torn.or_else(|| {
             let regions: Vec<Region> = regions.values().cloned().collect();
             match self.members.is_empty() {
                 true => None,
-                false => self.problem_of_placement(&regions),
+                false => self.placement_problem(&regions),
             }
         });
-        let torn = torn.or_else(|| self.context.feeds.as_ref()?.problem());
-        torn.or_else(|| regions.keys().find_map(|group| self.difference(*group)))
+        let torn = torn.or_else(|| self.context.feeds.as_ref()?.pending_work());
+        torn.or_else(|| {
+            regions
+                .keys()
+                .find_map(|group| self.replica_difference(*group))
+        })
     }
 
     /// Advances the peer moves that are still in progress.
@@ -167,7 +175,7 @@ impl World {
     /// Reports the current region to each damaged, uninitialized peer, in clusters without
     /// placement. Such a peer knows no other peer that could confirm its membership, and would
     /// normally ask placement.
-    fn tell_lost_peers(&mut self) {
+    fn notify_lost_peers(&mut self) {
         if !self.members.is_empty() {
             return;
         }
@@ -192,7 +200,7 @@ impl World {
     }
 
     /// Reports a peer that still exists although it is not a member of the newest region (M7).
-    fn ghost(&self, regions: &BTreeMap<GroupId, Region>) -> Option<String> {
+    fn find_stale_peer(&self, regions: &BTreeMap<GroupId, Region>) -> Option<String> {
         for store in &self.stores {
             let Some(running) = &store.host.running else {
                 if store.has_left {
@@ -219,7 +227,7 @@ impl World {
     }
 
     /// Describes a difference between the replicas of a group, or a record that units or feeds left behind.
-    fn difference(&self, group: GroupId) -> Option<String> {
+    fn replica_difference(&self, group: GroupId) -> Option<String> {
         let Some(leader) = self.leader(group) else {
             return Some(format!("group {group} has no leader"));
         };
@@ -251,13 +259,8 @@ impl World {
         let of_units = self
             .context
             .units
-            .and_then(|_| problem_of_records(&wanted.pairs));
-        of_units.or_else(|| {
-            self.context
-                .feeds
-                .as_ref()?
-                .problem_of_records(&wanted.pairs)
-        })
+            .and_then(|_| find_record_problem(&wanted.pairs));
+        of_units.or_else(|| self.context.feeds.as_ref()?.leftover_record(&wanted.pairs))
     }
 }
 

@@ -11,7 +11,7 @@ use tinykv_replica::{PeerRole, StoreId};
 
 use super::super::event::SimEvent;
 use super::super::setup::Setup;
-use super::super::workload::{self, Wanted};
+use super::super::workload::{self, ClientOperation};
 use super::World;
 
 /// One seed in this many is a drill.
@@ -21,20 +21,20 @@ const SEEDS_PER_DRILL: u64 = 50;
 pub(super) const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The interval between checks of the cluster.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The upper bound on normal write latency. A sync on a slow disk always takes longer.
 const LATENCY_MAX: Duration = Duration::from_millis(100);
 
 /// Time limit for writes to succeed again after a store's disk starts to hang.
-const HANG_LIMIT: Duration = Duration::from_secs(3);
+const HANG_RECOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time limit for latency to return to normal after a disk becomes slow. It also applies to a hung
 /// disk on placement's leader, which writes too rarely to detect the hang immediately.
-const CRAWL_LIMIT: Duration = Duration::from_secs(15);
+const SLOW_RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The length of the observation period after the time limit.
-const WATCH_TIME: Duration = Duration::from_secs(2);
+const OBSERVATION_TIME: Duration = Duration::from_secs(2);
 
 /// The disks that become slow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,21 +49,21 @@ enum Victim {
 pub(super) struct Drill {
     victim: Victim,
     /// The duration of a sync on the slow disk, or `None` if the disk hangs.
-    crawl: Option<Duration>,
+    sync_time: Option<Duration>,
     /// The process with the slow disk, and the deadline for the cluster to recover.
-    struck: Option<(StoreId, Duration)>,
+    injected: Option<(StoreId, Duration)>,
     /// Number of writes begun.
     writes: usize,
     /// The start time of each client's current write.
     begun: BTreeMap<usize, Duration>,
     /// Number of writes that began after the deadline. `bad` counts those that failed or were slow.
-    judged: u32,
+    checked_writes: u32,
     bad: u32,
 }
 
 impl Drill {
     /// Returns the seed's drill, or `None` if the seed is not a drill.
-    pub(super) fn draw(seed: u64, setup: &Setup, random: &mut Prng) -> Option<Drill> {
+    pub(super) fn for_seed(seed: u64, setup: &Setup, random: &mut Prng) -> Option<Drill> {
         if seed % SEEDS_PER_DRILL != 10 || !setup.allows("slow_disk") {
             return None;
         }
@@ -76,17 +76,17 @@ impl Drill {
         };
         Some(Drill {
             victim,
-            crawl,
-            struck: None,
+            sync_time: crawl,
+            injected: None,
             writes: 0,
             begun: BTreeMap::new(),
-            judged: 0,
+            checked_writes: 0,
             bad: 0,
         })
     }
 
     /// Returns `setup` without other faults, and with enough time for a drill.
-    pub(super) fn calm(setup: &Setup) -> Setup {
+    pub(super) fn without_other_faults(setup: &Setup) -> Setup {
         let mut without = setup.without.clone();
         without.extend(
             Setup::kinds().filter(|kind| !["sleep", "joint", "support", "shards"].contains(kind)),
@@ -98,7 +98,12 @@ impl Drill {
         }
     }
 
-    pub(super) fn next_write(&mut self, client: usize, keys: &[String], now: Duration) -> Wanted {
+    pub(super) fn next_write(
+        &mut self,
+        client: usize,
+        keys: &[String],
+        now: Duration,
+    ) -> ClientOperation {
         self.writes += 1;
         self.begun.insert(client, now);
         let key = &keys[self.writes % keys.len()];
@@ -107,8 +112,8 @@ impl Drill {
 
     pub(super) fn on_finished(&mut self, client: usize, succeeded: bool, now: Duration) {
         let begun = self.begun.remove(&client).expect("it was begun");
-        if self.struck.is_some_and(|(_, limit)| begun >= limit) {
-            self.judged += 1;
+        if self.injected.is_some_and(|(_, limit)| begun >= limit) {
+            self.checked_writes += 1;
             self.bad += u32::from(!succeeded || now - begun >= LATENCY_MAX);
         }
     }
@@ -119,9 +124,9 @@ impl World {
     /// then on, and ends the safety phase after the observation period.
     pub(super) fn step_drill(&mut self) -> Result<(), String> {
         let mut drill = self.drill.take().expect("the seed is a drill");
-        let is_over = match drill.struck {
+        let is_over = match drill.injected {
             None => {
-                drill.struck = self.slow_down(&mut drill);
+                drill.injected = self.slow_down(&mut drill);
                 false
             }
             Some((victim, limit)) => self.check_drill(&drill, victim, limit)?,
@@ -129,7 +134,7 @@ impl World {
         self.drill = Some(drill);
         match is_over {
             true => self.safety_until = self.context.now(),
-            false => self.context.schedule.after(LOOK_INTERVAL, SimEvent::Drill),
+            false => self.context.schedule.after(POLL_INTERVAL, SimEvent::Drill),
         }
         Ok(())
     }
@@ -157,11 +162,13 @@ impl World {
                 self.stores[self.leader(*group)?].host.id
             }
         };
-        let limit = match (drill.victim, drill.crawl) {
-            (Victim::Store, None) => HANG_LIMIT - LATENCY_MAX,
-            _ => CRAWL_LIMIT - LATENCY_MAX,
+        let limit = match (drill.victim, drill.sync_time) {
+            (Victim::Store, None) => HANG_RECOVERY_TIMEOUT - LATENCY_MAX,
+            _ => SLOW_RECOVERY_TIMEOUT - LATENCY_MAX,
         };
-        let sync = drill.crawl.unwrap_or(limit + WATCH_TIME + LOOK_INTERVAL);
+        let sync = drill
+            .sync_time
+            .unwrap_or(limit + OBSERVATION_TIME + POLL_INTERVAL);
         for at in self.addresses() {
             if at == victim || drill.victim == Victim::All {
                 self.host(at).computer().sync_time = sync;
@@ -189,7 +196,7 @@ impl World {
                 ));
             }
         }
-        let is_over = now >= limit + WATCH_TIME;
+        let is_over = now >= limit + OBSERVATION_TIME;
         if drill.victim == Victim::All {
             self.context.report.probe("drill_of_equal_disks");
         } else if now >= limit && self.host(victim).leads() {
@@ -197,13 +204,17 @@ impl World {
         } else if is_over {
             // Tolerate some bad writes: a client may still have a stale route, or run into a
             // transfer that balances leaders.
-            if drill.judged == 0 || drill.bad * 5 > drill.judged {
-                let Drill { bad, judged, .. } = drill;
+            if drill.checked_writes == 0 || drill.bad * 5 > drill.checked_writes {
+                let Drill {
+                    bad,
+                    checked_writes: judged,
+                    ..
+                } = drill;
                 return Err(format!("A2: {bad} of {judged} writes failed or were slow"));
             }
             self.context
                 .report
-                .probe(match (drill.victim, drill.crawl) {
+                .probe(match (drill.victim, drill.sync_time) {
                     (Victim::PlacementLeader, _) => "drill_of_placement_disk",
                     (_, None) => "drill_of_hung_disk",
                     (_, Some(_)) => "drill_of_crawling_disk",

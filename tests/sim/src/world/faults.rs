@@ -6,7 +6,7 @@ use tinykv_replica::{Peer, PeerRole, StoreId};
 
 use super::super::event::{SimEvent, client_address};
 use super::super::faults::Fault;
-use super::super::network::{Cut, Weather};
+use super::super::network::{Conditions, Cut};
 use super::World;
 
 impl World {
@@ -22,37 +22,31 @@ impl World {
             return;
         }
         self.next_fault();
-        self.struck += 1;
-        let is_beyond = self.setup.faults.is_some_and(|most| self.struck > most);
+        self.faults_due += 1;
+        let is_beyond = self.setup.faults.is_some_and(|most| self.faults_due > most);
         if is_beyond || !self.setup.allows(kind) {
             return;
         }
         self.context.trace(format_args!("fault {fault:?}"));
-        if self.strike(fault) {
+        if self.inject(fault) {
             self.context.report.fault(kind);
         }
     }
 
     /// Injects a fault, and returns whether it had a target.
-    fn strike(&mut self, fault: Fault) -> bool {
+    fn inject(&mut self, fault: Fault) -> bool {
         let addresses = self.addresses();
         // Members may have left since the fault was generated.
         let address = |process: usize| addresses[process % addresses.len()];
         match fault {
             Fault::Partition(cut) => self.partition(cut, &addresses),
             Fault::Heal => {
-                let weather = Weather::draw(&mut self.context.random).limited(&self.setup);
+                let weather =
+                    Conditions::generate(&mut self.context.random).restricted_to(&self.setup);
                 self.context.network.heal(Some(weather));
                 true
             }
-            Fault::Crash { process, mode } => {
-                let at = address(process);
-                let runs = self.host(at).is_running();
-                if runs {
-                    self.crash(at, mode);
-                }
-                runs
-            }
+            Fault::Crash { process, mode } => self.crash_if_running(address(process), mode),
             Fault::CrashAtIo { process, ios, mode } => {
                 let host = self.host(address(process));
                 if host.is_running() {
@@ -73,9 +67,7 @@ impl World {
             }
             Fault::PowerLoss { mode } => {
                 for at in addresses {
-                    if self.host(at).is_running() {
-                        self.crash(at, mode);
-                    }
+                    self.crash_if_running(at, mode);
                 }
                 true
             }
@@ -101,12 +93,13 @@ impl World {
             } => {
                 let at = address(process);
                 self.host(at).computer().env.inject(refusal.into());
-                self.context.schedule.after(for_, SimEvent::Relent { at });
+                let end = SimEvent::EndSyscallFaults { at };
+                self.context.schedule.after(for_, end);
                 true
             }
             Fault::SyncError { process, syncs } => {
                 let at = address(process);
-                let may = self.may_hurt(at);
+                let may = self.may_lose_data(at);
                 if may {
                     self.host(at).computer().fail_sync(syncs);
                 }
@@ -114,7 +107,7 @@ impl World {
             }
             Fault::LogDamage { process, place } => {
                 let at = address(process);
-                let damaged = self.may_hurt(at) && self.host(at).damage_log(place);
+                let damaged = self.may_lose_data(at) && self.host(at).damage_log(place);
                 if damaged {
                     self.crash(at, CrashMode::KeepAll);
                 }
@@ -124,7 +117,8 @@ impl World {
                 let at = address(process);
                 let (host, context) = self.host_and_context(at);
                 host.set_leader_priority(context, LeaderPriority::Last);
-                context.schedule.after(for_, SimEvent::Willing { at });
+                let end = SimEvent::RestorePriority { at };
+                context.schedule.after(for_, end);
                 true
             }
             Fault::Transfer => self.transfer(),
@@ -137,9 +131,17 @@ impl World {
         }
     }
 
+    fn crash_if_running(&mut self, at: StoreId, mode: CrashMode) -> bool {
+        let is_running = self.host(at).is_running();
+        if is_running {
+            self.crash(at, mode);
+        }
+        is_running
+    }
+
     /// Restores a process's normal leader priority. By then it should lead only the groups that no
     /// other process can lead.
-    pub(super) fn become_willing(&mut self, at: StoreId) {
+    pub(super) fn restore_priority(&mut self, at: StoreId) {
         let (host, context) = self.host_and_context(at);
         if host.is_running() && !host.leads() {
             context.report.probe("reluctant_process_led_nothing");
@@ -149,11 +151,11 @@ impl World {
 
     /// Returns whether a process's disk may lose acknowledged data. A majority of every region must
     /// keep its data.
-    fn may_hurt(&mut self, at: StoreId) -> bool {
+    fn may_lose_data(&mut self, at: StoreId) -> bool {
         if self.member_index(at).is_some() {
-            return self.may_hurt_member(at);
+            return self.may_member_lose_data(at);
         }
-        let hurt = self.is_anyone_hurt();
+        let hurt = self.is_any_store_down_or_damaged();
         let is_voter = |role: PeerRole| role == PeerRole::Voter;
         let regions = self.newest_regions();
         let is_safe = regions.iter().all(|(id, region)| {
@@ -179,8 +181,10 @@ impl World {
     }
 
     /// Returns whether any store is down or may have lost acknowledged data.
-    pub(super) fn is_anyone_hurt(&self) -> bool {
-        self.stores.iter().any(|store| store.host.is_hurt())
+    pub(super) fn is_any_store_down_or_damaged(&self) -> bool {
+        self.stores
+            .iter()
+            .any(|store| store.host.is_down_or_damaged())
     }
 
     fn partition(&mut self, cut: Cut, processes: &[StoreId]) -> bool {

@@ -29,7 +29,7 @@ pub(super) enum Focus {
 /// Returns whether the seed's clients send Redis's commands.
 pub(super) fn has_units(seed: u64, profile: Profile) -> bool {
     match seed % (2 * SEEDS_PER_FOCUS) {
-        _ if !profile.has_everything() => false,
+        _ if !profile.expects_full_coverage() => false,
         17 | 33 | 37 | 62 | 87 => true,
         11 | 12 | 23 | 61 | 67 | 73 | 83 => seed >= GATE_SEEDS,
         _ => false,
@@ -38,7 +38,7 @@ pub(super) fn has_units(seed: u64, profile: Profile) -> bool {
 
 /// Returns whether the seed's only clients are watchers and their writers.
 pub(super) fn has_only_feeds(seed: u64, profile: Profile) -> bool {
-    profile.has_everything() && seed % 10 == 8
+    profile.expects_full_coverage() && seed % 10 == 8
 }
 
 /// Returns whether watchers join the seed's other clients, provided that it has a bank.
@@ -50,7 +50,7 @@ impl Focus {
     /// Returns the seed's focus, if it has one.
     pub(super) fn of(seed: u64, profile: Profile) -> Option<Focus> {
         match seed % SEEDS_PER_FOCUS {
-            _ if !profile.has_everything() => None,
+            _ if !profile.expects_full_coverage() => None,
             12 | 37 if has_units(seed, profile) => Some(Focus::DeposedCoordinator),
             8 | 38 => Some(Focus::HandOvers),
             20 => Some(Focus::CommitAfterMerge),
@@ -71,7 +71,7 @@ impl Focus {
         Size {
             stores: 3,
             members,
-            keys_times: 1,
+            keys_multiplier: 1,
             first_regions: 1,
             regions_max,
             ..size

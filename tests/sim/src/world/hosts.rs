@@ -5,7 +5,7 @@ use std::time::Duration;
 use tinykv_env::CrashMode;
 use tinykv_replica::StoreId;
 
-use super::super::event::{NOTICE_DELAY, SimEvent};
+use super::super::event::{DISCONNECT_DELAY, SimEvent};
 use super::World;
 
 impl World {
@@ -20,7 +20,7 @@ impl World {
         let (process, context) = self.process_and_context(at);
         let outcome = process.start(context);
         self.count_members();
-        self.settle(at, outcome)
+        self.on_work_result(at, outcome)
     }
 
     pub(super) fn crash(&mut self, at: StoreId, mode: CrashMode) {
@@ -40,7 +40,7 @@ impl World {
     /// Stops a process, and notifies the other processes and its clients.
     pub(super) fn stop(&mut self, at: StoreId, mode: CrashMode) {
         self.end(at, mode);
-        self.reset_connections(at, NOTICE_DELAY);
+        self.reset_connections(at, DISCONNECT_DELAY);
     }
 
     /// Stops a process without any notice.
@@ -73,7 +73,8 @@ impl World {
         if context.addresses.of(at).is_empty() {
             return context.addresses.join(at);
         }
-        if context.random.chance(3) && self.founding.is_done() && self.setup.allows("new_address") {
+        if context.random.chance(3) && self.bootstrap.is_done() && self.setup.allows("new_address")
+        {
             context
                 .addresses
                 .relocate(at, stopped.map(|it| it.id), &mut context.random);

@@ -19,7 +19,7 @@ use super::{World, index_of};
 const MEMBERS_MAX: usize = 5;
 /// The retry interval for a new process's join request, and for the administrator's request to add
 /// it.
-const KNOCK_INTERVAL: Duration = Duration::from_millis(300);
+const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
 /// A process that is joining the placement group and has no id yet.
 #[derive(Debug)]
@@ -43,13 +43,13 @@ impl World {
 
     /// Gives all stores and clients the current member list, as their settings would. Some of them
     /// may have missed every membership change.
-    pub(super) fn tell_contacts(&mut self) {
+    pub(super) fn distribute_contacts(&mut self) {
         let members: Vec<StoreId> = self.living_members().map(|it| it.host.id).collect();
         for store in &mut self.stores {
             store.set_contacts(members.clone());
         }
         for contacts in &mut self.contacts {
-            contacts.learn(members.clone());
+            contacts.set_members(members.clone());
         }
     }
 
@@ -65,21 +65,21 @@ impl World {
             is_invited: false,
             is_done: false,
         });
-        let knock = SimEvent::Knock { newcomer };
+        let knock = SimEvent::RequestJoin { newcomer };
         self.context.schedule.after(Duration::ZERO, knock);
         true
     }
 
     /// Sends a new process's join request. Also resends the administrator's request to add the
     /// process, until placement acknowledges it.
-    pub(super) fn knock(&mut self, newcomer: usize) {
+    pub(super) fn request_join(&mut self, newcomer: usize) {
         let known = &self.newcomers[newcomer];
         if known.is_done {
             return;
         }
         let (name, url) = (known.name.clone(), url_of(&known.name));
-        let again = SimEvent::Knock { newcomer };
-        self.context.schedule.after(KNOCK_INTERVAL, again);
+        let again = SimEvent::RequestJoin { newcomer };
+        self.context.schedule.after(JOIN_RETRY_INTERVAL, again);
         if !known.is_invited
             && let Some(member) = self.serving_member()
         {
@@ -87,13 +87,13 @@ impl World {
             let add = Change::Add(placement::NewMember { name, url });
             let call = newcomer as u64 + 1;
             self.context
-                .ask(Caller::Operator, member, call, request(add));
+                .send_to_placement(Caller::Operator, member, call, request(add));
         }
         let members: Vec<StoreId> = self.living_members().map(|it| it.host.id).collect();
         if let Some(member) = self.context.random.pick(&members).copied() {
             let question = Question::Join(JoinRequest { name, url });
             let caller = Caller::Newcomer(newcomer);
-            self.context.ask(caller, member, 0, question);
+            self.context.send_to_placement(caller, member, 0, question);
         }
     }
 
@@ -129,7 +129,7 @@ impl World {
         self.context
             .trace(format_args!("{} joins as member {id}", known.name));
         self.context.report.probe("member_joins");
-        let host = Host::new(id, &mut self.context.random).limited(&self.setup);
+        let host = Host::new(id, &mut self.context.random).restricted_to(&self.setup);
         let member = Member::joining(host, &known.name, response);
         self.members.push(member);
         self.start(id)
@@ -142,7 +142,7 @@ impl World {
             return false;
         };
         let living: Vec<StoreId> = self.living_members().map(|it| it.host.id).collect();
-        let broken = self.living_members().find(|it| it.host.broke_its_word());
+        let broken = self.living_members().find(|it| it.host.has_data_loss());
         let leaves = match (broken.map(|it| it.host.id), self.context.random.below(3)) {
             (Some(broken), _) => broken,
             (None, 0) => leader,
@@ -152,7 +152,8 @@ impl World {
         self.context
             .trace(format_args!("member {leaves} is to leave"));
         let remove = request(Change::Remove(leaves.0));
-        self.context.ask(Caller::Operator, leader, 0, remove);
+        self.context
+            .send_to_placement(Caller::Operator, leader, 0, remove);
         // R11: a member may restart after the removal is recorded but before the Raft group
         // changes.
         for member in [leader, leaves] {
@@ -166,7 +167,7 @@ impl World {
     }
 
     /// Stops a process that has learned that it may not participate.
-    pub(super) fn let_leave(&mut self, at: StoreId) {
+    pub(super) fn stop_permanently(&mut self, at: StoreId) {
         let has_left = match self.member_index(at) {
             Some(index) => self.members[index].has_left,
             None => self.stores[index_of(at)].has_left,
@@ -177,7 +178,7 @@ impl World {
     }
 
     /// Returns whether the Raft group's peers are exactly the intended members.
-    fn is_settled(&self, state: &State, region: &Region) -> bool {
+    fn is_membership_stable(&self, state: &State, region: &Region) -> bool {
         let voters = region.peers.iter();
         let votes = |peer: &tinykv_replica::Peer| peer.role == PeerRole::Voter;
         let are_in = voters
@@ -190,7 +191,7 @@ impl World {
 
     /// Returns whether a member's disk may lose acknowledged data. The other members must form a
     /// quorum without it, and none of them may be about to leave.
-    pub(super) fn may_hurt_member(&self, at: StoreId) -> bool {
+    pub(super) fn may_member_lose_data(&self, at: StoreId) -> bool {
         let serving = self
             .members
             .iter()
@@ -208,20 +209,20 @@ impl World {
         is_voter
             && region.peers.len() > 2
             && !is_busy
-            && self.is_settled(&state, region)
+            && self.is_membership_stable(&state, region)
             && self.removals_of_members.iter().all(is_gone)
-            && !self.living_members().any(|it| it.host.is_hurt())
+            && !self.living_members().any(|it| it.host.is_down_or_damaged())
     }
 
     /// Returns a reason that the membership has not converged, if any.
-    pub(super) fn problem_of_members(&self) -> Option<String> {
+    pub(super) fn membership_problem(&self) -> Option<String> {
         let serving = self
             .members
             .iter()
             .find(|it| it.routes(&self.context).is_some())?;
         let region = &serving.host.region(GROUP)?.region;
         let state = serving.state.read();
-        if !self.is_settled(&state, region) {
+        if !self.is_membership_stable(&state, region) {
             let members = state.members();
             return Some(format!(
                 "placement consists of {:?}, but its members are {members:?}",

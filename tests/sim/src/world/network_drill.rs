@@ -11,7 +11,7 @@ use tinykv_raft::GroupId;
 use tinykv_replica::PeerRole;
 
 use super::super::event::SimEvent;
-use super::super::network::Weather;
+use super::super::network::Conditions;
 use super::super::setup::Setup;
 use super::super::store::store_id;
 use super::World;
@@ -20,7 +20,7 @@ use super::World;
 const SEEDS_PER_DRILL: u64 = 50;
 
 /// The interval between checks of the cluster.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time for which the fault lasts.
 const FAULT_TIME: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ enum Fault {
 pub(super) struct NetworkDrill {
     fault: Fault,
     /// The end of the fault, and the store that led each region at its start.
-    struck: Option<(Duration, Leaders)>,
+    injected: Option<(Duration, Leaders)>,
 }
 
 type Leaders = BTreeMap<GroupId, Option<usize>>;
@@ -54,10 +54,10 @@ impl NetworkDrill {
     pub(super) fn of(seed: u64, setup: &Setup) -> Option<NetworkDrill> {
         let fault = [Fault::Newcomer, Fault::Moved, Fault::ThinLinks]
             [(seed / SEEDS_PER_DRILL % 3) as usize];
-        let is_drill = seed % SEEDS_PER_DRILL == 30 && setup.profile.has_everything();
+        let is_drill = seed % SEEDS_PER_DRILL == 30 && setup.profile.expects_full_coverage();
         is_drill.then_some(NetworkDrill {
             fault,
-            struck: None,
+            injected: None,
         })
     }
 
@@ -82,10 +82,10 @@ impl World {
                 .count()
                 == 3
         });
-        match (&drill.struck, drill.fault) {
+        match (&drill.injected, drill.fault) {
             (None, fault) if all_are_led && is_complete && self.context.report.succeeded > 20 => {
-                self.strike_network(fault)?;
-                drill.struck = Some((now + FAULT_TIME, leaders));
+                self.inject_network_fault(fault)?;
+                drill.injected = Some((now + FAULT_TIME, leaders));
             }
             (Some((_, before)), Fault::ThinLinks) if *before != leaders => {
                 return Err(format!(
@@ -107,18 +107,18 @@ impl World {
         self.network_drill = Some(drill);
         self.context
             .schedule
-            .after(LOOK_INTERVAL, SimEvent::NetworkDrill);
+            .after(POLL_INTERVAL, SimEvent::NetworkDrill);
         Ok(())
     }
 
-    fn strike_network(&mut self, fault: Fault) -> Result<(), String> {
+    fn inject_network_fault(&mut self, fault: Fault) -> Result<(), String> {
         self.context.trace(format_args!("drill: {fault:?}"));
         let stores @ [first, second, third] = [0, 1, 2].map(store_id);
         if fault == Fault::ThinLinks {
             let (now, network) = (self.context.now(), &mut self.context.network);
-            network.heal(Some(Weather {
+            network.heal(Some(Conditions {
                 bytes_per_s: THIN_BYTES_PER_S,
-                ..Weather::FAIR
+                ..Conditions::HEALTHY
             }));
             for link in stores
                 .iter()

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_placement::schedule::Manual;
+use tinykv_placement::schedule::ManualRequest;
 use tinykv_placement::timestamps::Timestamp;
 use tinykv_proto::pdpb;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Region, StoreId};
 
-use super::super::event::{Asked, Caller, PlacementResponse, SimEvent};
+use super::super::event::{Caller, PlacementCall, PlacementResponse, SimEvent};
 use super::super::placement::{Question, Reply, request};
 use super::{World, index_of};
 
@@ -21,7 +21,7 @@ impl World {
         serving.map(|member| member.host.id)
     }
 
-    pub(super) fn on_question(&mut self, asked: Asked) -> Result<(), String> {
+    pub(super) fn on_placement_call(&mut self, asked: PlacementCall) -> Result<(), String> {
         let now = self.context.now();
         let to = asked.to;
         let Some(index) = self.member_index(to) else {
@@ -30,7 +30,7 @@ impl World {
         let member = &mut self.members[index];
         let paused_until = member.host.computer.paused_until;
         if paused_until > now {
-            let again = SimEvent::Ask(Box::new(asked));
+            let again = SimEvent::PlacementCall(Box::new(asked));
             self.context.schedule.after(paused_until - now, again);
             return Ok(());
         }
@@ -39,14 +39,15 @@ impl World {
             // member.
             let was_locating = matches!(asked.question, Question::Locate(_));
             let refused = Reply::Failed { was_locating };
-            self.context.tell(to, asked.from, asked.call, refused);
+            self.context
+                .send_from_placement(to, asked.from, asked.call, refused);
             return Ok(());
         }
-        let outcome = member.on_question(&mut self.context, asked);
-        self.settle(to, outcome)
+        let outcome = member.on_request(&mut self.context, asked);
+        self.on_work_result(to, outcome)
     }
 
-    pub(super) fn on_told(&mut self, told: PlacementResponse) -> Result<(), String> {
+    pub(super) fn on_placement_response(&mut self, told: PlacementResponse) -> Result<(), String> {
         if let Caller::Store { id, life } | Caller::Member { id, life } = told.to {
             let now = self.context.now();
             let host = self.host(id);
@@ -69,16 +70,16 @@ impl World {
         match to {
             Caller::Store { id, .. } => {
                 let store = &mut self.stores[index_of(id)];
-                let outcome = store.on_told(&mut self.context, by, call, reply);
-                self.settle(id, outcome)
+                let outcome = store.on_placement_response(&mut self.context, by, call, reply);
+                self.on_work_result(id, outcome)
             }
-            Caller::Client(client) => self.on_told_client(client, by, call, reply),
+            Caller::Client(client) => self.on_response_to_client(client, by, call, reply),
             Caller::Member { id, .. } => {
                 let Some(index) = self.member_index(id) else {
                     return Ok(());
                 };
                 let outcome = self.members[index].on_reply(&mut self.context, call, reply);
-                self.settle(id, outcome)
+                self.on_work_result(id, outcome)
             }
             Caller::Newcomer(newcomer) => match reply {
                 Reply::Joined(response) => self.on_joined(newcomer, response),
@@ -89,15 +90,15 @@ impl World {
                     self.on_members_changed(call, response);
                     Ok(())
                 }
-                Reply::Command(applied) if !self.founding.is_done() => {
-                    self.on_founding_reply(&applied)
+                Reply::Command(applied) if !self.bootstrap.is_done() => {
+                    self.on_bootstrap_reply(&applied)
                 }
                 _ => Ok(()),
             },
         }
     }
 
-    fn on_told_client(
+    fn on_response_to_client(
         &mut self,
         client: usize,
         by: StoreId,
@@ -116,16 +117,16 @@ impl World {
                     self.context.report.probe("route_from_placement");
                 }
                 let next = self.clients[client].on_route(now, call, response);
-                self.next(client, next);
+                self.perform_action(client, next);
             }
             Reply::Failed { was_locating } => {
-                if self.contacts[client].believed() == Some(by) {
-                    self.contacts[client].turn_to(None);
+                if self.contacts[client].presumed_leader() == Some(by) {
+                    self.contacts[client].switch_to(None);
                 }
                 if was_locating {
                     let nobody = pdpb::GetRegionResponse::default();
                     let next = self.clients[client].on_route(now, call, nobody);
-                    self.next(client, next);
+                    self.perform_action(client, next);
                 }
             }
             Reply::Timestamps(response) => {
@@ -139,48 +140,49 @@ impl World {
                 let placement = &mut self.context.invariants.placement;
                 placement.on_received(call, now, last, response.count)?;
                 if self.is_bank(client) {
-                    self.at_bank(|bank| bank.on_timestamp(call, last.version()));
+                    self.with_bank(|bank| bank.on_timestamp(call, last.version()));
                 }
             }
-            Reply::Members(response) => self.contacts[client].hear(&response),
+            Reply::Members(response) => self.contacts[client].on_response(&response),
             _ => {}
         }
         Ok(())
     }
 
     /// Sends a client's region lookup to placement. The response may never arrive.
-    pub(super) fn ask_to_locate(&mut self, client: usize, attempt: u64, key: Bytes) {
+    pub(super) fn request_route(&mut self, client: usize, attempt: u64, key: Bytes) {
         let request = pdpb::GetRegionRequest {
             region_key: key,
             ..pdpb::GetRegionRequest::default()
         };
-        self.ask_for(client, attempt, Question::Locate(request));
+        self.call_placement(client, attempt, Question::Locate(request));
     }
 
     /// Requests timestamps for a client, and schedules its next request.
-    pub(super) fn draw(&mut self, client: usize) {
+    pub(super) fn request_timestamps(&mut self, client: usize) {
         let count = self.context.random.between(1, 50) as u32;
         let asked = self.context.now().as_nanos() as u64;
         let request = pdpb::TsoRequest {
             count,
             ..pdpb::TsoRequest::default()
         };
-        self.ask_for(client, asked, Question::Timestamps(request));
+        self.call_placement(client, asked, Question::Timestamps(request));
         let wait = Duration::from_millis(self.context.random.between(20, 300));
-        let draw = SimEvent::Draw { client };
+        let draw = SimEvent::RequestTimestamps { client };
         self.context.schedule.after(wait, draw);
     }
 
-    pub(super) fn ask_for(&mut self, client: usize, call: u64, question: Question) {
+    pub(super) fn call_placement(&mut self, client: usize, call: u64, question: Question) {
         // Switch members occasionally, so that a client does not keep calling an unresponsive one.
         // After healing it stays with the leader, as a real client does.
         if self.context.random.chance(8)
-            && (self.healed.is_none() || self.contacts[client].believed() != self.serving_member())
+            && (self.healed.is_none()
+                || self.contacts[client].presumed_leader() != self.serving_member())
         {
-            self.contacts[client].turn_to(None);
+            self.contacts[client].switch_to(None);
         }
         let caller = Caller::Client(client);
-        if let Some(member) = self.contacts[client].believed() {
+        if let Some(member) = self.contacts[client].presumed_leader() {
             if let Question::Locate(_) = question {
                 self.context.detail(format_args!(
                     "client {client} asks member {member} for a region"
@@ -188,21 +190,23 @@ impl World {
             }
             if self.context.random.chance(8) {
                 let who = Question::Members(pdpb::GetMembersRequest::default());
-                self.context.ask(caller, member, call, who);
+                self.context.send_to_placement(caller, member, call, who);
             }
-            self.context.ask(caller, member, call, question);
+            self.context
+                .send_to_placement(caller, member, call, question);
         }
     }
 
     /// Sends an administrator's request for an operator on a region to placement's leader.
-    pub(super) fn request(&mut self, region: GroupId, wanted: Manual) -> bool {
+    pub(super) fn request_operator(&mut self, region: GroupId, wanted: ManualRequest) -> bool {
         let Some(member) = self.serving_member() else {
             return false;
         };
         self.context
             .trace(format_args!("request for group {region}: {wanted:?}"));
         let question = Question::Operate(request(region, wanted));
-        self.context.ask(Caller::Operator, member, 0, question);
+        self.context
+            .send_to_placement(Caller::Operator, member, 0, question);
         true
     }
 
@@ -213,12 +217,12 @@ impl World {
         match (self.member_index(at), self.member_index(gone)) {
             (Some(index), None) => {
                 let outcome = self.members[index].on_stream_ended(&mut self.context, gone);
-                return self.settle(at, outcome);
+                return self.on_work_result(at, outcome);
             }
             (None, Some(_)) => {
                 let store = &mut self.stores[index_of(at)];
                 let outcome = store.on_member_gone(&mut self.context, gone);
-                return self.settle(at, outcome);
+                return self.on_work_result(at, outcome);
             }
             _ => {}
         }
@@ -226,7 +230,7 @@ impl World {
     }
 
     /// Returns a reason that placement has not converged, if any.
-    pub(super) fn problem_of_placement(&self, regions: &[Region]) -> Option<String> {
+    pub(super) fn placement_problem(&self, regions: &[Region]) -> Option<String> {
         let mut members = self.living_members();
         let Some(routes) = members.find_map(|member| member.routes(&self.context)) else {
             return Some("nobody leads placement".to_owned());
@@ -235,6 +239,6 @@ impl World {
         let outdated = is_outdated.then(|| {
             format!("M1: placement knows the regions {routes:?}, but they are {regions:?}")
         });
-        outdated.or_else(|| self.problem_of_members())
+        outdated.or_else(|| self.membership_problem())
     }
 }

@@ -13,7 +13,7 @@ pub(super) struct Size {
     /// Number of placement members. With 0, the simulator does placement's work.
     pub(super) members: u64,
     /// The multiplier for the usual number of keys.
-    pub(super) keys_times: u64,
+    pub(super) keys_multiplier: u64,
     pub(super) first_regions: usize,
     /// The region count at which splitting stops.
     pub(super) regions_max: usize,
@@ -39,12 +39,12 @@ impl Size {
 
     /// Chooses a random size. Most clusters are small, because faults interact more often in them.
     /// Some seeds have many stores, and some have many regions.
-    pub(super) fn draw(profile: Profile, random: &mut Prng) -> Size {
+    pub(super) fn generate(profile: Profile, random: &mut Prng) -> Size {
         if profile == Profile::Three {
             return Size {
                 stores: 3,
                 members: 0,
-                keys_times: 1,
+                keys_multiplier: 1,
                 first_regions: 1,
                 regions_max: 1,
                 hibernate_after: None,
@@ -64,7 +64,7 @@ impl Size {
             _ => 0,
         };
         let has_many_regions = random.chance(25);
-        let (keys_times, first_regions, regions_max) = match has_many_regions {
+        let (keys_multiplier, first_regions, regions_max) = match has_many_regions {
             true => (6, random.between(10, 30) as usize, 40),
             false => (1, random.between(1, 3) as usize, 8),
         };
@@ -72,7 +72,7 @@ impl Size {
         Size {
             stores,
             members,
-            keys_times,
+            keys_multiplier,
             first_regions,
             regions_max,
             hibernate_after,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use tinykv_placement::schedule::Manual;
+use tinykv_placement::schedule::ManualRequest;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{AdminAction, Peer, PeerChange, PeerRole, Region, SplitIds, StoreId};
 
@@ -68,8 +68,8 @@ impl World {
         if !self.members.is_empty() && self.context.random.chance(2) {
             let stores: Vec<StoreId> = region.peers.iter().map(|peer| peer.store).collect();
             let to = self.context.random.pick(&stores).copied();
-            let request = to.map(|to| Manual::TransferLeader { to });
-            return request.is_some_and(|request| self.request(region.id, request));
+            let request = to.map(|to| ManualRequest::TransferLeader { to });
+            return request.is_some_and(|request| self.request_operator(region.id, request));
         }
         self.admin(index, region.id, AdminAction::TransferLeader { to: None });
         true
@@ -91,22 +91,22 @@ impl World {
 
     fn request_a_move(&mut self, region: &Region) -> bool {
         let all: Vec<StoreId> = self.store_ids().collect();
-        let is_hurt = self.is_anyone_hurt();
+        let is_hurt = self.is_any_store_down_or_damaged();
         let (held, free): (Vec<StoreId>, Vec<StoreId>) = all
             .into_iter()
             .partition(|store| region.peer_on(*store).is_some());
         let from = self.context.random.pick(&held).copied();
         let to = self.context.random.pick(&free).copied();
         let request = match (self.context.random.below(4), from, to) {
-            (0 | 1, Some(from), Some(to)) => Manual::MovePeer { from, to },
-            (2, _, Some(to)) => Manual::AddPeer { to },
-            (_, Some(from), _) if !is_hurt => Manual::RemovePeer { from },
+            (0 | 1, Some(from), Some(to)) => ManualRequest::MovePeer { from, to },
+            (2, _, Some(to)) => ManualRequest::AddPeer { to },
+            (_, Some(from), _) if !is_hurt => ManualRequest::RemovePeer { from },
             _ => return false,
         };
-        if let Manual::RemovePeer { .. } = request {
+        if let ManualRequest::RemovePeer { .. } = request {
             self.removals.insert(region.id, region.epoch.conf_ver);
         }
-        self.request(region.id, request)
+        self.request_operator(region.id, request)
     }
 
     /// Requests the next step of a peer move: promotes a learner, removes a surplus voter, or adds
@@ -141,7 +141,7 @@ impl World {
             PeerChange::Promote(learner.id)
         } else if voters.len() > 3 || (self.healed.is_none() && self.context.random.chance(6)) {
             match self.context.random.pick(&removable) {
-                Some(peer) if voters.len() > 2 && !self.is_anyone_hurt() => {
+                Some(peer) if voters.len() > 2 && !self.is_any_store_down_or_damaged() => {
                     PeerChange::Remove(peer.id)
                 }
                 _ => return false,
@@ -159,7 +159,7 @@ impl World {
         if let [PeerChange::Promote(_)] = changes[..]
             && voters.len() > 2
             && self.setup.allows("joint")
-            && !self.is_anyone_hurt()
+            && !self.is_any_store_down_or_damaged()
             && self.context.random.chance(2)
             && let Some(voter) = self.context.random.pick(&voters)
         {
@@ -183,7 +183,7 @@ impl World {
     /// Returns whether a store's replica of a group is damaged.
     pub(super) fn is_damaged(&self, group: GroupId, store: StoreId) -> bool {
         let host = &self.stores[super::index_of(store)].host;
-        host.damaged().contains(&group.0)
+        host.damaged_groups().contains(&group.0)
     }
 
     pub(super) fn split_a_region(&mut self) -> bool {
@@ -268,7 +268,7 @@ impl World {
 
     /// Splits a region at one or two points, each at a key or between two keys.
     fn split(&mut self, index: usize, region: &Region) -> bool {
-        let Some(keys) = self.cuts(region) else {
+        let Some(keys) = self.pick_split_keys(region) else {
             return false;
         };
         if !self.members.is_empty() {
@@ -277,7 +277,7 @@ impl World {
                 false => keys,
             };
             if self.context.random.chance(2) {
-                return self.request(region.id, Manual::Split { keys });
+                return self.request_operator(region.id, ManualRequest::Split { keys });
             }
             let store = &mut self.stores[index];
             store.request_split(region, keys);
@@ -307,7 +307,7 @@ impl World {
     }
 
     /// Picks one or two random split keys inside a region.
-    fn cuts(&mut self, region: &Region) -> Option<Vec<Bytes>> {
+    fn pick_split_keys(&mut self, region: &Region) -> Option<Vec<Bytes>> {
         let between = self.keys.iter().map(|key| format!("{key}x"));
         let all = self.keys.iter().cloned().chain(between);
         let mut inside: Vec<Bytes> = all

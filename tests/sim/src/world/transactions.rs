@@ -6,13 +6,13 @@ use tinykv_proto::pdpb;
 use tinykv_replica::{AdminAction, Region};
 
 use super::super::event::SimEvent;
-use super::super::placement::{Question, located};
+use super::super::placement::{Question, lookup_response};
 use super::super::transactions::{Bank, Syscall};
 use super::World;
 
 impl World {
     /// Applies an event to the bank, and runs its tellers until all are blocked.
-    pub(super) fn at_bank(&mut self, happen: impl FnOnce(&mut Bank)) {
+    pub(super) fn with_bank(&mut self, happen: impl FnOnce(&mut Bank)) {
         let now = self.context.now();
         let Some(bank) = &mut self.bank else { return };
         happen(bank);
@@ -32,19 +32,19 @@ impl World {
                 return;
             }
             for syscall in syscalls {
-                self.grant(syscall);
+                self.handle_syscall(syscall);
             }
         }
     }
 
     /// Passes the stores' pending calls to the bank, which sends them to the region leaders.
-    pub(super) fn run_errands(&mut self) {
-        let errands = std::mem::take(&mut self.context.errands);
+    pub(super) fn run_relayed_calls(&mut self) {
+        let errands = std::mem::take(&mut self.context.relayed_calls);
         if !errands.is_empty() {
-            self.at_bank(|bank| {
+            self.with_bank(|bank| {
                 errands
                     .into_iter()
-                    .for_each(|errand| bank.run_errand(errand))
+                    .for_each(|errand| bank.run_relayed_call(errand))
             });
             self.maybe_depose_coordinator();
         }
@@ -54,7 +54,8 @@ impl World {
         let application = self.bank.as_ref().and_then(|it| it.application.as_ref());
         if let Some(key) = application.and_then(|it| it.take_deposed())
             && self.setup.allows("transfer_leader")
-            && let Some((region, _)) = self.omniscience(|it| space::bounds(it).contains_raw(&key))
+            && let Some((region, _)) =
+                self.find_newest_region(|it| space::bounds(it).contains_raw(&key))
             && let Some(index) = self.leader(region.id)
         {
             let transfer = AdminAction::TransferLeader { to: None };
@@ -67,14 +68,14 @@ impl World {
         client == self.clients.len()
     }
 
-    fn grant(&mut self, syscall: Syscall) {
+    fn handle_syscall(&mut self, syscall: Syscall) {
         let (now, client) = (self.context.now(), self.clients.len());
         let Some(bank) = &mut self.bank else { return };
         match syscall {
             Syscall::Spawn(task) => bank.spawn(task),
             Syscall::Sleep(time, done) => {
                 let attempt = bank.await_time(done);
-                let reminder = SimEvent::Remind { client, attempt };
+                let reminder = SimEvent::ClientTimer { client, attempt };
                 self.context.schedule.after(time, reminder);
             }
             Syscall::Send(to, packet, done) => {
@@ -86,17 +87,17 @@ impl World {
                     KeyView::Raw => space::bounds(region).contains_raw(&key),
                     _ => space::bounds(region).contains_encoded(&key),
                 };
-                let told = located(self.omniscience(holds), key_view);
+                let told = lookup_response(self.find_newest_region(holds), key_view);
                 let _gave_up_waiting = done.send(told);
             }
-            Syscall::Draw(done) => {
+            Syscall::Timestamp(done) => {
                 let asked = now.as_nanos() as u64;
                 bank.await_timestamp(asked, done);
                 let request = pdpb::TsoRequest {
                     count: 1,
                     ..pdpb::TsoRequest::default()
                 };
-                self.ask_for(client, asked, Question::Timestamps(request));
+                self.call_placement(client, asked, Question::Timestamps(request));
             }
         }
     }

@@ -8,13 +8,13 @@ use std::num::NonZeroUsize;
 
 use serde::Serialize;
 use serde_json::json;
-use tinykv_backup::{Place, Removal, manifest};
+use tinykv_backup::{Location, Removal, manifest};
 use tinykv_proto::backup::{File, Manifest};
 
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::output::{self, Output, count, size};
-use crate::text::{escaped, shortened};
+use crate::output::{self, Output, format_count, format_size};
+use crate::text::{escaped, truncate_key};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum BackupCommand {
@@ -23,13 +23,13 @@ pub(crate) enum BackupCommand {
     /// List the backups at a location, oldest first
     List(Url),
     /// Show a backup and its files
-    Show(Chosen),
+    Show(BackupSelector),
     /// Restore a backup into a temporary cluster on this machine, and compare every key
-    Verify(Chosen),
+    Verify(BackupSelector),
     /// Delete backups, and the files that no remaining backup references
     Delete {
         #[command(flatten)]
-        removing: Removing,
+        removing: RemoveArgs,
         /// Backup ids, as shown by `backup list`
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
@@ -37,7 +37,7 @@ pub(crate) enum BackupCommand {
     /// Delete all but the newest backups, and the files that no remaining backup references
     Keep {
         #[command(flatten)]
-        removing: Removing,
+        removing: RemoveArgs,
         /// Number of backups to keep
         #[arg(long, value_name = "N")]
         last: NonZeroUsize,
@@ -54,7 +54,7 @@ pub(crate) struct Url {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Chosen {
+pub(crate) struct BackupSelector {
     #[command(flatten)]
     place: Url,
     /// Backup id, as shown by `backup list` [default: the newest]
@@ -62,7 +62,7 @@ pub(crate) struct Chosen {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Removing {
+pub(crate) struct RemoveArgs {
     #[command(flatten)]
     place: Url,
     /// Confirm the removal
@@ -95,7 +95,7 @@ impl BackupCommand {
         match self {
             BackupCommand::Create(create) => create.run(global).await,
             BackupCommand::Schedule(schedule) => schedule.run(global).await,
-            BackupCommand::List(place) => list(&Place::open(&place.url)?, global).await,
+            BackupCommand::List(place) => list(&Location::open(&place.url)?, global).await,
             BackupCommand::Show(chosen) => show(&chosen, global).await,
             BackupCommand::Verify(chosen) => verify::run(&chosen, global).await,
             BackupCommand::Delete { removing, ids } => {
@@ -108,9 +108,9 @@ impl BackupCommand {
     }
 }
 
-impl Chosen {
-    pub(crate) async fn open(&self) -> Result<(Place, Manifest), Failure> {
-        let place = Place::open(&self.place.url)?;
+impl BackupSelector {
+    pub(crate) async fn open(&self) -> Result<(Location, Manifest), Failure> {
+        let place = Location::open(&self.place.url)?;
         let manifest = place.manifest(self.id.as_deref()).await?;
         Ok((place, manifest))
     }
@@ -118,33 +118,33 @@ impl Chosen {
 
 /// Runs `work` while the backups in `place` are protected from removal. Warns and continues if they
 /// cannot be protected.
-pub(crate) async fn while_reading(
-    place: &Place,
+pub(crate) async fn with_read_protection(
+    place: &Location,
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let unprotected = |error| {
-        output::note(&format!(
-            "a removal could take this backup while it is read: {error}"
+        output::print_note(&format!(
+            "this backup is not protected from removal while it is read: {error}"
         ));
     };
     place.while_reading(unprotected, Box::pin(work)).await?
 }
 
-impl Removing {
+impl RemoveArgs {
     async fn run(self, removal: Removal, global: &Global) -> Result<(), Failure> {
-        let place = Place::open(&self.place.url)?;
+        let place = Location::open(&self.place.url)?;
         let (verb, pruned) = match self.yes && !self.dry_run {
             true => ("removed", place.remove(&removal).await?),
             false => ("would remove", place.plan_removal(&removal).await?),
         };
         let (backups, files) = (
-            count(pruned.backups.len() as u64, "backup"),
+            format_count(pruned.backups.len() as u64, "backup"),
             pruned.files.len() as u64,
         );
         let sentence = format!(
             "{verb} {backups} and {} of {}",
-            count(files, "file"),
-            size(pruned.bytes)
+            format_count(files, "file"),
+            format_size(pruned.bytes)
         );
         if !self.yes && !self.dry_run {
             return Err(Failure::Refused(format!(
@@ -164,7 +164,7 @@ impl Summary {
             manifest::files(backup).map(of).sum()
         });
         Summary {
-            time: manifest::time(backup.timestamp),
+            time: manifest::format_time(backup.timestamp),
             cluster_id: backup.cluster_id,
             regions: backup.parts.len(),
             keys: sum(|file| file.keys),
@@ -179,8 +179,8 @@ impl Summary {
     }
 }
 
-async fn list(place: &Place, global: &Global) -> Result<(), Failure> {
-    let (ids, verified) = (place.ids().await?, place.verified().await?);
+async fn list(place: &Location, global: &Global) -> Result<(), Failure> {
+    let (ids, verified) = (place.backup_ids().await?, place.verified_ids().await?);
     let damaged = place.damaged_files().await?;
     let (mut summaries, mut outcome) = (Vec::new(), Ok(()));
     for id in ids {
@@ -193,14 +193,14 @@ async fn list(place: &Place, global: &Global) -> Result<(), Failure> {
     outcome
 }
 
-async fn show(chosen: &Chosen, global: &Global) -> Result<(), Failure> {
+async fn show(chosen: &BackupSelector, global: &Global) -> Result<(), Failure> {
     let (place, backup) = chosen.open().await?;
     let summary = Summary::of(
         &backup,
-        &place.verified().await?,
+        &place.verified_ids().await?,
         &place.damaged_files().await?,
     );
-    let files = manifest::files(&backup).map(|file| ShownFile {
+    let files = manifest::files(&backup).map(|file| FileRow {
         id: file.sha256.clone(),
         family: file.family().as_str_name().to_lowercase(),
         first_key: escaped(&file.first_key),
@@ -210,11 +210,11 @@ async fn show(chosen: &Chosen, global: &Global) -> Result<(), Failure> {
     });
     let files: Vec<_> = files.collect();
     if global.output() == Output::Json {
-        output::json(&json!({"backup": summary, "files": files}));
+        output::print_json(&json!({"backup": summary, "files": files}));
         return Ok(());
     }
     print(Output::Table, &[summary]);
-    output::line("");
+    output::print_line("");
     output::list(
         Output::Table,
         &files,
@@ -223,10 +223,10 @@ async fn show(chosen: &Chosen, global: &Global) -> Result<(), Failure> {
             vec![
                 format!("{:.12}", it.id),
                 it.family.clone(),
-                shortened(&it.first_key),
-                shortened(&it.last_key),
+                truncate_key(&it.first_key),
+                truncate_key(&it.last_key),
                 it.keys.to_string(),
-                size(it.stored_bytes),
+                format_size(it.stored_bytes),
             ]
         },
     );
@@ -234,7 +234,7 @@ async fn show(chosen: &Chosen, global: &Global) -> Result<(), Failure> {
 }
 
 #[derive(Debug, Serialize)]
-struct ShownFile {
+struct FileRow {
     id: String,
     family: String,
     first_key: String,
@@ -261,9 +261,9 @@ fn print(output: Output, summaries: &[Summary]) {
             vec![
                 it.id.clone(),
                 it.keys.to_string(),
-                size(it.bytes),
-                size(it.stored_bytes),
-                size(it.written_bytes),
+                format_size(it.bytes),
+                format_size(it.stored_bytes),
+                format_size(it.written_bytes),
                 word(it.is_one_moment),
                 match it.is_damaged {
                     true => "DAMAGED".to_owned(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde::Serialize;
 use serde_json::json;
-use tinykv_backup::{Cluster, Moment, random_id};
+use tinykv_backup::{Cluster, ClusterSnapshot, random_id};
 use tinykv_client::placement::Link;
 use tinykv_proto::backup::clones_client::ClonesClient;
 use tinykv_proto::backup::{CloneAction, CloneProcess, ManageRequest};
@@ -15,10 +15,10 @@ use crate::failure::Failure;
 use crate::global::Global;
 use crate::output;
 use crate::processes::{self, Process};
-use crate::status::{overview, overview_with_regions};
+use crate::status::{fetch_overview, overview_with_regions};
 
 /// Timeout for a process to create its child, and for the clone to become ready.
-const TIME_MAX: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum CloneCommand {
@@ -67,10 +67,10 @@ struct Child {
 
 impl CloneCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let parents = processes::all(
-            &overview(&global.link()).await?,
+        let parents = processes::list_all(
+            &fetch_overview(&global.link()).await?,
             &global.credentials,
-            TIME_MAX,
+            START_TIMEOUT,
         );
         let mut children = list(&parents).await?;
         let (name, action) = match self {
@@ -94,7 +94,8 @@ impl CloneCommand {
             }
             CloneCommand::Create { name, .. } if children.iter().any(|it| it.name == name) => {
                 return Err(Failure::Refused(format!(
-                    "there is a clone `{name}`: give another name, or remove it with `clone delete`"
+                    "clone `{name}` already exists: give another name, or remove it with `clone \
+                     delete`"
                 )));
             }
             CloneCommand::Create { name, port_offset } => {
@@ -134,7 +135,7 @@ async fn create(
     global: &Global,
 ) -> Result<(), Failure> {
     let cluster = Cluster::new(global.link());
-    let moment = Moment::capture(&cluster, 0).await?;
+    let moment = ClusterSnapshot::capture(&cluster, 0).await?;
     let start = async {
         let port_offset = port_offset.unwrap_or(0).into();
         let mut request = ManageRequest {
@@ -145,10 +146,10 @@ async fn create(
         };
         // Look up the placement leader after the capture: its state then covers every id and
         // timestamp in the captured data.
-        let members = processes::all(
-            &overview(cluster.link()).await?,
+        let members = processes::list_all(
+            &fetch_overview(cluster.link()).await?,
             &global.credentials,
-            TIME_MAX,
+            START_TIMEOUT,
         );
         let started = manage_all(members.iter().filter(|it| it.leads_placement), &request).await?;
         request.placement = started
@@ -201,7 +202,7 @@ async fn await_ready(name: &str, address: &str, global: &Global) -> Result<(), F
             Ok(clone) => clone.one_line(),
             Err(failure) => failure.to_string(),
         };
-        if begun.elapsed() > TIME_MAX {
+        if begun.elapsed() > START_TIMEOUT {
             return Err(Failure::Unreachable(format!(
                 "clone {name} is not ready ({state}): `clone list -o json` names its logs"
             )));
@@ -220,7 +221,7 @@ async fn list(parents: &[Process]) -> Result<Vec<Child>, Failure> {
     {
         match answer {
             Err(Failure::Unreachable(sentence)) => {
-                output::note(&format!("{sentence}, and is left out"))
+                output::print_note(&format!("{sentence}, and is left out"))
             }
             answer => children.extend(answer?.into_iter().map(|it| Child {
                 name: it.name,
@@ -257,5 +258,5 @@ async fn manage(parent: &Process, request: &ManageRequest) -> Result<Vec<ClonePr
     let answer = ClonesClient::new(parent.channel.clone())
         .manage(request.clone())
         .await;
-    Ok(parent.answer(answer)?.processes)
+    Ok(parent.unpack_response(answer)?.processes)
 }

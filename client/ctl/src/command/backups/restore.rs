@@ -4,10 +4,10 @@ use serde_json::json;
 use tinykv_backup::{Cluster, Pass, Restore, manifest};
 use tinykv_proto::backup::Tally;
 
-use super::backup::{Chosen, while_reading};
+use super::backup::{BackupSelector, with_read_protection};
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::output::{self, count, size};
+use crate::output::{self, format_count, format_size};
 use crate::progress::Progress;
 use crate::signals::Signals;
 use crate::text::escaped;
@@ -15,7 +15,7 @@ use crate::text::escaped;
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreCommand {
     #[command(flatten)]
-    backup: Chosen,
+    backup: BackupSelector,
     /// Restore only the keys that begin with PREFIX
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
@@ -34,8 +34,8 @@ pub(crate) struct RestoreCommand {
 impl RestoreCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (prefix, new_prefix) = (
-            global.key(&self.prefix)?,
-            global.key(self.to.as_ref().unwrap_or(&self.prefix))?,
+            global.parse_key(&self.prefix)?,
+            global.parse_key(self.to.as_ref().unwrap_or(&self.prefix))?,
         );
         let ((place, backup), cluster) = (self.backup.open().await?, Cluster::new(global.link()));
         let restore = Restore {
@@ -45,14 +45,14 @@ impl RestoreCommand {
             prefix,
             new_prefix,
         };
-        while_reading(&place, self.restore(&restore, global)).await
+        with_read_protection(&place, self.restore(&restore, global)).await
     }
 
     async fn restore(&self, restore: &Restore<'_>, global: &Global) -> Result<(), Failure> {
         let id = manifest::id(restore.manifest.timestamp);
-        let (found, _) = pass(restore, Pass::Compare)
+        let (found, _) = run_pass(restore, Pass::Compare)
             .await
-            .map_err(|it| it.and("nothing was restored"))?;
+            .map_err(|it| it.with_line("nothing was restored"))?;
         let Tally {
             keys,
             bytes,
@@ -70,8 +70,8 @@ impl RestoreCommand {
         let new = keys - expired - equal - different;
         let plan = format!(
             "backup {id} has {} ({}): {new} new, {different} to overwrite, {equal} equal, {expired} expired",
-            count(keys, "key"),
-            size(bytes)
+            format_count(keys, "key"),
+            format_size(bytes)
         );
         let mut outcome = json!({
             "id": id, "keys": keys, "bytes": bytes, "new": new, "overwritten": different, "equal": equal,
@@ -81,17 +81,17 @@ impl RestoreCommand {
             global.show(&outcome, &plan);
             return Ok(());
         }
-        output::note(&plan);
+        output::print_note(&plan);
         if different > 0 && !self.yes {
             return Err(Failure::Refused(format!(
                 "this would overwrite {}: confirm it with --yes, or restore elsewhere with --to PREFIX",
-                count(different, "key")
+                format_count(different, "key")
             )));
         }
         let write = if self.yes { Pass::Write } else { Pass::Add };
         let mut signals = Signals::listen()?;
         let written = tokio::select! {
-            written = pass(restore, write) => written,
+            written = run_pass(restore, write) => written,
             () = signals.next() => Err(Failure::Refused("interrupted".to_owned())),
         };
         let which = match &restore.new_prefix[..] {
@@ -101,11 +101,11 @@ impl RestoreCommand {
         let half = format!(
             "{which} may be restored in part: --dry-run counts the rest, and the same command completes it"
         );
-        let (written, seconds) = written.map_err(|it| it.and(&half))?;
+        let (written, seconds) = written.map_err(|it| it.with_line(&half))?;
         if written.different > 0 {
-            output::note(&format!(
+            output::print_note(&format!(
                 "clients wrote {} during the restore, and those values stay: --yes overwrites them",
-                count(written.different, "key")
+                format_count(written.different, "key")
             ));
         }
         outcome["kept"] = written.different.into();
@@ -114,7 +114,7 @@ impl RestoreCommand {
             &outcome,
             &format!(
                 "restored {} in {seconds:.1} s",
-                count(written.keys - written.expired - written.different, "key")
+                format_count(written.keys - written.expired - written.different, "key")
             ),
         );
         Ok(())
@@ -122,7 +122,7 @@ impl RestoreCommand {
 }
 
 /// Runs one pass with a progress bar. Returns its tally and its duration in seconds.
-pub(crate) async fn pass(restore: &Restore<'_>, pass: Pass) -> Result<(Tally, f64), Failure> {
+pub(crate) async fn run_pass(restore: &Restore<'_>, pass: Pass) -> Result<(Tally, f64), Failure> {
     let bar = Progress::new(Some(restore.files().iter().map(|file| file.bytes).sum()));
     let tally = restore
         .run(pass, |bytes, keys| bar.advance(bytes, keys))

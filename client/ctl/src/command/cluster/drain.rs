@@ -8,7 +8,7 @@ use tinykv_client::placement::Link;
 use tinykv_proto::placement::{DrainRequest, Leaving};
 
 use super::simulate::{Change, forecast};
-use super::wait::{Stage, watch};
+use super::wait::{Stage, poll_until_done};
 use crate::failure::Failure;
 use crate::global::Global;
 
@@ -54,19 +54,20 @@ impl Drain {
             return forecast(global, Change::RemoveStore(self.id)).await;
         }
         let (link, id) = (global.link(), self.id);
-        let mut progress = ask(&link, id, Leaving::Begin).await?;
+        let mut progress = request_drain(&link, id, Leaving::Begin).await?;
         if self.wait {
             let not_yet = format!("store {id} has not left");
-            let look = async || ask(&link, id, Leaving::Look).await;
+            let look = async || request_drain(&link, id, Leaving::Look).await;
             let stage = Progress::stage;
-            progress = watch(global, &not_yet, "store list", progress, stage, look).await?;
+            progress =
+                poll_until_done(global, &not_yet, "store list", progress, stage, look).await?;
         }
         let sentence = match progress.state.as_str() {
             "tombstone" => format!("store {} has left the cluster", self.id),
             _ => format!(
                 "store {} is being drained: {}; see `store list`",
                 self.id,
-                progress.left()
+                progress.describe_remaining()
             ),
         };
         global.show(&progress, &sentence);
@@ -76,7 +77,7 @@ impl Drain {
 
 impl CancelDrain {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let progress = ask(&global.link(), self.id, Leaving::End).await?;
+        let progress = request_drain(&global.link(), self.id, Leaving::End).await?;
         let sentence = format!(
             "store {} stays in the cluster with {} regions, {} of them as leader",
             self.id, progress.regions, progress.leaders
@@ -89,7 +90,7 @@ impl CancelDrain {
 impl Progress {
     /// Describes the remaining work, as in "12 regions left (3 as leader, 4 being moved); about 20
     /// s remaining".
-    fn left(&self) -> String {
+    fn describe_remaining(&self) -> String {
         if self.regions == 0 {
             return "no regions left; it leaves the cluster within seconds".to_owned();
         }
@@ -115,13 +116,13 @@ impl Progress {
                 "store {} stays in the cluster: its drain was cancelled",
                 self.id
             );
-            return Stage::CalledOff(sentence);
+            return Stage::Cancelled(sentence);
         }
-        Stage::blocked(self.left(), &self.blocked_by)
+        Stage::blocked(self.describe_remaining(), &self.blocked_by)
     }
 }
 
-async fn ask(link: &Link, id: u64, leaving: Leaving) -> Result<Progress, Failure> {
+async fn request_drain(link: &Link, id: u64, leaving: Leaving) -> Result<Progress, Failure> {
     let request = DrainRequest {
         header: None,
         store_id: id,

@@ -6,7 +6,7 @@ use tinykv_client::placement::Link;
 use tinykv_proto::placement::{EvictLeadersRequest, Eviction};
 
 use super::simulate::{Change, forecast};
-use super::wait::{Stage, watch};
+use super::wait::{Stage, poll_until_done};
 use crate::failure::Failure;
 use crate::global::Global;
 
@@ -47,21 +47,22 @@ impl EvictLeader {
             return forecast(global, Change::EvictLeaders(self.id)).await;
         }
         let (link, id) = (global.link(), self.id);
-        let mut progress = ask(&link, id, Eviction::Begin).await?;
+        let mut progress = request_eviction(&link, id, Eviction::Begin).await?;
         if self.wait {
             let not_yet = format!("store {id} still leads regions");
-            let look = async || ask(&link, id, Eviction::Look).await;
+            let look = async || request_eviction(&link, id, Eviction::Look).await;
             let stage = Progress::stage;
-            progress = watch(global, &not_yet, "store list", progress, stage, look).await?;
+            progress =
+                poll_until_done(global, &not_yet, "store list", progress, stage, look).await?;
         }
-        global.show(&progress, &progress.left());
+        global.show(&progress, &progress.describe_remaining());
         Ok(())
     }
 }
 
 impl CancelEvictLeader {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let progress = ask(&global.link(), self.id, Eviction::End).await?;
+        let progress = request_eviction(&global.link(), self.id, Eviction::End).await?;
         global.show(
             &progress,
             &format!("store {} may lead regions again", self.id),
@@ -71,7 +72,7 @@ impl CancelEvictLeader {
 }
 
 impl Progress {
-    fn left(&self) -> String {
+    fn describe_remaining(&self) -> String {
         match self.leaders {
             0 => format!("store {} leads no regions", self.id),
             leaders => format!("store {} still leads {leaders} regions", self.id),
@@ -80,16 +81,16 @@ impl Progress {
 
     fn stage(&self) -> Stage {
         if !self.is_evicted {
-            return Stage::CalledOff(format!("store {} may lead regions again", self.id));
+            return Stage::Cancelled(format!("store {} may lead regions again", self.id));
         }
         match self.leaders {
             0 => Stage::Done,
-            _ => Stage::blocked(self.left(), &self.blocked_by),
+            _ => Stage::blocked(self.describe_remaining(), &self.blocked_by),
         }
     }
 }
 
-async fn ask(link: &Link, id: u64, eviction: Eviction) -> Result<Progress, Failure> {
+async fn request_eviction(link: &Link, id: u64, eviction: Eviction) -> Result<Progress, Failure> {
     let request = EvictLeadersRequest {
         header: None,
         store_id: id,

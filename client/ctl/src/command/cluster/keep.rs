@@ -27,15 +27,15 @@ pub(crate) struct Keep {
 
 /// A prefix whose keys are kept in one region.
 #[derive(Clone, Debug, Serialize)]
-struct Kept {
+struct PrefixRow {
     prefix: String,
     /// The regions that hold its keys.
     region_ids: Vec<u64>,
 }
 
-impl From<KeptPrefix> for Kept {
-    fn from(kept: KeptPrefix) -> Kept {
-        Kept {
+impl From<KeptPrefix> for PrefixRow {
+    fn from(kept: KeptPrefix) -> PrefixRow {
+        PrefixRow {
             prefix: text::escaped(&kept.prefix),
             region_ids: kept.region_ids,
         }
@@ -45,7 +45,7 @@ impl From<KeptPrefix> for Kept {
 impl Keep {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let prefix = match &self.prefix {
-            Some(prefix) => global.key(prefix)?,
+            Some(prefix) => global.parse_key(prefix)?,
             None => Bytes::new(),
         };
         let keeping = match (&self.prefix, self.end) {
@@ -59,21 +59,21 @@ impl Keep {
             prefix,
         };
         let answer = global.link().call_until_answered(request).await?;
-        let kept: Vec<Kept> = answer.prefixes.into_iter().map(Kept::from).collect();
+        let kept: Vec<PrefixRow> = answer.prefixes.into_iter().map(PrefixRow::from).collect();
         if global.output() == Output::Table && kept.is_empty() {
-            output::line("no prefixes are kept together");
+            output::print_line("no prefixes are kept together");
             return Ok(());
         }
         let header = ["prefix", "regions"];
         output::list(global.output(), &kept, &header, |kept| {
             let regions: Vec<String> = kept.region_ids.iter().map(u64::to_string).collect();
-            vec![text::shortened(&kept.prefix), regions.join(",")]
+            vec![text::truncate_key(&kept.prefix), regions.join(",")]
         });
         let parted = kept.iter().find(|kept| kept.region_ids.len() > 1);
         if keeping == Keeping::Begin
-            && let Some(Kept { prefix, region_ids }) = parted
+            && let Some(PrefixRow { prefix, region_ids }) = parted
         {
-            output::note(&format!(
+            output::print_note(&format!(
                 "the keys of `{prefix}` span {} regions: merge them with `tinykv-ctl region merge {} \
                  {}` and so on",
                 region_ids.len(),

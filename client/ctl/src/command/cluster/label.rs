@@ -28,7 +28,7 @@ pub(crate) struct Label {
 
 /// The location labels of a store.
 #[derive(Clone, Debug, Serialize)]
-struct Labelled {
+struct StoreLabels {
     id: u64,
     labels: Vec<String>,
 }
@@ -54,7 +54,7 @@ impl Label {
             return forecast(global, Change::Label(request)).await;
         }
         let answer = global.link().call_until_answered(request).await?;
-        let labelled = Labelled {
+        let labelled = StoreLabels {
             id: self.id,
             labels: answer
                 .labels

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::status::overview;
+use crate::status::fetch_overview;
 use crate::{output, processes};
 
 #[derive(Debug, clap::Args)]
@@ -30,8 +30,8 @@ struct Row<'a> {
 
 impl LogLevel {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let mut all = processes::all(
-            &overview(&global.link()).await?,
+        let mut all = processes::list_all(
+            &fetch_overview(&global.link()).await?,
             &global.credentials,
             global.call_timeout(),
         );
@@ -44,7 +44,7 @@ impl LogLevel {
             )));
         }
         let level = self.level.unwrap_or_default();
-        let answers = join_all(all.iter().map(|process| process.examine(&level))).await;
+        let answers = join_all(all.iter().map(|process| process.fetch_vitals(&level))).await;
         let rows = all.iter().zip(&answers).filter_map(|(it, vitals)| {
             Some(Row {
                 process: &it.name,

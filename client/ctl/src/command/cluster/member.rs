@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde::Serialize;
 
-use super::membership::{Add, Leader, Remove, Seat, Standing, change};
+use super::membership::{Add, GroupMember, Leader, MembershipState, Remove, change_members};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
@@ -28,8 +28,8 @@ impl MemberCommand {
         match self {
             MemberCommand::List => {
                 let overview = overview_with_probes(&global.link()).await?;
-                let seats = change(&global.link(), None).await?;
-                print_seats(global.output(), &overview.members, seats);
+                let seats = change_members(&global.link(), None).await?;
+                print_membership(global.output(), &overview.members, seats);
             }
             MemberCommand::Leader(leader) => leader.run(global).await?,
             MemberCommand::Add(add) => add.run(global).await?,
@@ -55,31 +55,31 @@ pub(crate) fn print(output: Output, members: &[Member]) {
 
 /// A row of `member list`.
 #[derive(Serialize)]
-struct Listed {
+struct MemberRow {
     #[serde(flatten)]
-    seat: Seat,
+    seat: GroupMember,
     /// `up` or `down`, or `None` for a member that has not joined yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     state: Option<&'static str>,
 }
 
-fn print_seats(output: Output, probed: &[Member], seats: Vec<Seat>) {
-    let listed: Vec<Listed> = seats
+fn print_membership(output: Output, probed: &[Member], seats: Vec<GroupMember>) {
+    let listed: Vec<MemberRow> = seats
         .into_iter()
         .map(|seat| {
             let probed = probed.iter().find(|it| it.id == seat.id);
             let state = probed.and_then(|it| it.state);
-            Listed { seat, state }
+            MemberRow { seat, state }
         })
         .collect();
     let header = ["member", "name", "address", "state", "role"];
-    output::list(output, &listed, &header, |Listed { seat, state }| {
+    output::list(output, &listed, &header, |MemberRow { seat, state }| {
         let role = match seat.standing {
-            Standing::Invited => "invited",
-            Standing::Joining => "joining",
-            Standing::Leaving => "leaving",
-            Standing::Voting if seat.leader => "leader",
-            Standing::Voting => "follower",
+            MembershipState::Invited => "invited",
+            MembershipState::Joining => "joining",
+            MembershipState::Leaving => "leaving",
+            MembershipState::Voting if seat.leader => "leader",
+            MembershipState::Voting => "follower",
         };
         vec![
             seat.id.to_string(),

@@ -5,11 +5,11 @@ use tinykv_client::placement::Link;
 use tinykv_proto::placement::change_members_request::Change;
 use tinykv_proto::placement::{ChangeMembersRequest, MemberStanding, MemberStatus, NewMember};
 
-use super::wait::{Stage, watch};
+use super::wait::{Stage, poll_until_done};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
-use crate::status::address_in;
+use crate::status::address_from_url;
 
 /// Flags of `member add`.
 #[derive(Clone, Debug, clap::Args)]
@@ -53,7 +53,7 @@ pub(crate) enum Leader {
 /// A member's state in the placement driver's Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Standing {
+pub(crate) enum MembershipState {
     /// The member was added, but its process has not joined yet.
     Invited,
     /// The member is catching up on the log.
@@ -66,11 +66,11 @@ pub(crate) enum Standing {
 
 /// A placement member and its role in the Raft group.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Seat {
+pub(crate) struct GroupMember {
     pub(crate) id: u64,
     pub(crate) name: String,
     pub(crate) address: String,
-    pub(crate) standing: Standing,
+    pub(crate) standing: MembershipState,
     pub(crate) leader: bool,
 }
 
@@ -82,11 +82,13 @@ impl Add {
             url: format!("http://{}", self.address),
         };
         // Safe to retry: adding a member that is already invited changes nothing.
-        let seats = change(&link, Some(Change::Add(new))).await?;
-        let others = seats.iter().filter(|it| it.standing == Standing::Voting);
+        let seats = change_members(&link, Some(Change::Add(new))).await?;
+        let others = seats
+            .iter()
+            .filter(|it| it.standing == MembershipState::Voting);
         let contacts: Vec<&str> = others.map(|it| it.address.as_str()).collect();
         // Print the start command before waiting, because `--wait` needs the new process too.
-        output::note(&format!(
+        output::print_note(&format!(
             "start it with: tinykv-placement --name {} --addr {} --data-dir DIR --join {}",
             self.name,
             self.address,
@@ -96,9 +98,9 @@ impl Add {
             false => seats,
             true => {
                 let not_yet = format!("{} does not vote", self.name);
-                let stage = |seats: &Vec<Seat>| self.stage(seats);
-                let look = async || change(&link, None).await;
-                watch(global, &not_yet, "member list", seats, stage, look).await?
+                let stage = |seats: &Vec<GroupMember>| self.stage(seats);
+                let look = async || change_members(&link, None).await;
+                poll_until_done(global, &not_yet, "member list", seats, stage, look).await?
             }
         };
         show(
@@ -108,19 +110,23 @@ impl Add {
         Ok(())
     }
 
-    fn stage(&self, seats: &[Seat]) -> Stage {
+    fn stage(&self, seats: &[GroupMember]) -> Stage {
         let name = &self.name;
         match seats
             .iter()
             .find(|it| it.name == *name)
             .map(|it| it.standing)
         {
-            Some(Standing::Voting) => Stage::Done,
-            Some(Standing::Invited) => {
+            Some(MembershipState::Voting) => Stage::Done,
+            Some(MembershipState::Invited) => {
                 Stage::InProgress(vec![format!("the process of {name} has not joined yet")])
             }
-            Some(Standing::Joining) => Stage::InProgress(vec![format!("{name} is catching up")]),
-            Some(Standing::Leaving) | None => Stage::CalledOff(format!("{name} was removed")),
+            Some(MembershipState::Joining) => {
+                Stage::InProgress(vec![format!("{name} is catching up")])
+            }
+            Some(MembershipState::Leaving) | None => {
+                Stage::Cancelled(format!("{name} was removed"))
+            }
         }
     }
 }
@@ -130,17 +136,17 @@ impl Remove {
         let link = global.link();
         let seat = &find(&link, &self.member).await?;
         // Safe to retry: removing a removed member changes nothing.
-        let mut seats = change(&link, Some(Change::Remove(seat.id))).await?;
-        let name = seat_name(seat);
+        let mut seats = change_members(&link, Some(Change::Remove(seat.id))).await?;
+        let name = member_name(seat);
         if self.wait {
             let not_yet = format!("{name} has not left");
             let id = seat.id;
-            let stage = |seats: &Vec<Seat>| match seats.iter().any(|it| it.id == id) {
+            let stage = |seats: &Vec<GroupMember>| match seats.iter().any(|it| it.id == id) {
                 true => Stage::InProgress(vec![format!("{name} is leaving")]),
                 false => Stage::Done,
             };
-            let look = async || change(&link, None).await;
-            seats = watch(global, &not_yet, "member list", seats, stage, look).await?;
+            let look = async || change_members(&link, None).await;
+            seats = poll_until_done(global, &not_yet, "member list", seats, stage, look).await?;
         }
         let sentence = format!(
             "{name} is removed; its process ends by itself, its data directory may be deleted"
@@ -154,16 +160,17 @@ impl Leader {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (Leader::Transfer { member }, link) = (self, global.link());
         let seat = find(&link, &member).await?;
-        let (name, began) = (seat_name(&seat), tokio::time::Instant::now());
-        let stage = |seats: &Vec<Seat>| match seats.iter().any(|it| it.id == seat.id && it.leader) {
-            true => Stage::Done,
-            false if began.elapsed() > global.call_timeout() => {
-                Stage::CalledOff(format!("{name} did not become leader: see `member list`"))
-            }
-            false => Stage::InProgress(Vec::new()),
-        };
-        let transfer = async || change(&link, Some(Change::TransferTo(seat.id))).await;
-        let seats = watch(
+        let (name, began) = (member_name(&seat), tokio::time::Instant::now());
+        let stage =
+            |seats: &Vec<GroupMember>| match seats.iter().any(|it| it.id == seat.id && it.leader) {
+                true => Stage::Done,
+                false if began.elapsed() > global.call_timeout() => {
+                    Stage::Cancelled(format!("{name} did not become leader: see `member list`"))
+                }
+                false => Stage::InProgress(Vec::new()),
+            };
+        let transfer = async || change_members(&link, Some(Change::TransferTo(seat.id))).await;
+        let seats = poll_until_done(
             global,
             "it does not lead",
             "member list",
@@ -177,53 +184,60 @@ impl Leader {
     }
 }
 
-async fn find(link: &Link, member: &str) -> Result<Seat, Failure> {
-    let seat = change(link, None)
+async fn find(link: &Link, member: &str) -> Result<GroupMember, Failure> {
+    let seat = change_members(link, None)
         .await?
         .into_iter()
         .find(|it| it.name == member || it.id.to_string() == member);
-    seat.ok_or_else(|| Failure::Refused(format!("there is no member {member} of the placement driver: `member list` shows those there are")))
+    seat.ok_or_else(|| {
+        Failure::Refused(format!(
+            "there is no member {member} of the placement driver; see `member list`"
+        ))
+    })
 }
 
-fn seat_name(seat: &Seat) -> String {
+fn member_name(seat: &GroupMember) -> String {
     match seat.name.is_empty() {
         true => format!("member {}", seat.id),
         false => seat.name.clone(),
     }
 }
 
-fn show(output: Output, seat: Option<&Seat>) {
+fn show(output: Output, seat: Option<&GroupMember>) {
     let Some(seat) = seat else { return };
     match output {
-        Output::Json => output::json(seat),
-        Output::Table => output::line(&match seat.standing {
-            Standing::Voting => format!("{} votes as member {}", seat.name, seat.id),
+        Output::Json => output::print_json(seat),
+        Output::Table => output::print_line(&match seat.standing {
+            MembershipState::Voting => format!("{} votes as member {}", seat.name, seat.id),
             _ => format!("{} is added as member {}", seat.name, seat.id),
         }),
     }
 }
 
 /// Applies `change`, if any, and returns all members.
-pub(crate) async fn change(link: &Link, change: Option<Change>) -> Result<Vec<Seat>, Failure> {
+pub(crate) async fn change_members(
+    link: &Link,
+    change: Option<Change>,
+) -> Result<Vec<GroupMember>, Failure> {
     let request = ChangeMembersRequest {
         header: None,
         change,
     };
     let answer = link.call_until_answered(request).await?;
-    Ok(answer.members.into_iter().map(seat).collect())
+    Ok(answer.members.into_iter().map(group_member).collect())
 }
 
-fn seat(member: MemberStatus) -> Seat {
-    Seat {
+fn group_member(member: MemberStatus) -> GroupMember {
+    GroupMember {
         id: member.member_id,
         standing: match member.standing() {
-            MemberStanding::Invited => Standing::Invited,
-            MemberStanding::Joining => Standing::Joining,
-            MemberStanding::Voting => Standing::Voting,
-            MemberStanding::Leaving => Standing::Leaving,
+            MemberStanding::Invited => MembershipState::Invited,
+            MemberStanding::Joining => MembershipState::Joining,
+            MemberStanding::Voting => MembershipState::Voting,
+            MemberStanding::Leaving => MembershipState::Leaving,
         },
         leader: member.leads,
-        address: address_in(&member.url),
+        address: address_from_url(&member.url),
         name: member.name,
     }
 }

@@ -28,7 +28,7 @@ use crate::output;
 use crate::status::{Operator, Region, overview_with_regions};
 
 /// Polling interval for an operator's state.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum time to wait for another operator on the region, such as a leader transfer for balance.
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ const BUSY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The target region, selected by id or by key.
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct Which {
+pub(crate) struct RegionSelector {
     /// Region id
     #[arg(value_name = "REGION")]
     id: Option<u64>,
@@ -47,7 +47,7 @@ pub(crate) struct Which {
 
 /// The `--wait` and `--dry-run` flags.
 #[derive(Clone, Copy, Debug, clap::Args)]
-pub(crate) struct Waiting {
+pub(crate) struct WaitArgs {
     /// Wait until the operator finishes and show its steps, up to --timeout
     #[arg(long)]
     wait: bool,
@@ -70,7 +70,7 @@ pub(crate) struct Split {
     #[arg(long, value_name = "ID")]
     region: Option<u64>,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
 /// Flags of `region merge`.
@@ -86,38 +86,38 @@ pub(crate) struct Merge {
     #[arg(value_name = "TARGET")]
     target: u64,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
 /// Flags of `region transfer-leader`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TransferLeader {
     #[command(flatten)]
-    which: Which,
+    which: RegionSelector,
     /// Store of the new leader
     #[arg(long, value_name = "STORE")]
     to: u64,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
 /// Flags of `region add-peer` and `region remove-peer`.
 #[derive(Clone, Debug, clap::Args)]
-pub(crate) struct OnePeer {
+pub(crate) struct PeerArgs {
     #[command(flatten)]
-    which: Which,
+    which: RegionSelector,
     /// Store of the peer
     #[arg(long, value_name = "STORE")]
     store: u64,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
 /// Flags of `region move`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Move {
     #[command(flatten)]
-    which: Which,
+    which: RegionSelector,
     /// Store to move the peer from
     #[arg(long, value_name = "STORE")]
     from: u64,
@@ -125,12 +125,12 @@ pub(crate) struct Move {
     #[arg(long, value_name = "STORE")]
     to: u64,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
 /// The output of a command run with `--wait`.
 #[derive(Debug, Serialize)]
-struct Done<'a> {
+struct OperatorResult<'a> {
     operator: &'a Operator,
     /// The region's resulting state or, after a split, all resulting regions.
     regions: &'a [Region],
@@ -142,14 +142,14 @@ impl Split {
             .keys
             .iter()
             .map(|text| {
-                let key = global.key(text)?;
+                let key = global.parse_key(text)?;
                 Ok(Bytes::copy_from_slice(
                     RoutingKey::cut_before_raw(&key).as_bytes(),
                 ))
             })
             .collect::<Result<Vec<Bytes>, Failure>>()?;
         let groups = match self.region.is_none() && keys.len() > 1 && keys.is_sorted() {
-            true => by_region(global, &keys).await?,
+            true => group_by_region(global, &keys).await?,
             // The placement driver rejects an invalid request with an explanation.
             false => vec![keys],
         };
@@ -160,14 +160,14 @@ impl Split {
                 action: Some(Action::Split(SplitAtKeys { keys })),
                 ..AddOperatorRequest::default()
             };
-            give(global, request, self.waiting).await?;
+            submit(global, request, self.waiting).await?;
         }
         Ok(())
     }
 }
 
 /// Groups ascending keys by the region that contains them.
-async fn by_region(global: &Global, keys: &[Bytes]) -> Result<Vec<Vec<Bytes>>, Failure> {
+async fn group_by_region(global: &Global, keys: &[Bytes]) -> Result<Vec<Vec<Bytes>>, Failure> {
     let regions = overview_with_regions(&global.link()).await?.region_list;
     let position = |key: &Bytes| regions.partition_point(|region| region.start <= *key);
     let groups = keys.chunk_by(|one, next| position(one) == position(next));
@@ -182,7 +182,7 @@ impl Merge {
             action: Some(Action::Merge(MergeInto { target_region_id })),
             ..AddOperatorRequest::default()
         };
-        give(global, request, self.waiting).await
+        submit(global, request, self.waiting).await
     }
 }
 
@@ -190,21 +190,21 @@ impl TransferLeader {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let store_id = self.to;
         let action = Action::TransferLeader(TransferLeaderTo { store_id });
-        self.which.give(global, action, self.waiting).await
+        self.which.submit(global, action, self.waiting).await
     }
 }
 
-impl OnePeer {
+impl PeerArgs {
     pub(crate) async fn add(self, global: &Global) -> Result<(), Failure> {
         let store_id = self.store;
         let action = Action::AddPeer(AddPeerOn { store_id });
-        self.which.give(global, action, self.waiting).await
+        self.which.submit(global, action, self.waiting).await
     }
 
     pub(crate) async fn remove(self, global: &Global) -> Result<(), Failure> {
         let store_id = self.store;
         let action = Action::RemovePeer(RemovePeerFrom { store_id });
-        self.which.give(global, action, self.waiting).await
+        self.which.submit(global, action, self.waiting).await
     }
 }
 
@@ -214,16 +214,21 @@ impl Move {
             from_store_id: self.from,
             to_store_id: self.to,
         });
-        self.which.give(global, action, self.waiting).await
+        self.which.submit(global, action, self.waiting).await
     }
 }
 
-impl Which {
-    async fn give(self, global: &Global, action: Action, waiting: Waiting) -> Result<(), Failure> {
+impl RegionSelector {
+    async fn submit(
+        self,
+        global: &Global,
+        action: Action,
+        waiting: WaitArgs,
+    ) -> Result<(), Failure> {
         let region_id = match (self.id, self.key) {
             (Some(id), _) => id,
             (None, key) => {
-                let key = global.key(&key.unwrap_or_default())?;
+                let key = global.parse_key(&key.unwrap_or_default())?;
                 crate::command::keys::data::connect(global)
                     .locate(key)
                     .await?
@@ -237,15 +242,15 @@ impl Which {
             action: Some(action),
             ..AddOperatorRequest::default()
         };
-        give(global, request, waiting).await
+        submit(global, request, waiting).await
     }
 }
 
 /// Submits an operator request and, with `--wait`, waits for the operator to finish.
-async fn give(
+async fn submit(
     global: &Global,
     request: AddOperatorRequest,
-    waiting: Waiting,
+    waiting: WaitArgs,
 ) -> Result<(), Failure> {
     if waiting.dry_run {
         return forecast(global, Change::Operator(request)).await;
@@ -257,7 +262,7 @@ async fn give(
             Err(CallError::Refused {
                 kind: ErrorType::DuplicatedEntry,
                 ..
-            }) if Instant::now() < until => sleep(POLL).await,
+            }) if Instant::now() < until => sleep(POLL_INTERVAL).await,
             answer => break answer?,
         }
     };
@@ -270,7 +275,7 @@ async fn give(
         global.show(&begun, &sentence);
         return Ok(());
     }
-    let ended = see_through(&link, begun, global.timeout).await?;
+    let ended = wait_for_operator(&link, begun, global.timeout).await?;
     if ended.state != "success" {
         return Err(Failure::Refused(format!(
             "operator {} ({} of region {}) ended with {}: {}",
@@ -289,8 +294,8 @@ async fn give(
         .unwrap_or(regions.len());
     regions.drain(..first);
     regions.truncate(parts);
-    let sentence = truth(&ended, &request.action, &regions);
-    let done = Done {
+    let sentence = describe_result(&ended, &request.action, &regions);
+    let done = OperatorResult {
         operator: &ended,
         regions: &regions,
     };
@@ -299,7 +304,7 @@ async fn give(
 }
 
 /// Waits for an operator to finish, printing each step as it starts.
-async fn see_through(
+async fn wait_for_operator(
     link: &Link,
     begun: Operator,
     patience: Option<Duration>,
@@ -316,7 +321,7 @@ async fn see_through(
         let steps = operator.steps.iter().enumerate();
         for (at, step) in steps.take(reached).skip(shown) {
             let count = operator.steps.len();
-            output::note(&format!("step {} of {count}: {step}", at + 1));
+            output::print_note(&format!("step {} of {count}: {step}", at + 1));
         }
         shown = shown.max(reached);
         if !is_running {
@@ -331,7 +336,7 @@ async fn see_through(
                 operator.step
             )));
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
         let request = ListOperatorsRequest {
             operator_id: id,
             with_ended: true,
@@ -356,7 +361,7 @@ async fn see_through(
 }
 
 /// Returns a one-line description of the state after the operator finished.
-fn truth(ended: &Operator, action: &Option<Action>, regions: &[Region]) -> String {
+fn describe_result(ended: &Operator, action: &Option<Action>, regions: &[Region]) -> String {
     let id = ended.region_id;
     let Some(region) = regions.first() else {
         return format!("region {id} does not exist any more");

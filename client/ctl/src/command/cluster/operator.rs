@@ -85,7 +85,7 @@ pub(crate) fn print(output: Output, operators: &[Operator]) {
             operator.region_id.to_string(),
             operator.kind.clone(),
             operator.state.clone(),
-            step(operator),
+            format_step(operator),
             format!("{:.1} s", operator.age_ms as f64 / 1e3),
             because,
         ]
@@ -94,7 +94,7 @@ pub(crate) fn print(output: Output, operators: &[Operator]) {
 
 /// Formats the current step, as in "2 of 3: promote the learner on store 4". Returns an empty
 /// string for a finished operator.
-fn step(operator: &Operator) -> String {
+fn format_step(operator: &Operator) -> String {
     if operator.state != "running" {
         return String::new();
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use serde::Serialize;
-use tinykv_offline::{Blocked, Continued, Recovery};
+use tinykv_offline::{BlockedRegion, RecoverableRegion, Recovery};
 
 use crate::failure::Failure;
 use crate::global::Global;
@@ -35,7 +35,7 @@ struct Report {
     /// Whether the plan was executed.
     recovered: bool,
     regions: Vec<Region>,
-    blocked: Vec<Stuck>,
+    blocked: Vec<BlockedRow>,
     /// Number of regions that need no recovery.
     whole: usize,
 }
@@ -56,7 +56,7 @@ struct Region {
 }
 
 #[derive(Debug, Serialize)]
-struct Stuck {
+struct BlockedRow {
     id: u64,
     start_key: String,
     end_key: String,
@@ -73,9 +73,9 @@ impl Recover {
             report.print();
         }
         if !report.regions.is_empty() {
-            if !self.yes && !agreed() {
+            if !self.yes && !confirm() {
                 if output == Output::Json {
-                    output::json(&report);
+                    output::print_json(&report);
                 }
                 let sentence = "nothing was changed; give --yes to execute this plan";
                 return Err(Failure::Refused(sentence.to_owned()));
@@ -85,8 +85,8 @@ impl Recover {
             report.recovered = true;
         }
         match output {
-            Output::Json => output::json(&report),
-            Output::Table if report.recovered => output::line(
+            Output::Json => output::print_json(&report),
+            Output::Table if report.recovered => output::print_line(
                 "done: start the stores; placement then restores the replica count of each region",
             ),
             Output::Table => {}
@@ -99,11 +99,11 @@ impl Recover {
 }
 
 /// Prompts for confirmation on a terminal, and returns whether the user typed `recover`.
-fn agreed() -> bool {
+fn confirm() -> bool {
     if !io::stdin().is_terminal() {
         return false;
     }
-    output::line("type `recover` to give up the lost replicas permanently:");
+    output::print_line("type `recover` to give up the lost replicas permanently:");
     let mut line = String::new();
     let read = io::stdin().lock().read_line(&mut line);
     read.is_ok() && line.trim() == "recover"
@@ -113,14 +113,22 @@ impl Report {
     fn new(plan: &Recovery, format: Format) -> Report {
         Report {
             recovered: false,
-            regions: plan.continued.iter().map(|it| region(it, format)).collect(),
-            blocked: plan.blocked.iter().map(|it| stuck(it, format)).collect(),
-            whole: plan.whole,
+            regions: plan
+                .recoverable
+                .iter()
+                .map(|it| region_report(it, format))
+                .collect(),
+            blocked: plan
+                .blocked
+                .iter()
+                .map(|it| blocked_region(it, format))
+                .collect(),
+            whole: plan.with_quorum,
         }
     }
 
     fn print(&self) {
-        output::line(&format!(
+        output::print_line(&format!(
             "{} regions have a majority of their replicas here and need no recovery",
             self.whole
         ));
@@ -129,31 +137,31 @@ impl Report {
                 true => ", which is marked as damaged",
                 false => "",
             };
-            output::line(&format!(
+            output::print_line(&format!(
                 "region {} ({}) continues from the replica on store {}{damaged}, up to log entry {} of \
                  term {}; stores kept: {}; given up: {}; its latest acknowledged writes may be missing",
                 region.id,
-                keys(&region.start_key, &region.end_key),
+                format_range(&region.start_key, &region.end_key),
                 region.store,
                 region.last_index,
                 region.last_term,
-                list(&region.stores_kept),
-                list(&region.stores_given_up)
+                format_stores(&region.stores_kept),
+                format_stores(&region.stores_given_up)
             ));
         }
         for stuck in &self.blocked {
-            output::line(&format!(
+            output::print_line(&format!(
                 "region {} ({}) cannot be recovered: {}; `export --data-dir` saves its data",
                 stuck.id,
-                keys(&stuck.start_key, &stuck.end_key),
+                format_range(&stuck.start_key, &stuck.end_key),
                 stuck.reason
             ));
         }
     }
 }
 
-fn region(continued: &Continued, format: Format) -> Region {
-    let [start_key, end_key] = shown(continued.keys.as_ref(), format);
+fn region_report(continued: &RecoverableRegion, format: Format) -> Region {
+    let [start_key, end_key] = format_bounds(continued.keys.as_ref(), format);
     Region {
         id: continued.region,
         start_key,
@@ -163,13 +171,13 @@ fn region(continued: &Continued, format: Format) -> Region {
         last_term: continued.last.1,
         was_damaged: continued.was_damaged,
         stores_kept: continued.survivors.clone(),
-        stores_given_up: continued.given_up.clone(),
+        stores_given_up: continued.removed.clone(),
     }
 }
 
-fn stuck(blocked: &Blocked, format: Format) -> Stuck {
-    let [start_key, end_key] = shown(blocked.keys.as_ref(), format);
-    Stuck {
+fn blocked_region(blocked: &BlockedRegion, format: Format) -> BlockedRow {
+    let [start_key, end_key] = format_bounds(blocked.keys.as_ref(), format);
+    BlockedRow {
         id: blocked.region,
         start_key,
         end_key,
@@ -177,12 +185,12 @@ fn stuck(blocked: &Blocked, format: Format) -> Stuck {
     }
 }
 
-fn shown(keys: Option<&(Bytes, Bytes)>, format: Format) -> [String; 2] {
+fn format_bounds(keys: Option<&(Bytes, Bytes)>, format: Format) -> [String; 2] {
     let text = |key: &Bytes| String::from_utf8_lossy(&format.print(key)).into_owned();
     keys.map_or_else(Default::default, |(start, end)| [text(start), text(end)])
 }
 
-fn keys(start: &str, end: &str) -> String {
+fn format_range(start: &str, end: &str) -> String {
     match (start, end) {
         ("", "") => "all keys".to_owned(),
         (start, "") => format!("keys from `{start}`"),
@@ -191,7 +199,7 @@ fn keys(start: &str, end: &str) -> String {
     }
 }
 
-fn list(stores: &[u64]) -> String {
+fn format_stores(stores: &[u64]) -> String {
     match stores {
         [] => "none".to_owned(),
         stores => stores

@@ -33,9 +33,9 @@ pub(crate) enum RegionCommand {
     /// Transfer leadership of a region to another peer
     TransferLeader(operate::TransferLeader),
     /// Add a peer: a learner that becomes a voter once it has caught up
-    AddPeer(operate::OnePeer),
+    AddPeer(operate::PeerArgs),
     /// Remove a peer (leadership is transferred first)
-    RemovePeer(operate::OnePeer),
+    RemovePeer(operate::PeerArgs),
     /// Move a peer from one store to another
     Move(operate::Move),
     /// Spread the peers and leaders of regions evenly over the stores
@@ -95,7 +95,7 @@ impl RegionCommand {
                 Ok(())
             }
             RegionCommand::Find { key } => {
-                let key = global.key(&key)?;
+                let key = global.parse_key(&key)?;
                 let regions = overview_with_regions(&global.link()).await?.region_list;
                 let region = regions
                     .iter()
@@ -162,12 +162,12 @@ impl Hot {
         output::list(global.output(), &regions, &header, |region| {
             vec![
                 region.id.to_string(),
-                bound(&region.start),
-                bound(&region.end),
+                format_bound(&region.start),
+                format_bound(&region.end),
                 region.peers_line(),
-                output::size(region.read_bytes_per_s),
+                output::format_size(region.read_bytes_per_s),
                 region.read_keys_per_s.to_string(),
-                output::size(region.written_bytes_per_s),
+                output::format_size(region.written_bytes_per_s),
                 region.written_keys_per_s.to_string(),
             ]
         });
@@ -205,25 +205,25 @@ fn print(output: Output, regions: &[Region]) {
     output::list(output, regions, &header, |region| {
         vec![
             region.id.to_string(),
-            bound(&region.start),
-            bound(&region.end),
+            format_bound(&region.start),
+            format_bound(&region.end),
             region.peers_line(),
             format!("{}.{}", region.epoch.version, region.epoch.conf_ver),
-            output::size(region.approximate_size),
+            output::format_size(region.approximate_size),
             region.approximate_keys.to_string(),
-            state(region),
+            format_state(region),
         ]
     });
 }
 
 fn show(output: Output, region: &Region) {
     match output {
-        Output::Json => output::json(region),
+        Output::Json => output::print_json(region),
         Output::Table => print(output, std::slice::from_ref(region)),
     }
 }
 
-fn bound(key: &[u8]) -> String {
+fn format_bound(key: &[u8]) -> String {
     if key.is_empty() {
         return "-".to_owned();
     }
@@ -232,12 +232,14 @@ fn bound(key: &[u8]) -> String {
         tinykv_keys::memcomparable::decode(key),
     ) {
         (Some(name), _) => name.to_owned(),
-        (None, Some(user_key)) => format!("<txn> {}", text::shortened(&text::escaped(&user_key))),
-        (None, None) => text::shortened(&text::escaped(key)),
+        (None, Some(user_key)) => {
+            format!("<txn> {}", text::truncate_key(&text::escaped(&user_key)))
+        }
+        (None, None) => text::truncate_key(&text::escaped(key)),
     }
 }
 
-fn state(region: &Region) -> String {
+fn format_state(region: &Region) -> String {
     match (&region.leader, region.complete) {
         (None, _) => "no leader".to_owned(),
         (Some(_), false) => "incomplete".to_owned(),

@@ -6,7 +6,7 @@ use serde::Serialize;
 use tinykv_proto::placement::ScatterRequest;
 use tokio::time::Instant;
 
-use super::wait::{Stage, watch};
+use super::wait::{Stage, poll_until_done};
 use crate::failure::Failure;
 use crate::global::Global;
 
@@ -14,7 +14,7 @@ use crate::global::Global;
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Scatter {
     #[command(flatten)]
-    which: Which,
+    which: RegionSelector,
     /// Wait until the regions are spread and show the progress, up to --timeout
     #[arg(long)]
     wait: bool,
@@ -23,7 +23,7 @@ pub(crate) struct Scatter {
 /// The regions to scatter.
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-struct Which {
+struct RegionSelector {
     /// Region ids
     #[arg(value_name = "REGION", value_parser = clap::value_parser!(u64).range(1..))]
     ids: Vec<u64>,
@@ -47,12 +47,13 @@ impl Scatter {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let began = Instant::now();
         let ids = &self.which.ids;
-        let mut progress = ask(global, ids, true, Duration::ZERO).await?;
+        let mut progress = request_scatter(global, ids, true, Duration::ZERO).await?;
         if self.wait {
-            let look = async || ask(global, ids, false, began.elapsed()).await;
+            let look = async || request_scatter(global, ids, false, began.elapsed()).await;
             let not_yet = "the regions are not spread";
             let stage = Progress::stage;
-            progress = watch(global, not_yet, "store list", progress, stage, look).await?;
+            progress =
+                poll_until_done(global, not_yet, "store list", progress, stage, look).await?;
         }
         let sentence = match progress.left {
             0 => "the regions are spread".to_owned(),
@@ -75,7 +76,7 @@ impl Progress {
         if self.is_forgotten {
             let sentence = "placement has a new leader, which does not continue it: run the command \
                             again to spread the remaining regions";
-            return Stage::CalledOff(sentence.to_owned());
+            return Stage::Cancelled(sentence.to_owned());
         }
         match self.left {
             0 => Stage::Done,
@@ -84,7 +85,7 @@ impl Progress {
     }
 }
 
-async fn ask(
+async fn request_scatter(
     global: &Global,
     ids: &[u64],
     begin: bool,

@@ -9,7 +9,7 @@ use super::label;
 use crate::command::diagnose::explain;
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::output::{self, Output, count, duration, size};
+use crate::output::{self, Output, format_count, format_duration, format_size};
 
 pub(crate) use tinykv_proto::placement::simulate_request::Change;
 
@@ -73,14 +73,14 @@ pub(crate) async fn forecast(global: &Global, change: Change) -> Result<(), Fail
         .await?;
     let forecast = answer.forecast.unwrap_or_default();
     match global.output() {
-        Output::Json => output::json(&forecast),
+        Output::Json => output::print_json(&forecast),
         Output::Table if is_operator => forecast.decisions.iter().for_each(explain::print),
         Output::Table => {
             let mut sentence = format!(
                 "this would move {} ({}) by {}",
-                count(forecast.moves, "replica"),
-                size(forecast.bytes),
-                count(forecast.operators, "operator")
+                format_count(forecast.moves, "replica"),
+                format_size(forecast.bytes),
+                format_count(forecast.operators, "operator")
             );
             if forecast.operators > 0 {
                 let pace = if forecast.is_pace_measured {
@@ -90,17 +90,16 @@ pub(crate) async fn forecast(global: &Global, change: Change) -> Result<(), Fail
                 };
                 sentence += &format!(
                     ", in about {} at {pace}",
-                    duration(forecast.duration_ms.max(1_000))
+                    format_duration(forecast.duration_ms.max(1_000))
                 );
             }
             if forecast.is_cut_short {
-                sentence += "; more follows, beyond the limit of a simulation";
+                sentence += "; more moves would follow, but the simulation reached its limit";
             }
-            output::line(&sentence);
-            forecast
-                .blocked
-                .iter()
-                .for_each(|it| output::line(&format!("  ! no store can take a peer of {it}")));
+            output::print_line(&sentence);
+            forecast.blocked.iter().for_each(|it| {
+                output::print_line(&format!("  ! no store can take a peer of {it}"))
+            });
             output::list(
                 Output::Table,
                 &forecast.stores,
@@ -113,8 +112,8 @@ pub(crate) async fn forecast(global: &Global, change: Change) -> Result<(), Fail
                     };
                     vec![
                         id,
-                        explain::change(it.regions_before, it.regions_after),
-                        explain::change(it.leaders_before, it.leaders_after),
+                        explain::format_change(it.regions_before, it.regions_after),
+                        explain::format_change(it.leaders_before, it.leaders_after),
                     ]
                 },
             );

@@ -9,7 +9,7 @@ use super::{drain, evict, label};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
-use crate::status::{Store, overview};
+use crate::status::{Store, fetch_overview};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreCommand {
@@ -35,14 +35,17 @@ pub(crate) enum StoreCommand {
 
 /// The ids of the removed tombstone stores.
 #[derive(Clone, Debug, Serialize)]
-struct Removed {
+struct RemovedStores {
     removed: Vec<u64>,
 }
 
 impl StoreCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         match self {
-            StoreCommand::List => print(global.output(), &overview(&global.link()).await?.stores),
+            StoreCommand::List => print(
+                global.output(),
+                &fetch_overview(&global.link()).await?.stores,
+            ),
             StoreCommand::Drain(drain) => drain.run(global).await?,
             StoreCommand::CancelDrain(cancel) => cancel.run(global).await?,
             StoreCommand::EvictLeader(evict) => evict.run(global).await?,
@@ -62,11 +65,11 @@ async fn remove_tombstones(global: &Global, id: Option<u64>) -> Result<(), Failu
     let answer = global.link().call_until_answered(request).await?;
     let removed = answer.store_ids;
     match global.output() {
-        Output::Json => output::json(&Removed { removed }),
-        Output::Table if removed.is_empty() => output::line("there are no tombstone stores"),
+        Output::Json => output::print_json(&RemovedStores { removed }),
+        Output::Table if removed.is_empty() => output::print_line("there are no tombstone stores"),
         Output::Table => {
             for store in removed {
-                output::line(&format!("removed tombstone store {store}"));
+                output::print_line(&format!("removed tombstone store {store}"));
             }
         }
     }
@@ -105,8 +108,8 @@ pub(crate) fn print(output: Output, stores: &[Store]) {
                 true => format!("{} (evicted)", store.leaders),
                 false => store.leaders.to_string(),
             },
-            output::size(store.used_bytes),
-            output::size(store.available_bytes),
+            output::format_size(store.used_bytes),
+            output::format_size(store.available_bytes),
             store.labels.join(","),
         ]
     });

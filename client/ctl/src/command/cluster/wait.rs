@@ -12,7 +12,7 @@ use crate::global::Global;
 use crate::output;
 
 /// Interval at which the placement driver is polled for progress.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state of the awaited operation.
 pub(crate) enum Stage {
@@ -21,7 +21,7 @@ pub(crate) enum Stage {
     /// The operation is in progress. The lines describe the remaining work, then any blockers.
     InProgress(Vec<String>),
     /// The operation will not finish, for the given reason.
-    CalledOff(String),
+    Cancelled(String),
 }
 
 impl Stage {
@@ -34,7 +34,7 @@ impl Stage {
 
 /// Polls `look` until the operation finishes. The timeout error starts with `not_yet` and refers to
 /// the command `see` for details.
-pub(crate) async fn watch<P>(
+pub(crate) async fn poll_until_done<P>(
     global: &Global,
     not_yet: &str,
     see: &str,
@@ -47,11 +47,11 @@ pub(crate) async fn watch<P>(
     loop {
         let lines = match stage(&progress) {
             Stage::Done => return Ok(progress),
-            Stage::CalledOff(sentence) => return Err(Failure::Refused(sentence)),
+            Stage::Cancelled(sentence) => return Err(Failure::Refused(sentence)),
             Stage::InProgress(lines) => lines,
         };
         for line in lines.iter().filter(|line| !shown.contains(*line)) {
-            output::note(line);
+            output::print_note(line);
         }
         shown = lines;
         let waited = began.elapsed();
@@ -61,7 +61,7 @@ pub(crate) async fn watch<P>(
                 "{not_yet} after {waited:.0?}: {left}; it continues, see `{see}`"
             )));
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
         progress = look().await?;
     }
 }

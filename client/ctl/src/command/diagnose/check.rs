@@ -29,11 +29,11 @@ use verdict::Verdict;
 
 /// Default timeout for one region. It is long because stores read the data slowly, to avoid
 /// delaying other requests.
-const REGION_TIME: Duration = Duration::from_secs(120);
+const REGION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum time to retry a check while the region is moving or its store is busy.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between retries.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Flags of `check`.
 #[derive(Clone, Debug, clap::Args)]
@@ -61,7 +61,7 @@ pub(crate) struct Check {
 }
 
 /// A region's current metadata and the address of its leader.
-struct Place {
+struct RegionLocation {
     region: metapb::Region,
     /// `None` while there is no leader.
     leader: Option<String>,
@@ -70,7 +70,7 @@ struct Place {
 impl Check {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let mut found = Vec::new();
-        let walked = self.walk(global, &mut found).await;
+        let walked = self.check_regions(global, &mut found).await;
         // Print the regions checked so far, even if the walk failed.
         if !found.is_empty() || walked.is_ok() {
             verdict::print(global.output(), &found);
@@ -82,15 +82,20 @@ impl Check {
         }
     }
 
-    async fn walk(&self, global: &Global, found: &mut Vec<Verdict>) -> Result<(), Failure> {
+    async fn check_regions(
+        &self,
+        global: &Global,
+        found: &mut Vec<Verdict>,
+    ) -> Result<(), Failure> {
         let link = global.link();
         if !self.ids.is_empty() {
-            for (id, start) in starts(&link, &self.ids).await? {
+            for (id, start) in start_keys(&link, &self.ids).await? {
                 found.push(check(global, &link, &start, Some(id)).await?.0);
             }
             return Ok(());
         }
-        let key = |text: &Option<String>| text.as_deref().map(|key| global.key(key)).transpose();
+        let key =
+            |text: &Option<String>| text.as_deref().map(|key| global.parse_key(key)).transpose();
         let (from, to) = (key(&self.from)?.unwrap_or_default(), key(&self.to)?);
         if to.as_ref().is_some_and(|to| *to <= from) {
             let sentence = "the range is empty: --from must be below --to";
@@ -110,7 +115,7 @@ impl Check {
 
 /// Returns the start key of each region in `ids`. Fails on an unknown id, before any region is
 /// checked.
-async fn starts(link: &Link, ids: &[u64]) -> Result<Vec<(u64, Bytes)>, Failure> {
+async fn start_keys(link: &Link, ids: &[u64]) -> Result<Vec<(u64, Bytes)>, Failure> {
     let regions = overview_with_regions(link).await?.region_list;
     let start = |id: &u64| {
         let region = regions.iter().find(|region| region.id == *id);
@@ -128,9 +133,9 @@ async fn check(
     start: &Bytes,
     wanted: Option<u64>,
 ) -> Result<(Verdict, Bytes), Failure> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + RETRY_TIMEOUT;
     loop {
-        let Place { region, leader } = place(link, start).await?;
+        let RegionLocation { region, leader } = locate(link, start).await?;
         if let Some(id) = wanted
             && id != region.id
         {
@@ -139,7 +144,7 @@ async fn check(
         }
         let answer = match leader {
             None => Err("it has no leader".to_owned()),
-            Some(address) => ask(global, link.cluster_id(), &address, region.id).await,
+            Some(address) => request_check(global, link.cluster_id(), &address, region.id).await,
         };
         let problem = match answer {
             Ok(answer) if answer.refusal() == Refusal::None => {
@@ -152,11 +157,11 @@ async fn check(
         if Instant::now() >= until {
             return Ok((Verdict::unchecked(region.id, problem), region.end_key));
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
-async fn place(link: &Link, start: &Bytes) -> Result<Place, Failure> {
+async fn locate(link: &Link, start: &Bytes) -> Result<RegionLocation, Failure> {
     let request = OverviewRequest {
         with_regions: true,
         start_key: start.clone(),
@@ -176,10 +181,10 @@ async fn place(link: &Link, start: &Bytes) -> Result<Place, Failure> {
         Failure::Refused(sentence.to_owned())
     })?;
     let leader = leader.and_then(|leader| addresses.get(&leader.store_id).cloned());
-    Ok(Place { region, leader })
+    Ok(RegionLocation { region, leader })
 }
 
-async fn ask(
+async fn request_check(
     global: &Global,
     cluster: u64,
     address: &str,
@@ -194,7 +199,7 @@ async fn ask(
         store: None,
     };
     let mut request = Request::new(CheckRegionRequest { region_id: region });
-    request.set_timeout(global.timeout.unwrap_or(REGION_TIME));
+    request.set_timeout(global.timeout.unwrap_or(REGION_TIMEOUT));
     let answer = CheckClient::new(channel.to(recipient))
         .check_region(request)
         .await;

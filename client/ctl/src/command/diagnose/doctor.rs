@@ -11,14 +11,14 @@ use tokio::time::Instant;
 
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::output::{self, count, duration};
+use crate::output::{self, format_count, format_duration};
 use crate::processes::{self, Process};
 use crate::protection;
-use crate::status::{Overview, overview};
+use crate::status::{Overview, fetch_overview};
 
 const CLOCK_DIFFERENCE_MS_MAX: i64 = 500;
 const SYNC_US_MAX: u64 = 1 << 16;
-const DISK_MS_MIN: u64 = 7 * 86_400_000;
+const DISK_FULL_IN_MS_MIN: u64 = 7 * 86_400_000;
 const OPEN_FILES_PERCENT_MAX: u64 = 80;
 
 #[derive(Debug, Serialize)]
@@ -30,7 +30,7 @@ struct Finding {
 
 /// The health data of a process that responded.
 #[derive(Debug, Default)]
-struct Examined {
+struct ProcessHealth {
     name: String,
     vitals: Vitals,
     /// Lower and upper bounds on the process's wall clock at the start of the examination.
@@ -38,23 +38,26 @@ struct Examined {
 }
 
 pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
-    let (overview, began) = (overview(&global.link()).await?, Instant::now());
+    let (overview, began) = (fetch_overview(&global.link()).await?, Instant::now());
     let examine = async |process: Process| {
         // The first call only establishes the connection, so that the second can be timed.
-        process.examine("").await?;
-        let (asked, vitals, answered) =
-            (began.elapsed(), process.examine("").await?, began.elapsed());
+        process.fetch_vitals("").await?;
+        let (asked, vitals, answered) = (
+            began.elapsed(),
+            process.fetch_vitals("").await?,
+            began.elapsed(),
+        );
         let clock_ms = [answered, asked]
             .map(|time| vitals.wall_clock_ms.cast_signed() - time.as_millis() as i64)
             .into();
-        Ok::<_, Failure>(Examined {
+        Ok::<_, Failure>(ProcessHealth {
             name: process.name,
             vitals,
             clock_ms,
         })
     };
     let answers = join_all(
-        processes::all(&overview, &global.credentials, global.call_timeout())
+        processes::list_all(&overview, &global.credentials, global.call_timeout())
             .into_iter()
             .map(examine),
     )
@@ -64,16 +67,16 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
         .filter_map(|it| it.as_ref().err())
         .map(Failure::to_string)
         .collect();
-    let mut findings = each("processes", silent, "all answer");
+    let mut findings = warning_findings("processes", silent, "all answer");
     findings.extend(
-        of_processes(&answers.into_iter().flatten().collect::<Vec<_>>())
+        process_findings(&answers.into_iter().flatten().collect::<Vec<_>>())
             .into_iter()
             .flatten(),
     );
-    findings.extend(of_cluster(&overview));
+    findings.extend(cluster_findings(&overview));
     findings.extend(network::findings(&overview));
     let open = protection::warnings(&overview, &global.credentials).await;
-    findings.extend(each(
+    findings.extend(warning_findings(
         "ports",
         open,
         "all are on loopback or need an identity",
@@ -97,14 +100,15 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
     }
 }
 
-fn of_processes(all: &[Examined]) -> Option<[Finding; 4]> {
+fn process_findings(all: &[ProcessHealth]) -> Option<[Finding; 4]> {
     let (ahead, behind) = (
         all.iter().max_by_key(|it| it.clock_ms.0)?,
         all.iter().min_by_key(|it| it.clock_ms.1)?,
     );
     let apart_ms = (ahead.clock_ms.0 - behind.clock_ms.1).max(0);
     let slowest = all.iter().max_by_key(|it| it.vitals.sync_p99_us)?;
-    let percent = |it: &&Examined| 100 * it.vitals.open_files / it.vitals.open_files_max.max(1);
+    let percent =
+        |it: &&ProcessHealth| 100 * it.vitals.open_files / it.vitals.open_files_max.max(1);
     let fullest = all.iter().max_by_key(percent)?;
     let versions: BTreeSet<&str> = all.iter().map(|it| it.vitals.version.as_str()).collect();
     let (
@@ -116,7 +120,7 @@ fn of_processes(all: &[Examined]) -> Option<[Finding; 4]> {
         },
     ) = (slowest.vitals.sync_p99_us, &fullest.vitals);
     Some([
-        judge(
+        new_finding(
             "clocks",
             apart_ms <= CLOCK_DIFFERENCE_MS_MAX,
             format!("{apart_ms} ms apart"),
@@ -125,7 +129,7 @@ fn of_processes(all: &[Examined]) -> Option<[Finding; 4]> {
                 ahead.name, behind.name
             ),
         ),
-        judge(
+        new_finding(
             "fsync",
             sync_us <= SYNC_US_MAX,
             format!(
@@ -135,13 +139,13 @@ fn of_processes(all: &[Examined]) -> Option<[Finding; 4]> {
             ),
             "writes wait for it; use a faster disk",
         ),
-        judge(
+        new_finding(
             "descriptors",
             percent(&fullest) < OPEN_FILES_PERCENT_MAX,
             format!("{open_files} of {open_files_max} on {}", fullest.name),
             "raise its limit of open files",
         ),
-        judge(
+        new_finding(
             "versions",
             versions.len() == 1,
             Vec::from_iter(versions).join(", "),
@@ -150,7 +154,7 @@ fn of_processes(all: &[Examined]) -> Option<[Finding; 4]> {
     ])
 }
 
-fn of_cluster(overview: &Overview) -> Vec<Finding> {
+fn cluster_findings(overview: &Overview) -> Vec<Finding> {
     let filling = overview
         .stores
         .iter()
@@ -160,7 +164,7 @@ fn of_cluster(overview: &Overview) -> Vec<Finding> {
                 true => "now".to_owned(),
                 false => format!(
                     "in {}",
-                    duration(store.full_in_ms.filter(|ms| *ms < DISK_MS_MIN)?)
+                    format_duration(store.full_in_ms.filter(|ms| *ms < DISK_FULL_IN_MS_MIN)?)
                 ),
             };
             Some(format!(
@@ -186,7 +190,7 @@ fn of_cluster(overview: &Overview) -> Vec<Finding> {
         )
     });
     let (mut findings, lacking) = (
-        each(
+        warning_findings(
             "disks",
             filling.chain(stalled).chain(failing).collect(),
             "none fills within a week at the recent rate",
@@ -195,24 +199,24 @@ fn of_cluster(overview: &Overview) -> Vec<Finding> {
     );
     let failed = overview.backups.error.iter();
     let failed = failed.map(|error| format!("the last one failed: {error}"));
-    findings.extend(each(
+    findings.extend(warning_findings(
         "backups",
         failed.collect(),
         "none has failed since the last complete one",
     ));
-    findings.push(judge(
+    findings.push(new_finding(
         "majorities",
         lacking == 0,
         format!(
-            "{} without one that placement hears",
-            count(lacking, "region")
+            "{} without a majority that reports to placement",
+            format_count(lacking, "region")
         ),
         "see the stores that `status` names",
     ));
     findings
 }
 
-fn judge(check: &'static str, is_ok: bool, found: String, remedy: &str) -> Finding {
+fn new_finding(check: &'static str, is_ok: bool, found: String, remedy: &str) -> Finding {
     Finding {
         check,
         is_ok,
@@ -225,7 +229,7 @@ fn judge(check: &'static str, is_ok: bool, found: String, remedy: &str) -> Findi
 }
 
 /// Returns one finding per warning, or a single passing finding if there are no warnings.
-fn each(check: &'static str, warnings: Vec<String>, well: &str) -> Vec<Finding> {
+fn warning_findings(check: &'static str, warnings: Vec<String>, well: &str) -> Vec<Finding> {
     let is_ok = warnings.is_empty();
     warnings
         .into_iter()
@@ -240,10 +244,10 @@ mod tests {
 
     #[test]
     fn each_problem_raises_its_own_warning() {
-        let warnings = |ail: fn(&mut Examined)| {
-            let mut both = [Examined::default(), Examined::default()];
+        let warnings = |ail: fn(&mut ProcessHealth)| {
+            let mut both = [ProcessHealth::default(), ProcessHealth::default()];
             ail(&mut both[1]);
-            of_processes(&both)
+            process_findings(&both)
                 .into_iter()
                 .flatten()
                 .filter(|it| !it.is_ok)

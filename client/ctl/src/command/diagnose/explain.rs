@@ -5,7 +5,7 @@ use tinykv_proto::placement::{ExplainRequest, explain_request};
 
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::output::{self, Output, duration, size};
+use crate::output::{self, Output, format_duration, format_size};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Explain {
@@ -50,7 +50,7 @@ impl Explain {
         });
         let Explanation {
             notes, decisions, ..
-        } = ask(
+        } = fetch_explanation(
             global,
             ExplainRequest {
                 header: None,
@@ -60,13 +60,13 @@ impl Explain {
         )
         .await?;
         if global.output() == Output::Json {
-            output::json(&serde_json::json!({"notes": notes, "decisions": decisions}));
+            output::print_json(&serde_json::json!({"notes": notes, "decisions": decisions}));
             return Ok(());
         }
-        notes.iter().for_each(|note| output::line(note));
+        notes.iter().for_each(|note| output::print_line(note));
         for decision in &decisions {
             if !notes.is_empty() {
-                output::line("");
+                output::print_line("");
             }
             print(decision);
         }
@@ -76,7 +76,9 @@ impl Explain {
 
 impl SchedulerCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let rules = ask(global, ExplainRequest::default()).await?.rules;
+        let rules = fetch_explanation(global, ExplainRequest::default())
+            .await?
+            .rules;
         output::list(
             global.output(),
             &rules,
@@ -94,7 +96,10 @@ impl SchedulerCommand {
     }
 }
 
-async fn ask(global: &Global, request: ExplainRequest) -> Result<Explanation, Failure> {
+async fn fetch_explanation(
+    global: &Global,
+    request: ExplainRequest,
+) -> Result<Explanation, Failure> {
     Ok(global
         .link()
         .call_until_answered(request)
@@ -113,13 +118,13 @@ pub(crate) fn print(decision: &Decision) {
         ..
     } = decision;
     let unless = |is_left_out: bool, text: String| if is_left_out { String::new() } else { text };
-    output::line(&format!(
+    output::print_line(&format!(
         "{}{kind}{}{}: {state}",
         unless(*id == 0, format!("operator {id}, ")),
         unless(*region_id == 0, format!(" of region {region_id}")),
         unless(
             state == "planned",
-            format!(", {} ago", duration(decision.age_ms))
+            format!(", {} ago", format_duration(decision.age_ms))
         ),
     ));
     let inputs: Vec<String> = decision
@@ -133,10 +138,13 @@ pub(crate) fn print(decision: &Decision) {
         ("inputs", inputs.join(", ")),
         ("beside", decision.neighbours.join("; ")),
         ("steps", decision.steps.join("; ")),
-        ("copies", unless(decision.bytes == 0, size(decision.bytes))),
+        (
+            "copies",
+            unless(decision.bytes == 0, format_size(decision.bytes)),
+        ),
     ];
     for (title, text) in lines.iter().filter(|(_, text)| !text.is_empty()) {
-        output::line(&format!(" {title:<8}{text}"));
+        output::print_line(&format!(" {title:<8}{text}"));
     }
     if decision.candidates.iter().any(|it| !it.verdict.is_empty()) {
         output::list(
@@ -146,7 +154,7 @@ pub(crate) fn print(decision: &Decision) {
             |it| {
                 vec![
                     it.store_id.to_string(),
-                    change(it.before, it.after),
+                    format_change(it.before, it.after),
                     it.verdict.clone(),
                 ]
             },
@@ -155,7 +163,7 @@ pub(crate) fn print(decision: &Decision) {
 }
 
 /// Formats a change as "12 -> 11", or as "12" if the value is unchanged.
-pub(crate) fn change(before: u32, after: u32) -> String {
+pub(crate) fn format_change(before: u32, after: u32) -> String {
     if before == after {
         before.to_string()
     } else {

@@ -18,7 +18,7 @@ use crate::{processes, protection};
 const OPERATORS_MAX: usize = 5;
 
 /// A disk that is projected to fill up within this time gets a note.
-const DISK_MS_MIN: u64 = 86_400_000;
+const DISK_FULL_IN_MS_MIN: u64 = 86_400_000;
 
 /// Maximum time to wait for incomplete regions on healthy stores, and the polling interval.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -28,11 +28,11 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
     let mut overview = settled_overview(global).await?;
     let (warnings, old_locks) = tokio::join!(
         protection::warnings(&overview, &global.credentials),
-        old_locks(&overview, global)
+        count_old_locks(&overview, global)
     );
     overview.notes.extend(warnings);
     if old_locks > 0 {
-        let locks = output::count(old_locks, "lock");
+        let locks = output::format_count(old_locks, "lock");
         overview.notes.push(format!(
             "transactions have held {locks} for over a minute: see `tinykv-ctl txn locks`"
         ));
@@ -40,17 +40,17 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
     for store in &overview.stores {
         if let Some(time) = store
             .full_in_ms
-            .filter(|ms| *ms < DISK_MS_MIN)
-            .map(output::duration)
+            .filter(|ms| *ms < DISK_FULL_IN_MS_MIN)
+            .map(output::format_duration)
         {
             overview.notes.push(format!(
-                "the disk of store {} is full in {time} at the recent rate",
+                "the disk of store {} will be full in {time} at the recent rate",
                 store.id
             ));
         }
     }
     match global.output() {
-        Output::Json => output::json(&overview),
+        Output::Json => output::print_json(&overview),
         Output::Table => print(&overview),
     }
     if overview.is_healthy() {
@@ -60,8 +60,8 @@ pub(crate) async fn run(global: &Global) -> Result<(), Failure> {
     }
 }
 
-async fn old_locks(overview: &Overview, global: &Global) -> u64 {
-    let stores = processes::all(overview, &global.credentials, Duration::from_secs(2))
+async fn count_old_locks(overview: &Overview, global: &Global) -> u64 {
+    let stores = processes::list_all(overview, &global.credentials, Duration::from_secs(2))
         .into_iter()
         .filter(|it| it.store.is_some());
     let answers = join_all(stores.map(async |it| {
@@ -83,12 +83,12 @@ fn print(overview: &Overview) {
     } else {
         "NOT HEALTHY"
     };
-    output::line(&format!("cluster {} is {health}", overview.cluster_id));
+    output::print_line(&format!("cluster {} is {health}", overview.cluster_id));
     for (problem, command) in overview.problems.iter().zip(&overview.commands) {
-        output::line(&format!("  ! {problem}\n    $ {command}"));
+        output::print_line(&format!("  ! {problem}\n    $ {command}"));
     }
     for note in &overview.notes {
-        output::line(&format!("  - {note}"));
+        output::print_line(&format!("  - {note}"));
     }
     let replicas = match overview.replica_count == overview.replicas_wanted {
         true => format!("{}", overview.replicas_wanted),
@@ -97,31 +97,31 @@ fn print(overview: &Overview) {
             overview.replicas_wanted, overview.replica_count
         ),
     };
-    output::line(&format!(
+    output::print_line(&format!(
         "regions: {}, of which {} have a leader and all replicas; replicas: {replicas}",
         overview.regions, overview.regions_complete
     ));
-    output::line(&overview.backups.to_string());
-    output::line("");
+    output::print_line(&overview.backups.to_string());
+    output::print_line("");
     crate::command::cluster::member::print(Output::Table, &overview.members);
-    output::line("");
+    output::print_line("");
     crate::command::cluster::store::print(Output::Table, &overview.stores);
     if overview.network.stores.len() > 1 {
-        output::line("");
+        output::print_line("");
         crate::status::network::print(&overview.network);
     }
     if let Some(feeds) = &overview.feeds {
-        output::line("");
+        output::print_line("");
         crate::status::feeds::print(feeds);
     }
     if !overview.operators.is_empty() {
-        output::line("");
+        output::print_line("");
         let (shown, rest) = overview
             .operators
             .split_at(overview.operators.len().min(OPERATORS_MAX));
         crate::command::cluster::operator::print(Output::Table, shown);
         if !rest.is_empty() {
-            output::line(&format!(" and {} more: see `operator list`", rest.len()));
+            output::print_line(&format!(" and {} more: see `operator list`", rest.len()));
         }
     }
 }

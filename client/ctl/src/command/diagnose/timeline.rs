@@ -9,9 +9,9 @@ use tinykv_proto::explain::process_client::ProcessClient;
 
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::output::{self, duration};
+use crate::output::{self, format_duration};
 use crate::processes::{self, Process};
-use crate::status::overview;
+use crate::status::fetch_overview;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum TimelineCommand {
@@ -25,13 +25,13 @@ pub(crate) enum TimelineCommand {
 impl TimelineCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let TimelineCommand::Region { id } = self;
-        let all = processes::all(
-            &overview(&global.link()).await?,
+        let all = processes::list_all(
+            &fetch_overview(&global.link()).await?,
             &global.credentials,
             global.call_timeout(),
         );
         let ask = async |store: &Process| {
-            store.answer(
+            store.unpack_response(
                 ProcessClient::new(store.channel.clone())
                     .timeline(TimelineRequest { region_id: id })
                     .await,
@@ -41,7 +41,7 @@ impl TimelineCommand {
         for answer in join_all(all.iter().filter(|it| it.store.is_some()).map(ask)).await {
             match answer {
                 Err(Failure::Unreachable(sentence)) => {
-                    output::note(&format!("{sentence}, and is left out"))
+                    output::print_note(&format!("{sentence}, and is left out"))
                 }
                 answer => events.extend(answer?.events),
             }
@@ -60,7 +60,7 @@ impl TimelineCommand {
                 let ago = if it.age_ms < 600_000 {
                     format!("{:.3}s", it.age_ms as f64 / 1e3)
                 } else {
-                    duration(it.age_ms)
+                    format_duration(it.age_ms)
                 };
                 let text = if it.times > 1 {
                     format!("{} ({} times)", it.text, it.times)

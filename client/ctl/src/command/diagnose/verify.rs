@@ -69,29 +69,29 @@ impl Verify {
             operations: Cell::new(0),
         };
         let history = tokio::select! {
-            histories = join_all((0..CALLERS).map(|caller| workload.call(caller, connect(global)))) => Some(histories.concat()),
+            histories = join_all((0..CALLERS).map(|caller| workload.run_caller(caller, connect(global)))) => Some(histories.concat()),
             () = signals.next() => None,
         };
         let cleared = clear().await;
         let history = history.ok_or_else(|| Failure::Refused("interrupted".to_owned()))?;
-        let verdict = judge(&history, global);
+        let verdict = check_history(&history, global);
         if let Some(path) = &self.history {
             std::fs::write(path, tinykv_checker::print(&history))
                 .map_err(|error| Failure::Refused(format!("{}: {error}", path.display())))?;
         }
         verdict.and(cleared.map_err(|error| {
-            Failure::from(error).and(&format!("the keys under {prefix} may be left"))
+            Failure::from(error).with_line(&format!("the keys under {prefix} may be left"))
         }))
     }
 }
 
-fn judge(history: &[Operation], global: &Global) -> Result<(), Failure> {
+fn check_history(history: &[Operation], global: &Global) -> Result<(), Failure> {
     match &tinykv_checker::check(history) {
         Ok(checked) if checked.succeeded < SUCCEEDED_MIN => Err(Failure::Unreachable(format!(
             "only {} operations succeeded: see `status`",
             checked.succeeded
         ))),
-        Ok(tinykv_checker::Checked {
+        Ok(tinykv_checker::CheckStats {
             keys,
             succeeded,
             unknown,
@@ -117,7 +117,7 @@ fn judge(history: &[Operation], global: &Global) -> Result<(), Failure> {
 }
 
 impl Workload {
-    async fn call(&self, caller: u64, client: RawClient) -> Vec<Operation> {
+    async fn run_caller(&self, caller: u64, client: RawClient) -> Vec<Operation> {
         let (mut history, mut random) = (Vec::new(), SmallRng::seed_from_u64(caller));
         let (now, mut seen) = (
             || self.began.elapsed().as_nanos() as u64,

@@ -10,7 +10,7 @@ use tinykv_types::unit::{Unit, UnitResult};
 
 use super::data;
 use crate::global::Global;
-use crate::records::Moment;
+use crate::records::UtcTime;
 use crate::text::escaped;
 
 /// A client for raw keys, whether they hold strings or collections.
@@ -39,12 +39,12 @@ impl Client {
 }
 
 /// Returns the unit for a request whose expiry times refer to this machine's clock.
-pub(super) fn unit(key: &Bytes, request: Request) -> Unit {
-    request.unit(key, Some(Moment::now().ms))
+pub(super) fn build_unit(key: &Bytes, request: Request) -> Unit {
+    request.unit(key, Some(UtcTime::now().ms))
 }
 
 /// Returns the answer in a result, or an error that names the key.
-pub(super) fn answer(key: &[u8], result: &UnitResult) -> Result<Answer, SendError> {
+pub(super) fn extract_answer(key: &[u8], result: &UnitResult) -> Result<Answer, SendError> {
     Answer::from_result(result)
         .map_err(|reason| SendError::Refused(format!("`{}`: {reason}", escaped(key))))
 }

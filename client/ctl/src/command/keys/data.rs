@@ -32,10 +32,10 @@ pub(crate) struct Put {
 
 impl Put {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let key = global.key(&self.key)?;
+        let key = global.parse_key(&self.key)?;
         let value = match self.value {
             Some(value) => Bytes::from(value),
-            None => standard_input()?,
+            None => read_stdin()?,
         };
         let client = connect(global);
         let written = match (self.if_absent, self.ttl) {
@@ -56,7 +56,7 @@ impl Put {
                 self.key
             )));
         }
-        global.answer(&json!({ "written": true }), "OK");
+        global.print_result(&json!({ "written": true }), "OK");
         Ok(())
     }
 }
@@ -80,11 +80,11 @@ impl Range {
     pub(crate) fn bounds(&self, global: &Global) -> Result<(Bytes, Bytes), Failure> {
         let parse = |text: &Option<String>| -> Result<Bytes, Failure> {
             text.as_ref()
-                .map_or(Ok(Bytes::new()), |text| global.key(text))
+                .map_or(Ok(Bytes::new()), |text| global.parse_key(text))
         };
         match &self.prefix {
             Some(prefix) => {
-                let prefix = global.key(prefix)?;
+                let prefix = global.parse_key(prefix)?;
                 let end = prefix_end(&prefix);
                 Ok((prefix, end))
             }
@@ -117,7 +117,7 @@ pub(crate) struct Get {
 
 impl Get {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let keys = global.keys(&self.keys)?;
+        let keys = global.parse_keys(&self.keys)?;
         let client = connect(global);
         let mut found = 0u64;
         let mut missing = 0u64;
@@ -134,10 +134,10 @@ impl Get {
                 return;
             }
             if !self.print_value_only {
-                output::bytes(&global.format.print(key));
+                output::print_bytes(&global.format.print(key));
             }
             if !self.keys_only {
-                output::bytes(&value_text(global.format, value));
+                output::print_bytes(&value_text(global.format, value));
             }
         };
         for key in keys {
@@ -162,7 +162,7 @@ impl Get {
             scan_each(&client, request, &mut print).await?;
         }
         if self.count_only {
-            global.answer(&json!({ "count": found }), &found.to_string());
+            global.print_result(&json!({ "count": found }), &found.to_string());
         } else if in_json {
             array.end();
         }
@@ -200,23 +200,23 @@ impl Del {
                     "--prefix takes exactly one key".to_owned(),
                 ));
             };
-            let lower = global.key(prefix)?;
+            let lower = global.parse_key(prefix)?;
             let upper = prefix_end(&lower);
             let client = connect(global);
             let count = client.count(lower.clone(), upper.clone()).await?;
             if !self.dry_run {
                 client.delete_range(lower, upper).await?;
             }
-            global.answer(&json!({ "deleted": count }), &count.to_string());
+            global.print_result(&json!({ "deleted": count }), &count.to_string());
             return Ok(());
         }
-        let keys = global.keys(&self.keys)?;
+        let keys = global.parse_keys(&self.keys)?;
         let client = connect(global);
         let count = match self.dry_run {
             true => count_existing(&client, keys).await?,
             false => client.remove(keys).await?,
         };
-        global.answer(&json!({ "deleted": count }), &count.to_string());
+        global.print_result(&json!({ "deleted": count }), &count.to_string());
         Ok(())
     }
 }
@@ -256,7 +256,7 @@ impl Scan {
             if global.wants_json() {
                 array.push(&WrittenRecord::new(key, value, None));
             } else {
-                output::bytes(&scanned(global.format, key, value));
+                output::print_bytes(&format_scan_line(global.format, key, value));
             }
         };
         scan_each(&connect(global), request, print).await?;
@@ -277,7 +277,7 @@ impl Count {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (lower, upper) = self.range.bounds(global)?;
         let count = connect(global).count(lower, upper).await?;
-        global.answer(&json!({ "count": count }), &count.to_string());
+        global.print_result(&json!({ "count": count }), &count.to_string());
         Ok(())
     }
 }
@@ -293,7 +293,7 @@ pub(crate) struct Checksum {
 
 /// The output of `checksum`.
 #[derive(Debug, Serialize)]
-struct Sum {
+struct ChecksumOutput {
     /// Sixteen hexadecimal digits.
     crc64_xor: String,
     keys: u64,
@@ -304,12 +304,12 @@ impl Checksum {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (lower, upper) = self.range.bounds(global)?;
         let sum = connect(global).checksum(lower, upper).await?;
-        let sum = Sum {
+        let sum = ChecksumOutput {
             crc64_xor: format!("{:016x}", sum.crc64_xor),
             keys: sum.keys,
             bytes: sum.bytes,
         };
-        let size = output::size(sum.bytes);
+        let size = output::format_size(sum.bytes);
         let sentence = format!("{} over {} keys, {size}", sum.crc64_xor, sum.keys);
         global.show(&sum, &sentence);
         Ok(())
@@ -333,7 +333,7 @@ pub(crate) struct Cas {
 
 impl Cas {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let key = global.key(&self.key)?;
+        let key = global.parse_key(&self.key)?;
         let (expected, new) = match self.new {
             Some(new) => (Some(Bytes::from(self.expected)), new),
             None => (None, self.expected),
@@ -342,7 +342,7 @@ impl Cas {
             .compare_and_swap(key, expected, Bytes::from(new))
             .await?;
         if swap.swapped {
-            global.answer(&json!({ "swapped": true }), "OK");
+            global.print_result(&json!({ "swapped": true }), "OK");
             return Ok(());
         }
         Err(Failure::Refused(match swap.previous {
@@ -380,7 +380,7 @@ async fn scan_each(
         && let Ok(all) = client.count(request.lower, request.upper).await
         && all > printed
     {
-        output::note(&format!(
+        output::print_note(&format!(
             "keys not shown, because they are Redis collections or were just written: {}; --keys-only lists \
              them, and `export --records jsonl` prints their contents",
             all - printed
@@ -413,7 +413,7 @@ async fn count_existing(client: &RawClient, keys: Vec<Bytes>) -> Result<u64, Fai
 
 /// Formats one line of `scan` output. In the escaped format, this is a TSV line that `import` can
 /// read.
-pub(crate) fn scanned(format: Format, key: &[u8], value: Option<&[u8]>) -> Vec<u8> {
+pub(crate) fn format_scan_line(format: Format, key: &[u8], value: Option<&[u8]>) -> Vec<u8> {
     let mut line = Vec::new();
     match (format, value) {
         (Format::Escaped, Some(value)) => records::write_line(&mut line, key, value),
@@ -449,7 +449,7 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
     Bytes::from(end)
 }
 
-fn standard_input() -> Result<Bytes, Failure> {
+fn read_stdin() -> Result<Bytes, Failure> {
     let mut value = Vec::new();
     std::io::stdin()
         .read_to_end(&mut value)

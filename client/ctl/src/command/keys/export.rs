@@ -24,12 +24,12 @@ use super::key_kind::KeyKind;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
-use crate::progress::{Moved, Progress};
-use crate::records::{Encoder, FileFormat, Moment, RecordFormat, Writer};
+use crate::progress::{Progress, TransferStats};
+use crate::records::{Encoder, FileFormat, RecordFormat, UtcTime, Writer};
 use sink::Sink;
 
 /// Number of bytes to buffer before each write.
-const WRITE_BYTES: usize = 256 << 10;
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
 const TRANSACTIONAL_LEFT_OUT: &str = "the transactional keys; export them with --txn";
 const RAW_LEFT_OUT: &str = "the raw keys; export them without --txn";
@@ -72,9 +72,9 @@ pub(crate) struct Export {
 
 /// The summary of an export.
 #[derive(Debug, Default, Serialize)]
-struct Exported {
+struct ExportSummary {
     #[serde(flatten)]
-    moved: Moved,
+    moved: TransferStats,
     /// The number of CSV cells that got a leading apostrophe.
     #[serde(skip_serializing_if = "is_zero")]
     guarded_cells: u64,
@@ -90,18 +90,18 @@ fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
     *count == T::default()
 }
 
-impl Exported {
+impl ExportSummary {
     /// Prints a warning for each way in which the file differs from the stored data.
     fn warn(&self) {
         if self.guarded_cells > 0 {
-            output::note(&format!(
+            output::print_note(&format!(
                 "cells that got a leading apostrophe, so that spreadsheets do not take them for \
                  formulas: {}; import removes it, and --no-formula-guard leaves it out",
                 self.guarded_cells
             ));
         }
         for what in &self.left_out {
-            output::note(&format!("not exported: {what}"));
+            output::print_note(&format!("not exported: {what}"));
         }
     }
 }
@@ -121,7 +121,7 @@ impl Export {
         let sink = Sink::open(file.as_deref(), self.yes).map_err(named)?;
         let progress = Progress::new(None);
         let batches =
-            Batches::new(format, !self.no_formula_guard, sink, &progress).map_err(named)?;
+            BatchWriter::new(format, !self.no_formula_guard, sink, &progress).map_err(named)?;
         let written = match &stopped {
             Some(store) => stopped::copy(store, (&lower, &upper), self.kind.txn, batches),
             None => live::copy(global, (lower, upper), &self.kind, batches).await,
@@ -135,13 +135,13 @@ impl Export {
             Err(CopyError::Read(failure)) => return Err(failure),
         };
         exported.warn();
-        let sentence = exported.moved.sentence(took);
+        let sentence = exported.moved.summary(took);
         if let Some(store) = &stopped {
-            return stopped::conclude(store, exported, &sentence, global, file.is_some());
+            return stopped::print_summary(store, exported, &sentence, global, file.is_some());
         }
         match (global.output(), &file) {
-            (Output::Json, Some(_)) => output::json(&exported),
-            _ => output::note(&format!("exported {sentence}")),
+            (Output::Json, Some(_)) => output::print_json(&exported),
+            _ => output::print_note(&format!("exported {sentence}")),
         }
         Ok(())
     }
@@ -160,31 +160,31 @@ impl CopyError {
 }
 
 /// A buffer that encodes records and writes them in batches.
-struct Batches<'a> {
+struct BatchWriter<'a> {
     writer: Writer,
     output: Encoder<Sink>,
     progress: &'a Progress,
     text: Vec<u8>,
     /// The number of elements written of the current collection.
     elements: u64,
-    moved: Moved,
+    moved: TransferStats,
 }
 
-impl<'a> Batches<'a> {
+impl<'a> BatchWriter<'a> {
     fn new(
         format: FileFormat,
         guards_formulas: bool,
         sink: Sink,
         progress: &'a Progress,
-    ) -> io::Result<Batches<'a>> {
-        let mut text = Vec::with_capacity(WRITE_BYTES * 2);
-        Ok(Batches {
+    ) -> io::Result<BatchWriter<'a>> {
+        let mut text = Vec::with_capacity(WRITE_BUFFER_BYTES * 2);
+        Ok(BatchWriter {
             writer: Writer::begin(format, guards_formulas, &mut text),
             output: Encoder::new(sink, format.compression)?,
             progress,
             text,
             elements: 0,
-            moved: Moved::default(),
+            moved: TransferStats::default(),
         })
     }
 
@@ -192,7 +192,7 @@ impl<'a> Batches<'a> {
         &mut self,
         key: &[u8],
         value: &[u8],
-        expires_at: Option<Moment>,
+        expires_at: Option<UtcTime>,
     ) -> Result<(), CopyError> {
         self.writer
             .add(&mut self.text, key, value, expires_at)
@@ -203,7 +203,7 @@ impl<'a> Batches<'a> {
 
     /// Adds the next chunk of a collection, without its expired fields, as one or more records.
     fn add_chunk(&mut self, key: &[u8], mut chunk: Chunk) -> Result<(), CopyError> {
-        let now = Moment::now().into();
+        let now = UtcTime::now().into();
         chunk.elements.retain(|element| !element.is_expired(now));
         chunk.offset = self.elements;
         self.elements = if chunk.is_last { 0 } else { chunk.end() };
@@ -217,24 +217,24 @@ impl<'a> Batches<'a> {
     }
 
     fn write_if_full(&mut self) -> Result<(), CopyError> {
-        match self.text.len() >= WRITE_BYTES {
+        match self.text.len() >= WRITE_BUFFER_BYTES {
             true => self.write(),
             false => Ok(()),
         }
     }
 
     /// Writes the remaining records and completes the file.
-    fn finish(mut self) -> Result<Exported, CopyError> {
+    fn finish(mut self) -> Result<ExportSummary, CopyError> {
         self.writer.end(&mut self.text);
         self.write()?;
         self.output
             .finish()
             .and_then(Sink::complete)
             .map_err(CopyError::Write)?;
-        Ok(Exported {
+        Ok(ExportSummary {
             moved: self.moved,
             guarded_cells: self.writer.guarded,
-            ..Exported::default()
+            ..ExportSummary::default()
         })
     }
 

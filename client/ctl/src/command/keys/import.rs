@@ -2,7 +2,7 @@
 //!
 //! A thread reads records into batches ([`read`]). A window decides which batches may be in flight
 //! together, so that the last record of a key wins ([`window`]). Two modules track the outcome of
-//! each batch ([`fate`]) and the prefix of the input that is fully written ([`done`]). This module
+//! each batch ([`outcome`]) and the prefix of the input that is fully written ([`written_prefix`]). This module
 //! moves batches between them. A file is validated completely before the first write ([`check`]).
 //!
 //! A rejected record stops the import: the command stops reading, waits for the batches in flight,
@@ -14,16 +14,16 @@
 //! it.
 
 mod check;
-mod choices;
-mod done;
-mod fate;
+mod format_flags;
 mod input;
 mod load;
+mod outcome;
 mod read;
 mod redis;
 mod source;
 mod target;
 mod window;
+mod written_prefix;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -37,20 +37,20 @@ use super::key_kind::KeyKind;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
-use crate::progress::{Moved, Progress, records};
-use crate::records::{Moment, Record};
+use crate::progress::{Progress, TransferStats, format_records};
+use crate::records::{Record, UtcTime};
 use crate::signals::Signals;
-use check::Checked;
-use choices::Reading;
-use done::Done;
-use fate::Fate;
+use check::CheckReport;
+use format_flags::FormatArgs;
 use input::Input;
-use read::{Batch, Plan, ReaderEvent};
+use outcome::BatchOutcome;
+use read::{Batch, ReaderEvent, ReaderOptions};
 use target::Target;
 use window::Window;
+use written_prefix::WrittenPrefix;
 
 /// Maximum number of ranges of undetermined lines to print.
-const RUNS_MAX: usize = 20;
+const LINE_RANGES_MAX: usize = 20;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -96,23 +96,23 @@ pub(crate) struct Import {
     #[command(flatten)]
     kind: KeyKind,
     #[command(flatten)]
-    reading: Reading,
+    reading: FormatArgs,
 }
 
 impl Import {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let source = Input::open(self.file.as_deref(), self.redis_password.as_deref())?;
-        let start = |plan| source.start(self.reading.choices(), plan);
-        let mut account = Account::default();
+        let start = |plan| source.start(self.reading.format_options(), plan);
+        let mut account = Totals::default();
         let mut text_bytes = None;
         if self.check || source.is_file() {
-            let to_the_end = Plan {
+            let to_the_end = ReaderOptions {
                 skip: 0,
-                to_the_end: true,
+                continues_on_error: true,
                 is_transactional: self.kind.txn,
             };
             let progress = Progress::new(source.bytes());
-            let checked = Checked::read(start(to_the_end)?, &progress).await;
+            let checked = CheckReport::read(start(to_the_end)?, &progress).await;
             progress.finish();
             warn(&checked.warnings);
             let problems = checked.problems();
@@ -127,10 +127,10 @@ impl Import {
             }
             text_bytes = Some(checked.text_bytes);
         }
-        account.done = Done::new(self.skip);
-        let plan = Plan {
+        account.done = WrittenPrefix::new(self.skip);
+        let plan = ReaderOptions {
             skip: self.skip,
-            to_the_end: false,
+            continues_on_error: false,
             is_transactional: self.kind.txn,
         };
         let batches = start(plan)?;
@@ -138,31 +138,31 @@ impl Import {
             true => Target::Transactional(self.kind.connect(global).await?),
             false => Target::Raw(Client::new(global)),
         };
-        let mut import = Running {
+        let mut import = Importer {
             target,
             warnings: Vec::new(),
             resend: self.resend,
             window: Window::new(usize::from(self.concurrency)),
             progress: Progress::new(text_bytes),
-            account,
+            totals: account,
             end: None,
         };
         import.drive(batches, Signals::listen()?).await;
-        import.target.settle().await;
+        import.target.wait_for_commits().await;
         let took = import.progress.finish();
         if !source.is_file() {
             warn(&import.warnings);
         }
-        import.account.print(global.output(), took);
+        import.totals.print(global.output(), took);
         let failure = match import.end {
             Some(failure) => failure,
-            None => match import.account.verdict() {
+            None => match import.totals.check_determined() {
                 Ok(()) => return Ok(()),
                 Err(failure) => failure,
             },
         };
         Err(match source {
-            Input::File { .. } => failure.and(&import.account.what_is_left()),
+            Input::File { .. } => failure.with_line(&import.totals.resume_hint()),
             Input::Redis(_) => failure,
         })
     }
@@ -170,23 +170,23 @@ impl Import {
 
 fn warn(warnings: &[String]) {
     for warning in warnings {
-        output::note(&format!("warning: {warning}"));
+        output::print_note(&format!("warning: {warning}"));
     }
 }
 
 /// The state of a running import.
-struct Running {
+struct Importer {
     target: Target,
     warnings: Vec<String>,
     resend: bool,
     window: Window,
     progress: Progress,
-    account: Account,
+    totals: Totals,
     /// The failure that stopped the import, if any.
     end: Option<Failure>,
 }
 
-impl Running {
+impl Importer {
     /// Reads and writes batches until the input ends or the import is stopped. Returns once no
     /// batch is in flight.
     async fn drive(&mut self, mut batches: mpsc::Receiver<ReaderEvent>, mut signals: Signals) {
@@ -216,7 +216,7 @@ impl Running {
                 }
                 read = batches.recv(), if more && next.is_none() => match read {
                     Some(ReaderEvent::Batch(mut batch)) => {
-                        self.account.leave_out_expired(&mut batch);
+                        self.totals.drop_expired(&mut batch);
                         next = Some(batch);
                     }
                     Some(ReaderEvent::Problem(problem)) => {
@@ -232,10 +232,10 @@ impl Running {
         }
     }
 
-    fn on_written(&mut self, batch: &Batch, fate: Fate) {
-        self.account.add(batch, &fate);
+    fn on_written(&mut self, batch: &Batch, fate: BatchOutcome) {
+        self.totals.add(batch, &fate);
         self.progress
-            .advance(batch.text_bytes, self.account.done.records());
+            .advance(batch.text_bytes, self.totals.done.records());
         if let Some(failure) = fate.refused {
             self.end_with(failure);
         }
@@ -249,8 +249,8 @@ impl Running {
 
 /// The outcome of all records so far.
 #[derive(Debug, Default)]
-struct Account {
-    written: Moved,
+struct Totals {
+    written: TransferStats,
     undetermined: u64,
     not_written: u64,
     /// Number of resent records, counting every resend.
@@ -258,18 +258,18 @@ struct Account {
     /// Number of records that expired before they could be written.
     expired: u64,
     /// The prefix of the input that is fully written.
-    done: Done,
-    /// The first and last line of each range of undetermined records, for up to [`RUNS_MAX`]
+    done: WrittenPrefix,
+    /// The first and last line of each range of undetermined records, for up to [`LINE_RANGES_MAX`]
     /// ranges.
-    runs: Vec<(u64, u64)>,
-    doubt: Option<String>,
+    line_ranges: Vec<(u64, u64)>,
+    undetermined_error: Option<String>,
 }
 
 /// The JSON summary of an import.
 #[derive(Serialize)]
 struct Summary {
     #[serde(flatten)]
-    written: Moved,
+    written: TransferStats,
     undetermined: u64,
     not_written: u64,
     resent: u64,
@@ -279,8 +279,8 @@ struct Summary {
     seconds: f64,
 }
 
-impl Account {
-    fn leave_out_expired(&mut self, batch: &mut Batch) {
+impl Totals {
+    fn drop_expired(&mut self, batch: &mut Batch) {
         if batch
             .records
             .iter()
@@ -288,14 +288,14 @@ impl Account {
         {
             return;
         }
-        let now = Moment::now();
+        let now = UtcTime::now();
         let before = batch.records.len();
         let lives = |record: &Record| record.expires_at.is_none_or(|at| at > now);
         batch.records.retain(lives);
         self.expired += (before - batch.records.len()) as u64;
     }
 
-    fn add(&mut self, batch: &Batch, fate: &Fate) {
+    fn add(&mut self, batch: &Batch, fate: &BatchOutcome) {
         if fate.undetermined.is_empty() && fate.not_written.is_empty() {
             self.done.add(batch.before, batch.end);
         }
@@ -310,23 +310,23 @@ impl Account {
             }
         }
         self.resent += fate.resent;
-        if self.doubt.is_none() {
-            self.doubt.clone_from(&fate.doubt);
+        if self.undetermined_error.is_none() {
+            self.undetermined_error.clone_from(&fate.undetermined_error);
         }
     }
 
     fn add_line(&mut self, line: u64) {
-        if let Some((_, last)) = self.runs.last_mut()
+        if let Some((_, last)) = self.line_ranges.last_mut()
             && *last + 1 == line
         {
             *last = line;
-        } else if self.runs.len() < RUNS_MAX {
-            self.runs.push((line, line));
+        } else if self.line_ranges.len() < LINE_RANGES_MAX {
+            self.line_ranges.push((line, line));
         }
     }
 
     /// Fails with exit code 2 if any record is undetermined.
-    fn verdict(&self) -> Result<(), Failure> {
+    fn check_determined(&self) -> Result<(), Failure> {
         if self.undetermined == 0 {
             return Ok(());
         }
@@ -334,13 +334,15 @@ impl Account {
             "{} are undetermined: they may have been written or not. Import the same file again, or use \
              --resend next time\n{}",
             self.undetermined_lines(),
-            self.doubt.as_deref().unwrap_or("no answer came")
+            self.undetermined_error
+                .as_deref()
+                .unwrap_or("no answer came")
         )))
     }
 
     /// Describes how many records were written and which `--skip` value resumes the import.
-    fn what_is_left(&self) -> String {
-        let written = records(self.written.records);
+    fn resume_hint(&self) -> String {
+        let written = format_records(self.written.records);
         let were = if self.written.records == 1 {
             "was"
         } else {
@@ -356,7 +358,7 @@ impl Account {
 
     /// Describes the undetermined records, as in "1025 records (lines 1-1024, 2000)".
     fn undetermined_lines(&self) -> String {
-        let mut runs = self.runs.clone();
+        let mut runs = self.line_ranges.clone();
         runs.sort_unstable();
         let listed: u64 = runs.iter().map(|(first, last)| last - first + 1).sum();
         let run = |(first, last): &(u64, u64)| match first == last {
@@ -375,14 +377,14 @@ impl Account {
         };
         format!(
             "{} ({word} {}{others})",
-            records(self.undetermined),
+            format_records(self.undetermined),
             lines.join(", ")
         )
     }
 
     fn print(&self, output: Output, took: Duration) {
         if output == Output::Json {
-            output::json(&Summary {
+            output::print_json(&Summary {
                 written: self.written,
                 undetermined: self.undetermined,
                 not_written: self.not_written,
@@ -393,19 +395,22 @@ impl Account {
             });
             return;
         }
-        output::line(&format!(
+        output::print_line(&format!(
             "imported {}, {} undetermined",
-            self.written.sentence(took),
+            self.written.summary(took),
             self.undetermined
         ));
         if self.resent > 0 {
-            output::line(&format!("resent: {}", records(self.resent)));
+            output::print_line(&format!("resent: {}", format_records(self.resent)));
         }
         if self.expired > 0 {
-            output::line(&format!("expired, not written: {}", records(self.expired)));
+            output::print_line(&format!(
+                "expired, not written: {}",
+                format_records(self.expired)
+            ));
         }
         if self.not_written > 0 {
-            output::line(&format!("refused: {}", records(self.not_written)));
+            output::print_line(&format!("refused: {}", format_records(self.not_written)));
         }
     }
 }
@@ -419,7 +424,7 @@ mod tests {
     #[test]
     fn undetermined_lines_are_reported_as_ranges() {
         let mut batch = Batch::default();
-        let mut fate = Fate::default();
+        let mut fate = BatchOutcome::default();
         for line in 1..=60 {
             let key = Bytes::from(line.to_string());
             if line <= 4 || line % 2 == 0 {
@@ -434,13 +439,13 @@ mod tests {
                 text_bytes: 5,
             });
         }
-        let mut account = Account::default();
+        let mut account = Totals::default();
         account.add(&batch, &fate);
         assert_eq!(account.undetermined, 32);
         assert_eq!(account.written.records, 28);
         let text = account.undetermined_lines();
         assert!(text.starts_with("32 records (lines 1-4, 6, 8, "), "{text}");
         assert!(text.ends_with(" 42 and 9 others)"), "{text}");
-        assert_eq!(account.verdict().expect_err("lost").exit_code(), 2);
+        assert_eq!(account.check_determined().expect_err("lost").exit_code(), 2);
     }
 }

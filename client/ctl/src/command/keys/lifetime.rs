@@ -18,13 +18,13 @@ pub(crate) struct Ttl {
 
 impl Ttl {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let key = global.key(&self.key)?;
+        let key = global.parse_key(&self.key)?;
         match data::connect(global).expiry(key).await? {
-            Expiry::NotFound => return Err(missing(&self.key)),
-            Expiry::Never => global.answer(&json!({ "seconds": null }), "never"),
+            Expiry::NotFound => return Err(missing_key_error(&self.key)),
+            Expiry::Never => global.print_result(&json!({ "seconds": null }), "never"),
             Expiry::In(left) => {
                 let seconds = left.as_secs_f64();
-                global.answer(&json!({ "seconds": seconds }), &format!("{seconds:.3}"));
+                global.print_result(&json!({ "seconds": seconds }), &format!("{seconds:.3}"));
             }
         }
         Ok(())
@@ -42,7 +42,7 @@ pub(crate) struct Expire {
 
 impl Expire {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        change(global, &self.key, Some(self.ttl)).await
+        set_ttl(global, &self.key, Some(self.ttl)).await
     }
 }
 
@@ -54,21 +54,23 @@ pub(crate) struct Persist {
 
 impl Persist {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        change(global, &self.key, None).await
+        set_ttl(global, &self.key, None).await
     }
 }
 
-async fn change(global: &Global, key: &str, ttl: Option<Duration>) -> Result<(), Failure> {
-    let expired = data::connect(global).expire(global.key(key)?, ttl).await?;
+async fn set_ttl(global: &Global, key: &str, ttl: Option<Duration>) -> Result<(), Failure> {
+    let expired = data::connect(global)
+        .expire(global.parse_key(key)?, ttl)
+        .await?;
     match expired {
-        Expired::NotFound => Err(missing(key)),
+        Expired::NotFound => Err(missing_key_error(key)),
         Expired::Changed { .. } => {
-            global.answer(&json!({ "changed": true }), "OK");
+            global.print_result(&json!({ "changed": true }), "OK");
             Ok(())
         }
     }
 }
 
-fn missing(key: &str) -> Failure {
+fn missing_key_error(key: &str) -> Failure {
     Failure::Refused(format!("{key} does not exist"))
 }

@@ -13,7 +13,7 @@ use tinykv_client::{
     Scan as ScanRequest, Snapshot, Timestamp, TransactionClient, TransactionError,
 };
 
-use super::data::{Range, scanned};
+use super::data::{Range, format_scan_line};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, JsonArray};
@@ -68,16 +68,16 @@ impl Txn {
 
 /// The flags that select the snapshot to read.
 #[derive(Debug, clap::Args)]
-struct Moment {
+struct SnapshotArgs {
     /// Read the keys as of this timestamp, such as a commit timestamp
     #[arg(long, value_name = "TIMESTAMP")]
     at: Option<u64>,
     /// Read the keys as they were TIME ago, such as 30s or 5m
-    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "at")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "at")]
     ago: Option<Duration>,
 }
 
-impl Moment {
+impl SnapshotArgs {
     async fn snapshot(&self, client: &TransactionClient) -> Result<Snapshot, TransactionError> {
         match (self.at, self.ago) {
             (Some(at), _) => client.snapshot_at(Timestamp(at)).await,
@@ -93,12 +93,12 @@ struct Get {
     #[arg(required = true)]
     keys: Vec<String>,
     #[command(flatten)]
-    moment: Moment,
+    moment: SnapshotArgs,
 }
 
 impl Get {
     async fn run(self, global: &Global, client: &TransactionClient) -> Result<(), Failure> {
-        let keys = keys(global, &self.keys)?;
+        let keys = parse_keys(global, &self.keys)?;
         let wanted = keys.len();
         let found = self.moment.snapshot(client).await?.batch_get(keys).await?;
         let is_complete = found.len() == wanted;
@@ -129,7 +129,7 @@ impl Put {
                 let missing = format!("the key {} has no value", pair.concat());
                 return Err(Failure::Refused(missing));
             };
-            pairs.push((global.key(key)?, Bytes::from(value.clone())));
+            pairs.push((global.parse_key(key)?, Bytes::from(value.clone())));
         }
         let written = client.transaction(async |transaction| {
             for (key, value) in &pairs {
@@ -138,7 +138,7 @@ impl Put {
             Ok(())
         });
         written.await?;
-        global.answer(&json!({ "written": true }), "OK");
+        global.print_result(&json!({ "written": true }), "OK");
         Ok(())
     }
 }
@@ -153,7 +153,7 @@ struct Del {
 impl Del {
     /// Deletes the keys and prints how many existed.
     async fn run(self, global: &Global, client: &TransactionClient) -> Result<(), Failure> {
-        let keys = keys(global, &self.keys)?;
+        let keys = parse_keys(global, &self.keys)?;
         let deleted = client.transaction(async |transaction| {
             let found = transaction.batch_get(keys.clone()).await?;
             let count = found.len();
@@ -163,7 +163,7 @@ impl Del {
             Ok(count)
         });
         let count = deleted.await?;
-        global.answer(&json!({ "deleted": count }), &count.to_string());
+        global.print_result(&json!({ "deleted": count }), &count.to_string());
         Ok(())
     }
 }
@@ -179,7 +179,7 @@ struct Scan {
     #[arg(long)]
     reverse: bool,
     #[command(flatten)]
-    moment: Moment,
+    moment: SnapshotArgs,
 }
 
 impl Scan {
@@ -220,7 +220,7 @@ impl Printer<'_> {
     fn print(&mut self, key: &Bytes, value: &Bytes) {
         match &mut self.array {
             Some(array) => array.push(&WrittenRecord::new(key, Some(value), None)),
-            None => output::bytes(&scanned(self.global.format, key, Some(value))),
+            None => output::print_bytes(&format_scan_line(self.global.format, key, Some(value))),
         }
     }
 
@@ -231,10 +231,10 @@ impl Printer<'_> {
     }
 }
 
-fn keys(global: &Global, keys: &[String]) -> Result<Vec<Bytes>, Failure> {
-    keys.iter().map(|text| global.key(text)).collect()
+fn parse_keys(global: &Global, keys: &[String]) -> Result<Vec<Bytes>, Failure> {
+    keys.iter().map(|text| global.parse_key(text)).collect()
 }
 
-fn time(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text).map_err(|_| "give a time with its unit, like 30s or 5m".into())
 }

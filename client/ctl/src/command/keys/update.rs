@@ -41,9 +41,9 @@ pub(crate) struct Incr {
 
 impl Incr {
     async fn run(self, global: &Global) -> Result<(), Failure> {
-        let key = global.key(&self.key)?;
+        let key = global.parse_key(&self.key)?;
         let sum = data::connect(global).increment(key, self.delta).await?;
-        global.answer(&json!({ "value": sum }), &sum.to_string());
+        global.print_result(&json!({ "value": sum }), &sum.to_string());
         Ok(())
     }
 }
@@ -59,11 +59,11 @@ pub(crate) struct Append {
 
 impl Append {
     async fn run(self, global: &Global) -> Result<(), Failure> {
-        let key = global.key(&self.key)?;
+        let key = global.parse_key(&self.key)?;
         let length = data::connect(global)
             .append(key, Bytes::from(self.value))
             .await?;
-        global.answer(&json!({ "length": length }), &length.to_string());
+        global.print_result(&json!({ "length": length }), &length.to_string());
         Ok(())
     }
 }

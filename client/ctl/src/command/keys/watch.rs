@@ -5,23 +5,23 @@
 
 mod event;
 mod feed;
+mod legacy;
 mod position_file;
 mod stdout;
-mod subscription;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_client::watch::{self, Position, WatchError};
-use tinykv_placement::state::FEEDS_FROM;
+use tinykv_keys::cluster_version::FEEDS_FROM;
 
 use super::data::prefix_end;
 use super::key_kind::KeyKind;
 use crate::failure::Failure;
 use crate::global::{Global, seconds};
 use crate::output;
-use crate::status::overview;
+use crate::status::fetch_overview;
 use crate::text::escaped;
 use feed::{Client, Feed};
 
@@ -62,8 +62,8 @@ impl Watch {
             Some(path) => position_file::read(path, &range, &self.kind)?,
             None => None,
         };
-        let cluster = overview(&global.link()).await?;
-        let subscribe = || subscription::run(&range, self.limit, global);
+        let cluster = fetch_overview(&global.link()).await?;
+        let subscribe = || legacy::run(&range, self.limit, global);
         if cluster.cluster_version < FEEDS_FROM && !self.needs_feed() {
             return subscribe().await;
         }
@@ -82,11 +82,11 @@ impl Watch {
             ) if !self.needs_feed() => {
                 return subscribe().await;
             }
-            Err(error) => return Err(self.failure(error)),
+            Err(error) => return Err(self.explain_error(error)),
         };
         let feed = Feed::new(&self, global, client, watcher)?;
         let states = cluster.stores.iter().map(|it| it.state.as_str());
-        announce(
+        announce_start(
             states
                 .filter(|it| ["joined", "up", "offline"].contains(it))
                 .count(),
@@ -101,9 +101,9 @@ impl Watch {
 
     /// Returns the start key and the exclusive end key. An empty end key means unbounded.
     fn range(&self, global: &Global) -> Result<(Bytes, Bytes), Failure> {
-        let start = global.key(&self.key)?;
+        let start = global.parse_key(&self.key)?;
         let end = match &self.to {
-            Some(end) => global.key(end)?,
+            Some(end) => global.parse_key(end)?,
             None if self.prefix => prefix_end(&start),
             None => [&start[..], &[0]].concat().into(),
         };
@@ -136,11 +136,11 @@ impl Watch {
     }
 
     /// Describes the end of a watch in terms of the command's flags.
-    fn failure(&self, error: WatchError) -> Failure {
+    fn explain_error(&self, error: WatchError) -> Failure {
         let file = self.position_file.as_deref();
         match (error, file) {
             (WatchError::Failed(error), _) => error.into(),
-            (error, Some(path)) => position_file::failure(path, &error),
+            (error, Some(path)) => position_file::explain_error(path, &error),
             (WatchError::HistoryGone { message }, None) => Failure::Refused(format!(
                 "the watcher fell behind: {message}\nchanges may have been missed: start again with --values"
             )),
@@ -150,9 +150,9 @@ impl Watch {
 }
 
 /// Reports that every later write will be printed. Scripts wait for this line.
-fn announce(stores: usize) {
-    output::note(&format!(
+fn announce_start(stores: usize) {
+    output::print_note(&format!(
         "watching {}",
-        output::count(stores as u64, "store")
+        output::format_count(stores as u64, "store")
     ));
 }

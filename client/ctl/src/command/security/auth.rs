@@ -10,14 +10,14 @@ use tokio::time::{sleep, timeout};
 
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::protection::survey;
-use crate::status::overview;
+use crate::protection::query_processes;
+use crate::status::fetch_overview;
 
 /// Maximum time to wait until all processes enforce a change, and the polling interval.
-const FOLLOW_TIME_MAX: Duration = Duration::from_secs(5);
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time that processes need to pick up a policy change from the placement driver.
-const FOLLOW_TIME: Duration = Duration::from_secs(1);
+const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum AuthCommand {
@@ -33,7 +33,9 @@ impl AuthCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let is_enabled = match self {
             AuthCommand::Enable => {
-                let processes = survey(&overview(&global.link()).await?, &global.credentials).await;
+                let processes =
+                    query_processes(&fetch_overview(&global.link()).await?, &global.credentials)
+                        .await;
                 if let Some((name, _)) = processes
                     .iter()
                     .find(|(_, it)| !it.as_ref().is_some_and(|it| it.has_tls))
@@ -43,10 +45,14 @@ impl AuthCommand {
                          --tls-cert and --tls-key first"
                     )));
                 }
-                change(global, &[Change::Enable]).await.map(|_| true)?
+                change_policy(global, &[Change::Enable])
+                    .await
+                    .map(|_| true)?
             }
-            AuthCommand::Disable => change(global, &[Change::Disable]).await.map(|_| false)?,
-            AuthCommand::Status => policy(global).await?.is_enabled,
+            AuthCommand::Disable => change_policy(global, &[Change::Disable])
+                .await
+                .map(|_| false)?,
+            AuthCommand::Status => fetch_policy(global).await?.is_enabled,
         };
         let state = if is_enabled { "enabled" } else { "disabled" };
         global.show(
@@ -58,21 +64,21 @@ impl AuthCommand {
 }
 
 /// Fetches the access policy, without the hashes of secrets.
-pub(crate) async fn policy(global: &Global) -> Result<Policy, Failure> {
+pub(crate) async fn fetch_policy(global: &Global) -> Result<Policy, Failure> {
     let answer = global
         .link()
         .call_until_answered(GetPolicyRequest::default())
         .await?;
     Policy::decode(&answer.policy).ok_or_else(|| {
-        Failure::Refused("the cluster is of a later release: use its tinykv-ctl".to_owned())
+        Failure::Refused("the cluster runs a newer release: use its tinykv-ctl".to_owned())
     })
 }
 
 /// Changes the policy and waits for all processes to apply it, so that the next command can rely on
 /// the change. Returns the new revision.
-pub(crate) async fn change(global: &Global, steps: &[Change]) -> Result<u64, Failure> {
+pub(crate) async fn change_policy(global: &Global, steps: &[Change]) -> Result<u64, Failure> {
     let link = global.link();
-    let cluster = overview(&link).await?;
+    let cluster = fetch_overview(&link).await?;
     let request = ChangePolicyRequest {
         header: None,
         steps: Change::encode(steps).into(),
@@ -90,30 +96,32 @@ pub(crate) async fn change(global: &Global, steps: &[Change]) -> Result<u64, Fai
             .iter()
             .any(|it| matches!(it, Change::DropOldSecret(_)))
     {
-        sleep(FOLLOW_TIME).await;
+        sleep(PROPAGATION_DELAY).await;
         return Ok(revision);
     }
     let followed = async {
         loop {
-            let mut answers = survey(&cluster, &global.credentials)
+            let mut answers = query_processes(&cluster, &global.credentials)
                 .await
                 .into_iter()
                 .filter_map(|it| it.1);
             if answers.all(|it| !it.has_tls || it.revision >= revision) {
                 return;
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
-    if timeout(FOLLOW_TIME_MAX, followed).await.is_err() {
-        crate::output::note("some processes do not have the change yet: see `tinykv-ctl status`");
+    if timeout(PROPAGATION_TIMEOUT, followed).await.is_err() {
+        crate::output::print_note(
+            "some processes do not have the change yet: see `tinykv-ctl status`",
+        );
     }
     Ok(revision)
 }
 
 /// Changes the policy and prints the result.
 pub(crate) async fn change_and_show(global: &Global, steps: &[Change]) -> Result<(), Failure> {
-    let revision = change(global, steps).await?;
+    let revision = change_policy(global, steps).await?;
     let done: Vec<String> = steps.iter().map(Change::to_string).collect();
     global.show(
         &json!({ "revision": revision, "done": done }),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use crate::authority::{self, ADMIN, Authority, CA, DAYS, PROCESS};
+use crate::authority::{self, ADMIN, Authority, CA, CERTIFICATE_DAYS, PROCESS};
 use crate::failure::Failure;
 use crate::global::Global;
 
@@ -23,20 +23,20 @@ enum CertCommand {
     Init {
         /// Also issue two certificates: `process`, for stores and placement members on these hosts,
         /// and the user certificate `admin`
-        #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = authority::host)]
+        #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = authority::parse_host)]
         host: Vec<String>,
     },
     /// Issue a certificate: NAME.crt and NAME.key
     Issue {
         /// Name of the user or the process
-        #[arg(value_parser = authority::name)]
+        #[arg(value_parser = authority::parse_name)]
         name: String,
         /// Issue a process certificate, for stores and placement members on these hosts. Such a
         /// certificate has all permissions
-        #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = authority::host)]
+        #[arg(long, value_name = "HOST,…", value_delimiter = ',', value_parser = authority::parse_host)]
         host: Vec<String>,
         /// Validity period in days
-        #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = clap::value_parser!(u16).range(1..))]
+        #[arg(long, value_name = "N", default_value_t = CERTIFICATE_DAYS, value_parser = clap::value_parser!(u16).range(1..))]
         days: u16,
         /// Replace existing files; the hosts are kept unless --host is given
         #[arg(long)]
@@ -71,8 +71,8 @@ impl Cert {
                 })?;
                 authority.create("")?;
                 if !host.is_empty() {
-                    authority.issue(PROCESS, &host, DAYS)?;
-                    authority.issue(ADMIN, &[], DAYS)?;
+                    authority.issue(PROCESS, &host, CERTIFICATE_DAYS)?;
+                    authority.issue(ADMIN, &[], CERTIFICATE_DAYS)?;
                 }
                 (
                     names.iter().flat_map(|name| files(name)).collect(),
@@ -99,14 +99,14 @@ impl Cert {
                 }
             }
             CertCommand::Rotate => {
-                authority.create(&authority.trusted()?)?;
+                authority.create(&authority.trusted_pem()?)?;
                 (
                     files(CA),
                     "copy ca.crt to all processes and clients before any new certificate",
                 )
             }
             CertCommand::Retire => {
-                authority.retire()?;
+                authority.retire_old()?;
                 (
                     vec![authority.certificate(CA)],
                     "copy it to all processes and clients",

@@ -36,7 +36,7 @@ enum LevelArg {
 
 /// A grant as printed in a list. A grant with neither keyspace nor prefix applies to the cluster.
 #[derive(Serialize)]
-pub(crate) struct Printed {
+pub(crate) struct GrantRow {
     level: Level,
     keyspace: Option<u32>,
     prefix: Option<String>,
@@ -53,7 +53,11 @@ impl GrantArgs {
             Some(LevelArg::Write) => Level::Write,
             Some(LevelArg::Admin) => Level::Admin,
         };
-        let mut prefix = self.prefix.as_ref().map(|it| global.key(it)).transpose()?;
+        let mut prefix = self
+            .prefix
+            .as_ref()
+            .map(|it| global.parse_key(it))
+            .transpose()?;
         if let Some(database) = self.redis_db {
             prefix = database
                 .raw_key(&prefix.unwrap_or_default())
@@ -70,14 +74,14 @@ impl GrantArgs {
             }
             (None, Some(prefix)) => Scope::Prefix(prefix.into()),
             (None, None) if self.cluster => Scope::Cluster,
-            (None, None) => return Err(incomplete()),
+            (None, None) => return Err(incomplete_grant_error()),
         };
         Ok(Some(Grant { level, scope }))
     }
 }
 
-impl Printed {
-    pub(crate) fn all(global: &Global, grants: &[Grant]) -> Vec<Printed> {
+impl GrantRow {
+    pub(crate) fn from_grants(global: &Global, grants: &[Grant]) -> Vec<GrantRow> {
         let printed = |grant: &Grant| {
             let (keyspace, prefix) = match &grant.scope {
                 Scope::Cluster => (None, None),
@@ -86,7 +90,7 @@ impl Printed {
             };
             let prefix =
                 prefix.map(|it| String::from_utf8_lossy(&global.format.print(it)).into_owned());
-            Printed {
+            GrantRow {
                 level: grant.level,
                 keyspace,
                 prefix,
@@ -97,7 +101,7 @@ impl Printed {
     }
 
     /// Formats grants as one table cell.
-    pub(crate) fn cell(grants: &[Printed]) -> String {
+    pub(crate) fn format_cell(grants: &[GrantRow]) -> String {
         grants
             .iter()
             .map(|it| &*it.sentence)
@@ -113,7 +117,7 @@ fn database(text: &str) -> Result<Database, &'static str> {
         .ok_or("give 1 to 15; for keys of database 0, give only --prefix")
 }
 
-pub(crate) fn incomplete() -> Failure {
+pub(crate) fn incomplete_grant_error() -> Failure {
     Failure::Refused(
         "a grant is read, write or admin with --prefix, --keyspace or --cluster".to_owned(),
     )

@@ -46,7 +46,7 @@ impl ProfileCommand {
                 );
             }
             ProfileCommand::List => {
-                let all = Profile::all()?.into_iter();
+                let all = Profile::load_all()?.into_iter();
                 let rows: Vec<Row> = all
                     .map(|(name, it)| Row {
                         name,

@@ -1,10 +1,10 @@
 //! `role add | list | remove | grant | revoke`.
 
 use serde::Serialize;
-use tinykv_access::{Change, Holder};
+use tinykv_access::{Change, Grantee};
 
-use super::auth::{change_and_show, policy};
-use super::grant::{GrantArgs, Printed, incomplete};
+use super::auth::{change_and_show, fetch_policy};
+use super::grant::{GrantArgs, GrantRow, incomplete_grant_error};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output;
@@ -37,45 +37,51 @@ pub(crate) struct RoleGrant {
 #[derive(Serialize)]
 struct Row {
     name: String,
-    grants: Vec<Printed>,
+    grants: Vec<GrantRow>,
 }
 
 impl RoleCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let steps = match self {
             RoleCommand::Add(RoleGrant { name, grant }) => {
-                let mut steps = vec![Change::Add(Holder::Role(name.clone()))];
+                let mut steps = vec![Change::Add(Grantee::Role(name.clone()))];
                 steps.extend(
                     grant
                         .grant(global)
                         .await?
-                        .map(|it| Change::Grant(Holder::Role(name), it)),
+                        .map(|it| Change::Grant(Grantee::Role(name), it)),
                 );
                 steps
             }
-            RoleCommand::Remove { name } => vec![Change::Remove(Holder::Role(name))],
+            RoleCommand::Remove { name } => vec![Change::Remove(Grantee::Role(name))],
             RoleCommand::Grant(RoleGrant { name, grant }) => {
                 vec![Change::Grant(
-                    Holder::Role(name),
-                    grant.grant(global).await?.ok_or_else(incomplete)?,
+                    Grantee::Role(name),
+                    grant
+                        .grant(global)
+                        .await?
+                        .ok_or_else(incomplete_grant_error)?,
                 )]
             }
             RoleCommand::Revoke(RoleGrant { name, grant }) => {
                 vec![Change::Revoke(
-                    Holder::Role(name),
-                    grant.grant(global).await?.ok_or_else(incomplete)?,
+                    Grantee::Role(name),
+                    grant
+                        .grant(global)
+                        .await?
+                        .ok_or_else(incomplete_grant_error)?,
                 )]
             }
             RoleCommand::List => {
-                let roles = policy(global).await?.roles.into_iter();
+                let roles = fetch_policy(global).await?.roles.into_iter();
                 let rows: Vec<Row> = roles
                     .map(|(name, it)| Row {
                         name,
-                        grants: Printed::all(global, &it),
+                        grants: GrantRow::from_grants(global, &it),
                     })
                     .collect();
                 output::list(global.output(), &rows, &["name", "grants"], |row| {
-                    vec![row.name.clone(), Printed::cell(&row.grants)]
+                    vec![row.name.clone(), GrantRow::format_cell(&row.grants)]
                 });
                 return Ok(());
             }

@@ -5,10 +5,10 @@ use std::io::{self, BufRead, IsTerminal, Read};
 
 use serde::Serialize;
 use serde_json::json;
-use tinykv_access::{Change, Holder, Login, SECRET_BYTES_MAX, Secret};
+use tinykv_access::{Change, Grantee, Login, SECRET_BYTES_MAX, SecretHash};
 
-use super::auth::{change, change_and_show, policy};
-use super::grant::{GrantArgs, Printed, incomplete};
+use super::auth::{change_and_show, change_policy, fetch_policy};
+use super::grant::{GrantArgs, GrantRow, incomplete_grant_error};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::{output, private};
@@ -72,7 +72,7 @@ struct Row {
     /// Number of valid passwords and tokens.
     secrets: usize,
     roles: Vec<String>,
-    grants: Vec<Printed>,
+    grants: Vec<GrantRow>,
 }
 
 impl UserCommand {
@@ -85,7 +85,7 @@ impl UserCommand {
             }
             | UserCommand::Password {
                 name, token: true, ..
-            } => Some(Login::token(name, &private::random())),
+            } => Some(Login::token(name, &private::random_bytes())),
             _ => None,
         };
         let add_secret = |name: &str| {
@@ -93,7 +93,7 @@ impl UserCommand {
             secret.map(|it| {
                 Change::AddSecret(
                     name.to_owned(),
-                    Secret::new(it.as_bytes(), private::random()),
+                    SecretHash::new(it.as_bytes(), private::random_bytes()),
                 )
             })
         };
@@ -105,16 +105,16 @@ impl UserCommand {
                 password,
                 token,
             } => {
-                steps.push(Change::Add(Holder::User(rights.name.clone())));
-                steps.extend(rights.granted(global).await?);
+                steps.push(Change::Add(Grantee::User(rights.name.clone())));
+                steps.extend(rights.policy_changes(global).await?);
                 steps.extend(
                     (password || token)
                         .then(|| add_secret(&rights.name))
                         .transpose()?,
                 );
             }
-            UserCommand::Remove { name } => steps.push(Change::Remove(Holder::User(name))),
-            UserCommand::Grant(rights) => steps = rights.granted(global).await?,
+            UserCommand::Remove { name } => steps.push(Change::Remove(Grantee::User(name))),
+            UserCommand::Grant(rights) => steps = rights.policy_changes(global).await?,
             UserCommand::Revoke(UserGrant { name, grant, role }) => {
                 steps.extend(role.into_iter().map(|role| Change::Unassign {
                     user: name.clone(),
@@ -124,7 +124,7 @@ impl UserCommand {
                     grant
                         .grant(global)
                         .await?
-                        .map(|it| Change::Revoke(Holder::User(name), it)),
+                        .map(|it| Change::Revoke(Grantee::User(name), it)),
                 );
             }
             UserCommand::Password {
@@ -138,7 +138,7 @@ impl UserCommand {
             }
         }
         match new_token {
-            _ if steps.is_empty() => Err(incomplete()),
+            _ if steps.is_empty() => Err(incomplete_grant_error()),
             None => change_and_show(global, &steps).await,
             Some(token) => {
                 private::protect_stdout().map_err(|error| {
@@ -146,8 +146,8 @@ impl UserCommand {
                         "cannot make the output file private ({error}): write the token to a file of your own"
                     ))
                 })?;
-                let revision = change(global, &steps).await?;
-                global.answer(&json!({ "revision": revision, "token": token }), &token);
+                let revision = change_policy(global, &steps).await?;
+                global.print_result(&json!({ "revision": revision, "token": token }), &token);
                 Ok(())
             }
         }
@@ -155,24 +155,24 @@ impl UserCommand {
 }
 
 impl UserGrant {
-    async fn granted(&self, global: &Global) -> Result<Vec<Change>, Failure> {
+    async fn policy_changes(&self, global: &Global) -> Result<Vec<Change>, Failure> {
         let roles = self.role.iter().map(|role| Change::Assign {
             user: self.name.clone(),
             role: role.clone(),
         });
         let grant = self.grant.grant(global).await?;
         Ok(roles
-            .chain(grant.map(|it| Change::Grant(Holder::User(self.name.clone()), it)))
+            .chain(grant.map(|it| Change::Grant(Grantee::User(self.name.clone()), it)))
             .collect())
     }
 }
 
 async fn list(global: &Global) -> Result<(), Failure> {
-    let users = policy(global).await?.users.into_iter();
+    let users = fetch_policy(global).await?.users.into_iter();
     let rows = users.map(|(name, user)| Row {
         name,
         secrets: user.secrets.len(),
-        grants: Printed::all(global, &user.grants),
+        grants: GrantRow::from_grants(global, &user.grants),
         roles: user.roles.into_iter().collect(),
     });
     output::list(
@@ -184,7 +184,7 @@ async fn list(global: &Global) -> Result<(), Failure> {
                 row.name.clone(),
                 row.secrets.to_string(),
                 row.roles.join(", "),
-                Printed::cell(&row.grants),
+                GrantRow::format_cell(&row.grants),
             ]
         },
     );
@@ -206,13 +206,13 @@ fn new_password(user: &str) -> Result<String, Failure> {
         let typed = rpassword::prompt_password(format!("New password of {user}: "))?;
         match typed == rpassword::prompt_password("Once more: ")? {
             true => Ok(typed),
-            false => Err(io::Error::other("the two differ")),
+            false => Err(io::Error::other("the passwords do not match")),
         }
     };
     match read() {
         Ok(password) if (1..=SECRET_BYTES_MAX).contains(&password.len()) => Ok(password),
         Ok(_) => Err(Failure::Refused(format!(
-            "a password has 1 to {SECRET_BYTES_MAX} bytes"
+            "a password must have 1 to {SECRET_BYTES_MAX} bytes"
         ))),
         Err(error) => Err(Failure::Refused(format!(
             "cannot read the password: {error}"

@@ -4,7 +4,7 @@
 use super::model::{Store, TTL_MS};
 use super::*;
 use crate::retry::Random;
-use crate::transaction::fate::{Decision, Requester};
+use crate::transaction::lock_status::{Decision, Requester};
 
 const ACCOUNTS: u64 = 4;
 const CLIENTS: u64 = 4;
@@ -97,11 +97,11 @@ impl World {
     fn settle(&mut self, requester: Requester, met: &mut Met, lock: &Lock) -> bool {
         let now = self.timestamp();
         let since = *met.since.get_or_insert(now);
-        let caller = requester.pushes_beyond();
+        let caller = requester.push_timestamp();
         let fate = self.store.fate(lock, caller, now, lock.is_expired(now));
         let waited = Duration::from_millis(now.unix_ms() - since.unix_ms());
         match requester.decide(lock, fate, now, waited) {
-            Decision::PassOver => {
+            Decision::Ignore => {
                 self.seen.passed_over += 1;
                 met.passed.push(lock.start);
             }
@@ -109,7 +109,7 @@ impl World {
                 self.seen.read_through += 1;
                 met.committed.push(lock.start);
             }
-            Decision::Finish(commit) => self.store.finish(lock.start, commit, &lock.key),
+            Decision::Resolve(commit) => self.store.finish(lock.start, commit, &lock.key),
             Decision::Wait => {}
             Decision::GiveUp => return false,
         }

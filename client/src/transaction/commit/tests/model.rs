@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::super::Refusal;
 use crate::transaction::Timestamp;
-use crate::transaction::fate::{Fate, Lock};
+use crate::transaction::lock_status::{Fate, Lock};
 
 /// The life of every lock, in milliseconds from the start of its transaction.
 pub(super) const TTL_MS: u64 = 300;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::retry::Random;
-use crate::watch::cursor::{Cursor, Opening};
+use crate::watch::cursor::{Cursor, CursorCollector};
 use crate::watch::cursors::{Cursors, Progress};
 use crate::watch::read::{Advance, Listing, Read};
 
@@ -141,8 +141,8 @@ impl Cluster {
     }
 
     fn open(&mut self, keys: &Range<u8>) -> Vec<Cursor> {
-        let mut opening = Opening::new(bound(keys.start), bound(keys.end));
-        while let Some(key) = opening.key() {
+        let mut opening = CursorCollector::new(bound(keys.start), bound(keys.end));
+        while let Some(key) = opening.next_key() {
             (0..4).for_each(|_| self.step());
             let region = &self.regions[self.region_of(first_key(&key))];
             let cursor = region.cursor(keys, region.journal.len()).expect("a part");

@@ -63,7 +63,7 @@ impl Default for Disk {
 impl Disk {
     pub(super) fn create_dir_all(&mut self, path: &Path) -> io::Result<()> {
         let mut at = ROOT;
-        for name in names(path) {
+        for name in path_components(path) {
             at = match self.directory(at, path)?.entries.get(name) {
                 Some(inode) => *inode,
                 None => {
@@ -88,7 +88,7 @@ impl Disk {
 
     pub(super) fn find(&self, path: &Path) -> io::Result<Inode> {
         let mut at = ROOT;
-        for name in names(path) {
+        for name in path_components(path) {
             at = *self
                 .directory(at, path)?
                 .entries
@@ -180,7 +180,7 @@ impl Disk {
                 .iter()
                 .any(|(directory, ..)| *directory == inode)
             {
-                self.harden(&change);
+                self.make_durable(&change);
             } else {
                 self.pending.push(change);
             }
@@ -209,15 +209,15 @@ impl Disk {
     }
 
     /// Returns whether a sync of the file covers data that may have been acknowledged.
-    pub(super) fn holds_promises(&self, inode: Inode) -> bool {
-        matches!(self.nodes.get(&inode), Some(Node::File(pages)) if pages.hold_promises())
+    pub(super) fn may_hold_acked_data(&self, inode: Inode) -> bool {
+        matches!(self.nodes.get(&inode), Some(Node::File(pages)) if pages.may_hold_acked_data())
     }
 
     /// Returns the free space, in bytes.
     pub(super) fn available(&self) -> u64 {
         let used = || -> u64 {
             let size = |node: &Node| match node {
-                Node::File(pages) => pages.allocated(),
+                Node::File(pages) => pages.allocated_bytes(),
                 Node::Directory(_) => 0,
             };
             self.nodes.values().map(size).sum()
@@ -237,7 +237,7 @@ impl Disk {
             _ => random.between(0, pending.len() as u64) as usize,
         };
         for change in &pending[..survive] {
-            self.harden(change);
+            self.make_durable(change);
         }
         for node in self.nodes.values_mut() {
             match node {
@@ -280,7 +280,7 @@ impl Disk {
         self.pending.push(DirectoryChange { edits });
     }
 
-    fn harden(&mut self, change: &DirectoryChange) {
+    fn make_durable(&mut self, change: &DirectoryChange) {
         for (directory, name, inode) in &change.edits {
             if let Some(Node::Directory(directory)) = self.nodes.get_mut(directory) {
                 edit(&mut directory.durable, name, *inode);
@@ -302,7 +302,7 @@ impl Disk {
 
     fn parent(&self, path: &Path) -> io::Result<(Inode, String)> {
         let parent = path.parent().unwrap_or(Path::new(""));
-        let name = names(path)
+        let name = path_components(path)
             .next_back()
             .ok_or_else(|| error(io::ErrorKind::InvalidInput, path, "has no name"))?;
         let inode = self.find(parent)?;
@@ -322,7 +322,7 @@ fn edit(entries: &mut BTreeMap<String, Inode>, name: &str, inode: Option<Inode>)
     }
 }
 
-fn names(path: &Path) -> impl DoubleEndedIterator<Item = &str> {
+fn path_components(path: &Path) -> impl DoubleEndedIterator<Item = &str> {
     path.components().filter_map(|component| match component {
         Component::Normal(name) => name.to_str(),
         _ => None,

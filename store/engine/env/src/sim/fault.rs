@@ -106,13 +106,13 @@ impl SystemError {
 pub struct Fault {
     error: SystemError,
     calls: &'static [Call],
-    when: When,
+    trigger: Trigger,
     /// Matching calls since the injection.
-    seen: u64,
+    matched_calls: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum When {
+enum Trigger {
     /// Fails the calls numbered `first..=last`, counting from 1.
     Numbered { first: u64, last: u64 },
     /// Fails each call with probability `1 / one_in`.
@@ -122,20 +122,20 @@ enum When {
 impl Fault {
     /// Creates a fault that fails the `n`-th matching call after injection, counting from 1.
     pub fn nth(error: SystemError, n: u64) -> Fault {
-        Fault::new(error, When::Numbered { first: n, last: n })
+        Fault::new(error, Trigger::Numbered { first: n, last: n })
     }
 
     /// Creates a fault that fails the `n`-th matching call after injection, and all later ones
     /// until [`super::SimEnv::clear_faults`].
     pub fn from_nth(error: SystemError, n: u64) -> Fault {
         let last = u64::MAX;
-        Fault::new(error, When::Numbered { first: n, last })
+        Fault::new(error, Trigger::Numbered { first: n, last })
     }
 
     /// Creates a fault that fails each matching call with probability `1 / one_in`, determined by
     /// the seed.
     pub fn one_in(error: SystemError, one_in: u64) -> Fault {
-        Fault::new(error, When::Chance { one_in })
+        Fault::new(error, Trigger::Chance { one_in })
     }
 
     /// Restricts the fault to these kinds of calls. By default, all of [`SystemError::calls`]
@@ -145,23 +145,23 @@ impl Fault {
         self
     }
 
-    fn new(error: SystemError, when: When) -> Fault {
+    fn new(error: SystemError, when: Trigger) -> Fault {
         Fault {
             error,
             calls: error.calls(),
-            when,
-            seen: 0,
+            trigger: when,
+            matched_calls: 0,
         }
     }
 
-    fn hits(&mut self, call: Call, random: &mut Prng) -> bool {
+    fn should_fail(&mut self, call: Call, random: &mut Prng) -> bool {
         if !self.calls.contains(&call) {
             return false;
         }
-        self.seen += 1;
-        match self.when {
-            When::Numbered { first, last } => (first..=last).contains(&self.seen),
-            When::Chance { one_in } => random.chance(one_in),
+        self.matched_calls += 1;
+        match self.trigger {
+            Trigger::Numbered { first, last } => (first..=last).contains(&self.matched_calls),
+            Trigger::Chance { one_in } => random.chance(one_in),
         }
     }
 }
@@ -190,7 +190,7 @@ impl Faults {
         self.counts[call as usize] += 1;
         let mut error = None;
         for fault in &mut self.injected {
-            if fault.hits(call, &mut self.random) {
+            if fault.should_fail(call, &mut self.random) {
                 error = error.or(Some(fault.error));
             }
         }
@@ -202,7 +202,7 @@ impl Faults {
     }
 
     /// Returns the number of bytes that a failed write of `len` bytes still writes.
-    pub(super) fn written_part(&mut self, len: usize) -> usize {
+    pub(super) fn partial_write_len(&mut self, len: usize) -> usize {
         self.random.below(len as u64) as usize
     }
 }

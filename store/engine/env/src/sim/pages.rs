@@ -13,12 +13,12 @@ use crate::Prng;
 use super::CrashMode;
 
 /// Page size in bytes. Pages are written back as a whole, in any order.
-pub(super) const PAGE: usize = 4096;
+pub(super) const PAGE_BYTES: usize = 4096;
 /// Sector size in bytes. Only a sector is written atomically.
-pub(super) const SECTOR: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 
 /// A copy-on-write page, shared by copies of a machine and by the undo list.
-type Page = Arc<[u8; PAGE]>;
+type Page = Arc<[u8; PAGE_BYTES]>;
 
 /// The volatile and durable contents of one file. Missing pages read as zeros.
 #[derive(Clone, Default)]
@@ -49,16 +49,16 @@ impl Pages {
     }
 
     /// Returns the bytes allocated for contents, which count towards the capacity limit.
-    pub(super) fn allocated(&self) -> u64 {
-        (self.pages.len() * PAGE) as u64
+    pub(super) fn allocated_bytes(&self) -> u64 {
+        (self.pages.len() * PAGE_BYTES) as u64
     }
 
     /// Returns the bytes of new pages that a write would allocate.
-    pub(super) fn growth(&self, offset: u64, len: usize) -> u64 {
+    pub(super) fn growth_bytes(&self, offset: u64, len: usize) -> u64 {
         page_numbers(offset, len)
             .filter(|n| !self.pages.contains_key(n))
             .count() as u64
-            * PAGE as u64
+            * PAGE_BYTES as u64
     }
 
     pub(super) fn read(&self, buf: &mut [u8], offset: u64) -> usize {
@@ -67,7 +67,7 @@ impl Pages {
         buf.fill(0);
         for (number, range) in page_ranges(offset, available) {
             if let Some(page) = self.pages.get(&number) {
-                let start = (offset + range.start as u64) as usize % PAGE;
+                let start = (offset + range.start as u64) as usize % PAGE_BYTES;
                 let len = range.len();
                 buf[range].copy_from_slice(&page[start..start + len]);
             }
@@ -77,9 +77,9 @@ impl Pages {
 
     pub(super) fn write(&mut self, buf: &[u8], offset: u64) {
         for (number, range) in page_ranges(offset, buf.len()) {
-            self.remember(number);
+            self.save_undo(number);
             let page = self.page_mut(number);
-            let start = (offset + range.start as u64) as usize % PAGE;
+            let start = (offset + range.start as u64) as usize % PAGE_BYTES;
             page[start..start + range.len()].copy_from_slice(&buf[range]);
         }
         self.len = self.len.max(offset + buf.len() as u64);
@@ -87,16 +87,16 @@ impl Pages {
 
     pub(super) fn set_len(&mut self, len: u64) {
         if len < self.len {
-            let first_gone = len.div_ceil(PAGE as u64);
+            let first_gone = len.div_ceil(PAGE_BYTES as u64);
             let gone: Vec<u64> = self.pages.range(first_gone..).map(|(n, _)| *n).collect();
             for number in gone {
-                self.remember(number);
+                self.save_undo(number);
                 self.pages.remove(&number);
             }
-            let within = (len % PAGE as u64) as usize;
-            let last = len / PAGE as u64;
+            let within = (len % PAGE_BYTES as u64) as usize;
+            let last = len / PAGE_BYTES as u64;
             if within > 0 && self.pages.contains_key(&last) {
-                self.remember(last);
+                self.save_undo(last);
                 self.page_mut(last)[within..].fill(0);
             }
         }
@@ -109,7 +109,7 @@ impl Pages {
     }
 
     /// Returns whether the file was synced before and contains non-zero data.
-    pub(super) fn hold_promises(&self) -> bool {
+    pub(super) fn may_hold_acked_data(&self) -> bool {
         let is_written = |page: &Page| page.iter().any(|byte| *byte != 0);
         self.durable_len > 0 && self.pages.values().any(is_written)
     }
@@ -150,16 +150,16 @@ impl Pages {
             self.put(number, old);
         }
         if !keep_len {
-            self.cut(self.durable_len);
+            self.truncate(self.durable_len);
         }
         self.durable_len = self.len;
     }
 
     /// Simulates silent corruption by inverting the bits of `mask` in one byte, both on disk and in
     /// the cache.
-    pub(super) fn flip(&mut self, offset: u64, mask: u8) {
-        let at = offset as usize % PAGE;
-        let number = offset / PAGE as u64;
+    pub(super) fn flip_bits(&mut self, offset: u64, mask: u8) {
+        let at = offset as usize % PAGE_BYTES;
+        let number = offset / PAGE_BYTES as u64;
         self.page_mut(number)[at] ^= mask;
         if let Some(Some(page)) = self.undo.get_mut(&number) {
             Arc::make_mut(page)[at] ^= mask;
@@ -167,7 +167,7 @@ impl Pages {
     }
 
     /// Saves a page's on-disk contents before its first change since the last sync.
-    fn remember(&mut self, number: u64) {
+    fn save_undo(&mut self, number: u64) {
         let old = match self.lost.remove(&number) {
             Some(on_disk) => on_disk,
             None => self.pages.get(&number).cloned(),
@@ -176,8 +176,8 @@ impl Pages {
     }
 
     /// Returns a page for writing, creating a zeroed one if it is missing.
-    fn page_mut(&mut self, number: u64) -> &mut [u8; PAGE] {
-        Arc::make_mut(self.pages.entry(number).or_insert_with(zeros))
+    fn page_mut(&mut self, number: u64) -> &mut [u8; PAGE_BYTES] {
+        Arc::make_mut(self.pages.entry(number).or_insert_with(zeroed_page))
     }
 
     fn put(&mut self, number: u64, page: Option<Page>) {
@@ -194,10 +194,10 @@ impl Pages {
     /// Randomly keeps the old or the new contents of each sector of a dirty page. With `corrupt`,
     /// some sectors get garbage.
     fn tear(&mut self, number: u64, old: Option<Page>, random: &mut Prng, corrupt: bool) {
-        let old = old.unwrap_or_else(zeros);
+        let old = old.unwrap_or_else(zeroed_page);
         let page = self.page_mut(number);
-        for start in (0..PAGE).step_by(SECTOR) {
-            let sector = start..start + SECTOR;
+        for start in (0..PAGE_BYTES).step_by(SECTOR_BYTES) {
+            let sector = start..start + SECTOR_BYTES;
             let changed = page[sector.clone()] != old[sector.clone()];
             if random.chance(2) {
                 page[sector.clone()].copy_from_slice(&old[sector]);
@@ -208,29 +208,29 @@ impl Pages {
     }
 
     /// Sets the length to `len` and clears the undo list. Any bytes beyond `len` are discarded.
-    fn cut(&mut self, len: u64) {
+    fn truncate(&mut self, len: u64) {
         self.set_len(len);
         self.undo.clear();
     }
 }
 
-fn zeros() -> Page {
-    Arc::new([0; PAGE])
+fn zeroed_page() -> Page {
+    Arc::new([0; PAGE_BYTES])
 }
 
 fn page_numbers(offset: u64, len: usize) -> std::ops::Range<u64> {
     if len == 0 {
         return 0..0;
     }
-    offset / PAGE as u64..(offset + len as u64).div_ceil(PAGE as u64)
+    offset / PAGE_BYTES as u64..(offset + len as u64).div_ceil(PAGE_BYTES as u64)
 }
 
 /// Splits `len` bytes at `offset` into (page number, range within the buffer).
 fn page_ranges(offset: u64, len: usize) -> impl Iterator<Item = (u64, std::ops::Range<usize>)> {
     page_numbers(offset, len).map(move |number| {
-        let page_start = number * PAGE as u64;
+        let page_start = number * PAGE_BYTES as u64;
         let start = page_start.saturating_sub(offset) as usize;
-        let end = ((page_start + PAGE as u64 - offset) as usize).min(len);
+        let end = ((page_start + PAGE_BYTES as u64 - offset) as usize).min(len);
         (number, start..end)
     })
 }

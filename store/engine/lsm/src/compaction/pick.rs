@@ -37,18 +37,18 @@ use crate::range::KeyRange;
 use crate::version::{TableFile, Version};
 
 /// The levels above the last are drained into it, when no job is running, once they exceed
-/// `1 / LAST_LEVEL_PARTS` of its size.
-const LAST_LEVEL_PARTS: u64 = 8;
+/// `1 / LAST_LEVEL_DIVISOR` of its size.
+const LAST_LEVEL_DIVISOR: u64 = 8;
 
-/// A level 0 table is small if its size is at most `1 / SMALL_PARTS` of a memtable.
-const SMALL_PARTS: u64 = 16;
+/// A level 0 table is small if its size is at most `1 / SMALL_TABLE_DIVISOR` of a memtable.
+const SMALL_TABLE_DIVISOR: u64 = 16;
 
 /// Disk space is considered low when this many full-size tables do not fit.
-const SHORT_TABLES: u64 = 4;
+const LOW_SPACE_TABLES: u64 = 4;
 
 /// The tables and key range claimed by a running job. No conflicting compaction may be chosen.
 #[derive(Clone, Debug)]
-pub(crate) struct Busy {
+pub(crate) struct Reservation {
     /// The first and last level claimed.
     pub(crate) levels: (usize, usize),
     /// The key range claimed in these levels.
@@ -59,8 +59,8 @@ pub(crate) struct Busy {
     pub(crate) output_bytes: u64,
 }
 
-impl Busy {
-    pub(crate) fn meets(&self, levels: (usize, usize), range: &KeyRange) -> bool {
+impl Reservation {
+    pub(crate) fn conflicts_with(&self, levels: (usize, usize), range: &KeyRange) -> bool {
         // The output of a merge within level 0 stays above all tables that move down from that
         // level.
         let is_level_zero = self.levels == (0, 0);
@@ -71,7 +71,7 @@ impl Busy {
 
 /// A compaction to run.
 #[derive(Clone, Debug)]
-pub(crate) struct Choice {
+pub(crate) struct CompactionTask {
     /// The source level.
     pub(crate) from: usize,
     /// The output level. It equals `from` when merging the newest tables of level 0 or rewriting a
@@ -85,9 +85,9 @@ pub(crate) struct Choice {
     pub(crate) is_move: bool,
 }
 
-impl Choice {
-    pub(crate) fn busy(&self) -> Busy {
-        Busy {
+impl CompactionTask {
+    pub(crate) fn reservation(&self) -> Reservation {
+        Reservation {
             levels: (self.from, self.to),
             range: self.range.clone(),
             files: self.inputs.iter().map(|(_, f)| f.meta().number).collect(),
@@ -115,7 +115,7 @@ impl Choice {
 }
 
 /// The target size of each level.
-struct Targets {
+struct LevelTargets {
     /// The level into which level 0 is merged.
     base: usize,
     bytes: Vec<u64>,
@@ -123,7 +123,7 @@ struct Targets {
     room: u64,
 }
 
-fn targets(version: &Version, options: &LsmOptions) -> Targets {
+fn compute_level_targets(version: &Version, options: &LsmOptions) -> LevelTargets {
     let last = version.level_count() - 1;
     let largest = (1..=last).map(|level| version.level_bytes(level)).max();
     let mut size = largest.unwrap_or(0);
@@ -142,7 +142,7 @@ fn targets(version: &Version, options: &LsmOptions) -> Targets {
     // Levels above the base that still hold data (the tree has shrunk) are drained first, and
     // nothing may be merged past them.
     let occupied = (1..=last).find(|&level| !version.level(level).is_empty());
-    Targets {
+    LevelTargets {
         base: occupied.map_or(base, |level| level.min(base)),
         bytes,
         room: u64::MAX,
@@ -151,7 +151,7 @@ fn targets(version: &Version, options: &LsmOptions) -> Targets {
 
 /// Returns the bytes that must be compacted to bring every level within its target.
 pub(crate) fn debt_bytes(version: &Version, options: &LsmOptions) -> u64 {
-    let targets = targets(version, options);
+    let targets = compute_level_targets(version, options);
     let level_zero = version.level(0);
     let waiting = if level_zero.len() >= options.l0_compaction_files {
         version.level_bytes(0)
@@ -171,19 +171,21 @@ pub(crate) fn debt_bytes(version: &Version, options: &LsmOptions) -> u64 {
 pub(crate) fn pick(
     version: &Version,
     options: &LsmOptions,
-    busy: &[&Busy],
+    busy: &[&Reservation],
     room: u64,
     pending_from: u64,
-) -> Option<Choice> {
-    let targets = Targets {
+) -> Option<CompactionTask> {
+    let targets = LevelTargets {
         room,
-        ..targets(version, options)
+        ..compute_level_targets(version, options)
     };
     let last = version.level_count() - 1;
     let stale = || {
-        (0..last).find_map(|level| pick_in_level(version, options, &targets, busy, level, is_stale))
+        (0..last).find_map(|level| {
+            pick_in_level(version, options, &targets, busy, level, is_delete_heavy)
+        })
     };
-    let is_short = room < options.table_bytes_max.saturating_mul(SHORT_TABLES);
+    let is_short = room < options.table_bytes_max.saturating_mul(LOW_SPACE_TABLES);
     if let Some(choice) = is_short.then(stale).flatten() {
         return Some(choice);
     }
@@ -200,7 +202,7 @@ pub(crate) fn pick(
         due.push((tables as f64 / options.l0_compaction_files as f64, 0));
     }
     for level in 1..last {
-        let bytes: u64 = free(version.level(level), busy)
+        let bytes: u64 = unclaimed_tables(version.level(level), busy)
             .map(|f| f.meta().size)
             .sum();
         let target = targets.bytes[level].max(1);
@@ -234,12 +236,12 @@ pub(crate) fn pick(
 pub(crate) fn pick_small(
     version: &Version,
     options: &LsmOptions,
-    busy: &[&Busy],
+    busy: &[&Reservation],
     room: u64,
     pending_from: u64,
-) -> Option<Choice> {
+) -> Option<CompactionTask> {
     let is_urgent = version.level(0).len() >= options.l0_slowdown_files;
-    let small = options.memtable_bytes_max / SMALL_PARTS;
+    let small = options.memtable_bytes_max / SMALL_TABLE_DIVISOR;
     let mut bytes = 0;
     let fits = |file: &&Arc<TableFile>| {
         let size = file.meta().size;
@@ -259,7 +261,7 @@ pub(crate) fn pick_small(
     if files.len() < options.l0_compaction_files.max(2) || bytes > room {
         return None;
     }
-    Some(Choice {
+    Some(CompactionTask {
         from: 0,
         to: 0,
         range: KeyRange::hull_of(files.iter().map(|file| &file.meta().range))?,
@@ -273,14 +275,14 @@ pub(crate) fn pick_small(
 fn pick_for_space(
     version: &Version,
     options: &LsmOptions,
-    targets: &Targets,
-    busy: &[&Busy],
-) -> Option<Choice> {
+    targets: &LevelTargets,
+    busy: &[&Reservation],
+) -> Option<CompactionTask> {
     let last = version.level_count() - 1;
     let above: u64 = (0..last).map(|level| version.level_bytes(level)).sum();
     let held = version.level_bytes(last);
     // Less than a memtable of data is not worth compacting.
-    let enough = options.memtable_bytes_max.max(held / LAST_LEVEL_PARTS);
+    let enough = options.memtable_bytes_max.max(held / LAST_LEVEL_DIVISOR);
     if held == 0 || above <= enough || !busy.is_empty() {
         return None;
     }
@@ -292,28 +294,28 @@ fn pick_for_space(
 /// Picks a table that is due for a reason other than its level's size. Prefers a table above the
 /// last level that matches `goes_down`, and otherwise picks one in the last level that matches
 /// `is_rewritten`.
-pub(crate) fn pick_wanted(
+pub(crate) fn pick_matching(
     version: &Version,
     options: &LsmOptions,
-    busy: &[&Busy],
+    busy: &[&Reservation],
     room: u64,
     goes_down: &dyn Fn(&TableFile) -> bool,
     is_rewritten: &dyn Fn(&TableFile) -> bool,
-) -> Option<Choice> {
-    let targets = Targets {
+) -> Option<CompactionTask> {
+    let targets = LevelTargets {
         room,
-        ..targets(version, options)
+        ..compute_level_targets(version, options)
     };
     let last = version.level_count() - 1;
     let above = (0..last)
         .find_map(|level| pick_in_level(version, options, &targets, busy, level, goes_down));
     above.or_else(|| {
-        let files = free(version.level(last), busy).filter(|file| is_rewritten(file));
+        let files = unclaimed_tables(version.level(last), busy).filter(|file| is_rewritten(file));
         let mut free = files.filter(|file| {
             let range = &file.meta().range;
-            file.meta().size <= room && !busy.iter().any(|b| b.meets((last, last), range))
+            file.meta().size <= room && !busy.iter().any(|b| b.conflicts_with((last, last), range))
         });
-        free.next().map(|file| Choice {
+        free.next().map(|file| CompactionTask {
             from: last,
             to: last,
             inputs: vec![(last, file.clone())],
@@ -325,14 +327,14 @@ pub(crate) fn pick_wanted(
 
 /// Returns whether the table has range tombstones or mostly deletes, so that moving it down frees
 /// space.
-fn is_stale(file: &TableFile) -> bool {
+fn is_delete_heavy(file: &TableFile) -> bool {
     let meta = file.meta();
     meta.range_tombstones > 0 || meta.deletes * 2 > meta.entries
 }
 
-fn free<'a>(
+fn unclaimed_tables<'a>(
     files: &'a [Arc<TableFile>],
-    busy: &'a [&Busy],
+    busy: &'a [&Reservation],
 ) -> impl Iterator<Item = &'a Arc<TableFile>> {
     files
         .iter()
@@ -343,25 +345,29 @@ fn free<'a>(
 fn pick_in_level(
     version: &Version,
     options: &LsmOptions,
-    targets: &Targets,
-    busy: &[&Busy],
+    targets: &LevelTargets,
+    busy: &[&Reservation],
     level: usize,
     wanted: impl Fn(&TableFile) -> bool,
-) -> Option<Choice> {
+) -> Option<CompactionTask> {
     let files = version.level(level);
     if level == 0 {
         // Take all tables, or all that are older than the claimed ones, because an older table must
         // not stay above a newer one.
-        let taken = |file: &Arc<TableFile>| free(std::slice::from_ref(file), busy).next().is_none();
+        let taken = |file: &Arc<TableFile>| {
+            unclaimed_tables(std::slice::from_ref(file), busy)
+                .next()
+                .is_none()
+        };
         let newest = files.iter().rposition(taken).map_or(0, |last| last + 1);
         let oldest = files.get(newest..).unwrap_or_default();
         if !oldest.iter().any(|file| wanted(file)) {
             return None;
         }
-        let choice = choice(version, options, busy, (0, targets.base), oldest.to_vec());
+        let choice = try_build_task(version, options, busy, (0, targets.base), oldest.to_vec());
         return choice.filter(|choice| choice.output_bytes() <= targets.room);
     }
-    let mut candidates: Vec<(u64, u64, &Arc<TableFile>)> = free(files, busy)
+    let mut candidates: Vec<(u64, u64, &Arc<TableFile>)> = unclaimed_tables(files, busy)
         .filter(|file| wanted(file))
         .map(|file| {
             let dragged = version.overlapping(level + 1, &file.meta().range);
@@ -372,7 +378,7 @@ fn pick_in_level(
         .collect();
     candidates.sort_by_key(|&(percent, number, _)| (percent, number));
     candidates.into_iter().find_map(|(_, _, file)| {
-        choice(
+        try_build_task(
             version,
             options,
             busy,
@@ -385,7 +391,7 @@ fn pick_in_level(
 
 /// Returns whether a table can move to the last level without a rewrite. Otherwise a table would
 /// keep its deletes permanently, or keep the weaker compression of the upper levels.
-fn may_be_last(file: &TableFile, options: &LsmOptions) -> bool {
+fn may_move_to_last_level(file: &TableFile, options: &LsmOptions) -> bool {
     let meta = file.meta();
     meta.deletes == 0
         && meta.range_tombstones == 0
@@ -393,13 +399,13 @@ fn may_be_last(file: &TableFile, options: &LsmOptions) -> bool {
 }
 
 /// Returns the compaction of these tables, or `None` if it conflicts with a running job.
-fn choice(
+fn try_build_task(
     version: &Version,
     options: &LsmOptions,
-    busy: &[&Busy],
+    busy: &[&Reservation],
     (from, to): (usize, usize),
     files: Vec<Arc<TableFile>>,
-) -> Option<Choice> {
+) -> Option<CompactionTask> {
     let upper = KeyRange::hull_of(files.iter().map(|file| &file.meta().range))?;
     let dragged = version.overlapping(to, &upper);
     let range = KeyRange::hull_of(
@@ -407,7 +413,7 @@ fn choice(
     )?;
     let is_move = match files.as_slice() {
         [file] if dragged.is_empty() => {
-            to + 1 < version.level_count() || may_be_last(file, options)
+            to + 1 < version.level_count() || may_move_to_last_level(file, options)
         }
         _ => false,
     };
@@ -420,10 +426,10 @@ fn choice(
         let number = file.meta().number;
         busy.iter().any(|b| b.files.contains(&number))
     });
-    if taken || busy.iter().any(|b| b.meets((from, to), &range)) {
+    if taken || busy.iter().any(|b| b.conflicts_with((from, to), &range)) {
         return None;
     }
-    Some(Choice {
+    Some(CompactionTask {
         from,
         to,
         inputs,

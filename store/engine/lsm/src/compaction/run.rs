@@ -17,17 +17,17 @@ use bytes::Bytes;
 use tinykv_sync::Mutex;
 
 use crate::LsmError;
-use crate::build::{Output, build_tables};
-use crate::compaction::Choice;
+use crate::build::{OutputOptions, build_tables};
+use crate::compaction::CompactionTask;
 use crate::extent;
 use crate::iter::{LevelIter, Merge, Source};
 use crate::job::{JobReport, RangeClaim};
 use crate::pace;
 use crate::range::KeyRange;
-use crate::table::{Fetch, TableSettings};
+use crate::table::{ReadPolicy, TableSettings};
 use crate::tombstone::Fragments;
 use crate::tree::Inner;
-use crate::version::{TableFile, Version, VersionEdit, any_touches};
+use crate::version::{TableFile, Version, VersionEdit, any_has_data_in};
 
 /// Minimum size of a part, as a multiple of the output table size.
 const PART_TABLES_MIN: u64 = 2;
@@ -38,7 +38,7 @@ type Tables = Vec<(usize, Arc<TableFile>)>;
 /// A claimed compaction, shared by all threads that work on it.
 #[derive(Debug)]
 pub(crate) struct Compaction {
-    pub(crate) choice: Choice,
+    pub(crate) task: CompactionTask,
     /// The version the choice was made from.
     version: Arc<Version>,
     /// The plan, computed by the first thread that runs the compaction.
@@ -54,12 +54,12 @@ struct Plan {
     /// The range tombstones to write to the outputs.
     kept: Fragments,
     /// The boundaries between parts, in ascending order.
-    cuts: Vec<Bytes>,
+    boundaries: Vec<Bytes>,
     /// The tables to read. Tables that a range tombstone covers completely are excluded.
     inputs: Tables,
     /// Tables of the lower level that are left unchanged. Each starts a part, so that no output
     /// table spans it.
-    spared: Vec<Arc<TableFile>>,
+    skipped_tables: Vec<Arc<TableFile>>,
 }
 
 #[derive(Debug)]
@@ -80,20 +80,26 @@ struct Progress {
 
 impl Plan {
     fn parts(&self) -> usize {
-        self.cuts.len() + 1
+        self.boundaries.len() + 1
     }
 
     /// Returns the start and end of a part. `None` means unbounded.
     fn bounds(&self, part: usize) -> (Option<&Bytes>, Option<&Bytes>) {
-        let start = part.checked_sub(1).and_then(|before| self.cuts.get(before));
-        (start, self.cuts.get(part))
+        let start = part
+            .checked_sub(1)
+            .and_then(|before| self.boundaries.get(before));
+        (start, self.boundaries.get(part))
     }
 }
 
 impl Compaction {
-    pub(crate) fn new(choice: Choice, version: Arc<Version>, claim: RangeClaim) -> Compaction {
+    pub(crate) fn new(
+        choice: CompactionTask,
+        version: Arc<Version>,
+        claim: RangeClaim,
+    ) -> Compaction {
         Compaction {
-            choice,
+            task: choice,
             version,
             plan: OnceLock::new(),
             progress: Mutex::new(Progress {
@@ -124,10 +130,10 @@ impl Compaction {
         inner: &Arc<Inner>,
         pause: &mut dyn FnMut(Duration),
     ) -> Result<JobReport, LsmError> {
-        if self.choice.is_move {
-            let moved = self.choice.inputs.iter();
-            let moved = moved.map(|(_, f)| (self.choice.to, f.clone())).collect();
-            inner.commit(self.edit(&moved), moved, &[], None)?;
+        if self.task.is_move {
+            let moved = self.task.inputs.iter();
+            let moved = moved.map(|(_, f)| (self.task.to, f.clone())).collect();
+            inner.commit(self.version_edit(&moved), moved, &[], None)?;
             // Release the claim outside the lock, because planning locks the jobs before the
             // progress.
             let claim = self.progress.lock().claim.take();
@@ -148,7 +154,7 @@ impl Compaction {
         };
         let mut report = JobReport::default();
         let mut result = Ok(());
-        while let Some(part) = self.take(plan) {
+        while let Some(part) = self.claim_part(plan) {
             let built = self.build(inner, plan, part, pause);
             let mut progress = self.progress.lock();
             progress.running -= 1;
@@ -169,7 +175,7 @@ impl Compaction {
     }
 
     fn plan(&self, inner: &Arc<Inner>) -> Result<Plan, LsmError> {
-        let choice = &self.choice;
+        let choice = &self.task;
         let mut parts = Vec::new();
         for (_, file) in &choice.inputs {
             if file.meta().range_tombstones > 0 {
@@ -180,8 +186,9 @@ impl Compaction {
         let mut kept = tombstones.clone();
         kept.retain(|f| {
             let range = KeyRange::half_open(f.start.clone(), f.end.clone());
-            let mut below = self.below();
-            !self.is_last_word() || below.any(|level| self.version.overlaps(level, &range))
+            let mut below = self.levels_below();
+            !self.older_versions_are_below()
+                || below.any(|level| self.version.overlaps(level, &range))
         });
         let is_read = |file: &TableFile| {
             let meta = file.meta();
@@ -189,7 +196,7 @@ impl Compaction {
         };
         let (mut inputs, mut spared) = (Tables::new(), Vec::new());
         for (level, file) in choice.inputs.iter().filter(|(_, file)| is_read(file)) {
-            match *level > choice.from && self.may_spare(inner, file)? {
+            match *level > choice.from && self.may_skip_table(inner, file)? {
                 true => spared.push(file.clone()),
                 false => inputs.push((*level, file.clone())),
             }
@@ -205,49 +212,49 @@ impl Compaction {
         let mut stretches = Vec::new();
         if parts > 1 {
             for (_, file) in &inputs {
-                stretches.extend(file.table()?.partition_stretches());
+                stretches.extend(file.table()?.partition_spans());
             }
         }
-        let mut cuts = extent::divide(stretches, parts);
+        let mut cuts = extent::split_keys(stretches, parts);
         cuts.extend(spared.iter().map(|file| file.meta().range.start.clone()));
         cuts.sort();
         cuts.dedup();
         Ok(Plan {
-            cuts,
+            boundaries: cuts,
             tombstones,
             kept,
             inputs,
-            spared,
+            skipped_tables: spared,
         })
     }
 
     /// Returns whether a table of the lower level can be left unchanged, because merging would only
     /// copy it.
-    fn may_spare(&self, inner: &Inner, file: &TableFile) -> Result<bool, LsmError> {
+    fn may_skip_table(&self, inner: &Inner, file: &TableFile) -> Result<bool, LsmError> {
         let meta = file.meta();
         if meta.is_small(&inner.options) || meta.range_tombstones > 0 {
             return Ok(false);
         }
         let upper = self
-            .choice
+            .task
             .inputs
             .iter()
-            .take_while(|(level, _)| *level == self.choice.from);
-        Ok(!any_touches(upper.map(|(_, file)| file), &meta.range)?)
+            .take_while(|(level, _)| *level == self.task.from);
+        Ok(!any_has_data_in(upper.map(|(_, file)| file), &meta.range)?)
     }
 
     /// Returns the levels below the output level.
-    fn below(&self) -> Range<usize> {
-        self.choice.to + 1..self.version.level_count()
+    fn levels_below(&self) -> Range<usize> {
+        self.task.to + 1..self.version.level_count()
     }
 
     /// Returns whether older versions can exist only in lower levels. This is false for level 0,
     /// whose other tables may hold some.
-    fn is_last_word(&self) -> bool {
-        self.choice.to > 0
+    fn older_versions_are_below(&self) -> bool {
+        self.task.to > 0
     }
 
-    fn take(&self, plan: &Plan) -> Option<usize> {
+    fn claim_part(&self, plan: &Plan) -> Option<usize> {
         let mut progress = self.progress.lock();
         if progress.failed.is_some() || progress.next == plan.parts() {
             return None;
@@ -275,18 +282,21 @@ impl Compaction {
             if outside {
                 continue;
             }
-            if *level == self.choice.to && *level > 0 {
+            if *level == self.task.to && *level > 0 {
                 sorted_run.push(file.clone());
             } else {
-                let run = LevelIter::new(vec![file.clone()], Fetch::ReadOnce);
+                let run = LevelIter::new(vec![file.clone()], ReadPolicy::ReadOnce);
                 sources.push(Source::Level(run));
             }
         }
-        sources.push(Source::Level(LevelIter::new(sorted_run, Fetch::ReadOnce)));
-        let output = Output {
-            level: self.choice.to,
-            settings: TableSettings::new(&inner.options, self.below().is_empty()),
-            bytes_max: match self.choice.to {
+        sources.push(Source::Level(LevelIter::new(
+            sorted_run,
+            ReadPolicy::ReadOnce,
+        )));
+        let output = OutputOptions {
+            level: self.task.to,
+            settings: TableSettings::new(&inner.options, self.levels_below().is_empty()),
+            bytes_max: match self.task.to {
                 0 => u64::MAX,
                 _ => inner.options.table_bytes_max,
             },
@@ -297,12 +307,17 @@ impl Compaction {
             end: end.map(Bytes::as_ref),
         };
         let nothing_below = |user: &[u8]| {
-            let mut below = self.below();
-            self.is_last_word() && below.all(|level| self.version.find(level, user).is_none())
+            let mut below = self.levels_below();
+            self.older_versions_are_below()
+                && below.all(|level| self.version.find(level, user).is_none())
         };
         let mut wrote = |bytes| {
             let rate = pace::rate(&inner.state().version, &inner.options);
-            pause(inner.pace.wrote(bytes, rate, inner.context.env.now()));
+            pause(
+                inner
+                    .rate_limiter
+                    .on_write(bytes, rate, inner.context.env.now()),
+            );
         };
         let merge = &mut Merge::new(sources);
         let tables = build_tables(inner, merge, &output, nothing_below, &mut wrote)?;
@@ -338,17 +353,17 @@ impl Compaction {
             inner.remove_tables(&numbers, &error);
             return Ok(());
         }
-        inner.commit_or_remove(self.edit(&added), added, &[], None)?;
-        inner.counters.compacted(&report, plan.parts());
+        inner.commit_or_remove(self.version_edit(&added), added, &[], None)?;
+        inner.counters.record_compaction(&report, plan.parts());
         drop(claim);
         Ok(())
     }
 
     /// Returns the edit that replaces the inputs with `added`.
-    fn edit(&self, added: &Tables) -> VersionEdit {
-        let spared = self.plan.get().map_or(&[][..], |plan| &plan.spared);
+    fn version_edit(&self, added: &Tables) -> VersionEdit {
+        let spared = self.plan.get().map_or(&[][..], |plan| &plan.skipped_tables);
         let inputs = self
-            .choice
+            .task
             .inputs
             .iter()
             .filter(|(_, file)| !spared.iter().any(|it| Arc::ptr_eq(it, file)));

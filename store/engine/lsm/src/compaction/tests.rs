@@ -7,38 +7,42 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_env::SimEnv;
 
-use super::{Busy, Choice, debt_bytes};
+use super::{CompactionTask, Reservation, debt_bytes};
 use crate::LsmOptions;
 use crate::cache::BlockCache;
 use crate::changes::Changes;
 use crate::range::KeyRange;
 use crate::version::{FileContext, FileMeta, ObsoleteFiles, TableFile, Version};
 
-fn pick(version: &Version, options: &LsmOptions, busy: &[&Busy]) -> Option<Choice> {
+fn pick(version: &Version, options: &LsmOptions, busy: &[&Reservation]) -> Option<CompactionTask> {
     super::pick(version, options, busy, u64::MAX, u64::MAX)
 }
 
 fn pick_old(
     version: &Version,
     options: &LsmOptions,
-    busy: &[&Busy],
+    busy: &[&Reservation],
     before: u64,
-) -> Option<Choice> {
+) -> Option<CompactionTask> {
     pick_old_within(version, options, busy, u64::MAX, before)
 }
 
 fn pick_old_within(
     version: &Version,
     options: &LsmOptions,
-    busy: &[&Busy],
+    busy: &[&Reservation],
     room: u64,
     before: u64,
-) -> Option<Choice> {
+) -> Option<CompactionTask> {
     let is_old = |file: &crate::version::TableFile| file.meta().number < before;
-    super::pick_wanted(version, options, busy, room, &is_old, &is_old)
+    super::pick_matching(version, options, busy, room, &is_old, &is_old)
 }
 
-fn pick_small(version: &Version, options: &LsmOptions, busy: &[&Busy]) -> Option<Choice> {
+fn pick_small(
+    version: &Version,
+    options: &LsmOptions,
+    busy: &[&Reservation],
+) -> Option<CompactionTask> {
     super::pick_small(version, options, busy, u64::MAX, u64::MAX)
 }
 
@@ -90,7 +94,7 @@ fn version(tables: &[(usize, FileMeta)]) -> Version {
     Version::from_files(vec![Vec::new(); 5], &files).expect("disjoint")
 }
 
-fn numbers(choice: &Choice) -> Vec<u64> {
+fn numbers(choice: &CompactionTask) -> Vec<u64> {
     let mut numbers: Vec<u64> = choice.inputs.iter().map(|(_, f)| f.meta().number).collect();
     numbers.sort_unstable();
     numbers
@@ -142,12 +146,12 @@ fn levels_above_the_base_are_drained_and_not_skipped() {
     let first = pick(&version, &options(), &[]).expect("level 2 is too large");
     assert_eq!((first.from, first.to), (2, 3));
     assert!(first.is_move);
-    let busy = first.busy();
+    let busy = first.reservation();
     assert!(
         pick(&version, &options(), &[&busy]).is_none(),
         "level 0 waits for it"
     );
-    let elsewhere = Busy {
+    let elsewhere = Reservation {
         levels: (3, 4),
         range: KeyRange::half_open("a".into(), "d".into()),
         files: [1].into(),
@@ -170,7 +174,7 @@ fn the_table_with_the_least_overlap_is_compacted_first() {
     let options = options();
     let first = pick(&version, &options, &[]).expect("level 3 is over its target");
     assert_eq!(numbers(&first), [2, 5]);
-    let busy = first.busy();
+    let busy = first.reservation();
     let second = pick(&version, &options, &[&busy]).expect("another at the same time");
     assert_eq!(numbers(&second), [3, 6]);
 }
@@ -184,7 +188,7 @@ fn concurrent_compactions_are_disjoint() {
         (4, meta(5, "e-k", 500)),
     ]);
     let first = pick(&version, &options(), &[]).expect("level 3 is over its target");
-    let busy = first.busy();
+    let busy = first.reservation();
     // Both tables drag table 4 along.
     assert_eq!(numbers(&first), [1, 4]);
     assert!(pick(&version, &options(), &[&busy]).is_none());
@@ -260,7 +264,7 @@ fn upper_levels_are_drained_when_no_job_is_running() {
     assert!(pick(&tables(69), &options(), &[]).is_none());
     let choice = pick(&tables(70), &options(), &[]).expect("more than an eighth");
     assert_eq!((choice.from, choice.to), (3, 4));
-    let elsewhere = Busy {
+    let elsewhere = Reservation {
         levels: (1, 2),
         range: meta(0, "x-z", 0).range,
         files: BTreeSet::new(),
@@ -278,7 +282,7 @@ fn old_tables_are_revisited_down_to_the_last_level() {
     ]);
     let first = pick_old(&version, &options(), &[], 8).expect("table 7");
     assert_eq!((first.from, first.to, numbers(&first)), (3, 4, vec![1, 7]));
-    let second = pick_old(&version, &options(), &[&first.busy()], 8).expect("table 5");
+    let second = pick_old(&version, &options(), &[&first.reservation()], 8).expect("table 5");
     assert_eq!(numbers(&second), [5], "level 4 is worked on from a to k");
     let last = pick_old(&version, &options(), &[], 6).expect("table 1");
     assert_eq!((last.from, last.to, numbers(&last)), (4, 4, vec![1]));
@@ -326,7 +330,7 @@ fn many_small_tables_of_level_zero_are_merged_with_each_other_first() {
     assert_eq!((merge.to, numbers(&merge)), (0, vec![6, 7, 8, 9]));
     let down = pick(&eight, &many_small(), &[]).expect("the way down goes first there");
     assert_eq!((down.to, numbers(&down).len()), (2, 8));
-    let down = pick(&eight, &many_small(), &[&merge.busy()]).expect("beside the merge");
+    let down = pick(&eight, &many_small(), &[&merge.reservation()]).expect("beside the merge");
     assert_eq!(numbers(&down), [2, 3, 4, 5], "what is older than that");
 }
 
@@ -334,7 +338,7 @@ fn many_small_tables_of_level_zero_are_merged_with_each_other_first() {
 fn small_tables_are_merged_while_older_tables_are_being_compacted() {
     let tables: Vec<_> = (2..10).map(|number| (0, meta(number, "b-y", 9))).collect();
     let version = version(&tables);
-    let down = Busy {
+    let down = Reservation {
         levels: (0, 4),
         range: meta(0, "b-y", 0).range,
         files: [2, 3, 4, 5].into(),
@@ -342,10 +346,10 @@ fn small_tables_are_merged_while_older_tables_are_being_compacted() {
     };
     let choice = pick(&version, &many_small(), &[&down]).expect("the newer ones");
     assert_eq!((choice.to, numbers(&choice)), (0, vec![6, 7, 8, 9]));
-    let busy = choice.busy();
+    let busy = choice.reservation();
     assert!(pick(&version, &many_small(), &[&down, &busy]).is_none());
     let oldest = &down.files | &[6].into();
-    let down = Busy {
+    let down = Reservation {
         files: oldest,
         output_bytes: 0,
         ..down

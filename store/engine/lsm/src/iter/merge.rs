@@ -103,7 +103,7 @@ impl Merge {
         Ok(())
     }
 
-    fn before(&self, a: usize, b: usize) -> bool {
+    fn precedes(&self, a: usize, b: usize) -> bool {
         let order = key::compare(
             self.sources[self.heap[a]].key(),
             self.sources[self.heap[b]].key(),
@@ -120,10 +120,10 @@ impl Merge {
         loop {
             let (left, right) = (2 * index + 1, 2 * index + 2);
             let mut first = index;
-            if left < self.heap.len() && self.before(left, first) {
+            if left < self.heap.len() && self.precedes(left, first) {
                 first = left;
             }
-            if right < self.heap.len() && self.before(right, first) {
+            if right < self.heap.len() && self.precedes(right, first) {
                 first = right;
             }
             if first == index {

@@ -8,7 +8,7 @@ use crate::LsmError;
 use crate::key;
 use crate::salvage::Losses;
 use crate::skiplist;
-use crate::table::{Fetch, TableIter};
+use crate::table::{ReadPolicy, TableIter};
 use crate::version::TableFile;
 
 /// A bidirectional iterator over a sorted run of internal keys.
@@ -90,7 +90,7 @@ pub(crate) enum Step<'a> {
 #[derive(Debug)]
 pub(crate) struct LevelIter {
     files: Vec<Arc<TableFile>>,
-    fetch: Fetch,
+    fetch: ReadPolicy,
     /// The index of the current table.
     index: usize,
     table: Option<TableIter>,
@@ -99,7 +99,7 @@ pub(crate) struct LevelIter {
 }
 
 impl LevelIter {
-    pub(crate) fn new(files: Vec<Arc<TableFile>>, fetch: Fetch) -> LevelIter {
+    pub(crate) fn new(files: Vec<Arc<TableFile>>, fetch: ReadPolicy) -> LevelIter {
         LevelIter {
             files,
             fetch,
@@ -129,29 +129,29 @@ impl LevelIter {
     }
 
     fn apply(&mut self, step: Step<'_>) -> Result<(), LsmError> {
-        let mut moved = self.go(step);
+        let mut moved = self.try_step(step);
         while let (Err(error), Some(losses), Some(file)) =
             (&moved, &self.losses, self.files.get(self.index))
         {
-            let Some(lost) = losses.note(file, error) else {
+            let Some(lost) = losses.record(file, error) else {
                 break;
             };
             self.table = None;
             let behind = [&lost[..], &[0]].concat();
-            moved = self.go(Step::Seek(&key::encode_seek(&behind, key::SEQUENCE_MAX)));
+            moved = self.try_step(Step::Seek(&key::encode_seek(&behind, key::SEQUENCE_MAX)));
         }
         moved
     }
 
-    fn go(&mut self, step: Step<'_>) -> Result<(), LsmError> {
+    fn try_step(&mut self, step: Step<'_>) -> Result<(), LsmError> {
         match step {
             Step::First => {
-                self.enter(Some(0))?;
+                self.open_table(Some(0))?;
                 self.table.as_mut().map_or(Ok(()), TableIter::first)?;
                 self.skip_forward()
             }
             Step::Last => {
-                self.enter(self.files.len().checked_sub(1))?;
+                self.open_table(self.files.len().checked_sub(1))?;
                 self.table.as_mut().map_or(Ok(()), TableIter::last)?;
                 self.skip_backward()
             }
@@ -164,7 +164,7 @@ impl LevelIter {
                 self.skip_backward()
             }
             Step::Seek(target) => {
-                self.enter(Some(self.file_at(target)))?;
+                self.open_table(Some(self.file_at(target)))?;
                 let sought = self.table.as_mut().map(|table| table.seek(target));
                 sought.unwrap_or(Ok(()))?;
                 self.skip_forward()
@@ -172,7 +172,7 @@ impl LevelIter {
             Step::SeekBefore(target) => {
                 // All tables after the one that may hold the target contain only larger keys.
                 let last = self.files.len().checked_sub(1);
-                self.enter(last.map(|last| last.min(self.file_at(target))))?;
+                self.open_table(last.map(|last| last.min(self.file_at(target))))?;
                 let sought = self.table.as_mut().map(|table| table.seek_before(target));
                 sought.unwrap_or(Ok(()))?;
                 self.skip_backward()
@@ -181,14 +181,14 @@ impl LevelIter {
     }
 
     fn file_at(&self, target: &[u8]) -> usize {
-        let user = key::user(target);
+        let user = key::user_key(target);
         self.files
             .partition_point(|file| file.meta().range.ends_before(user))
     }
 
     fn skip_forward(&mut self) -> Result<(), LsmError> {
         while self.table.as_ref().is_some_and(|table| !table.valid()) {
-            self.enter(Some(self.index + 1))?;
+            self.open_table(Some(self.index + 1))?;
             self.table.as_mut().map_or(Ok(()), TableIter::first)?;
         }
         Ok(())
@@ -196,13 +196,13 @@ impl LevelIter {
 
     fn skip_backward(&mut self) -> Result<(), LsmError> {
         while self.table.as_ref().is_some_and(|table| !table.valid()) {
-            self.enter(self.index.checked_sub(1))?;
+            self.open_table(self.index.checked_sub(1))?;
             self.table.as_mut().map_or(Ok(()), TableIter::last)?;
         }
         Ok(())
     }
 
-    fn enter(&mut self, index: Option<usize>) -> Result<(), LsmError> {
+    fn open_table(&mut self, index: Option<usize>) -> Result<(), LsmError> {
         let Some((index, file)) = index.and_then(|i| Some((i, self.files.get(i)?))) else {
             self.table = None;
             return Ok(());

@@ -34,23 +34,23 @@ struct Node {
     /// An earlier entry, or null. It is the directly preceding one, unless writers raced here.
     previous: AtomicPtr<Node>,
     /// The entry previously added to the same bucket of the hash index.
-    earlier_in_bucket: AtomicPlace,
+    earlier_in_bucket: AtomicNodePtr,
     /// The key's length shifted left by 8 bits, the [`WAS_READ`] flag, and the entry's height.
-    shape: AtomicU32,
+    packed_header: AtomicU32,
     value_bytes: u32,
 }
 
 impl Node {
-    fn shape(&self) -> u32 {
-        self.shape.load(Ordering::Relaxed)
+    fn packed_header(&self) -> u32 {
+        self.packed_header.load(Ordering::Relaxed)
     }
 
     fn key_bytes(&self) -> usize {
-        (self.shape() >> 8) as usize
+        (self.packed_header() >> 8) as usize
     }
 
     fn height(&self) -> usize {
-        (self.shape() % WAS_READ) as usize
+        (self.packed_header() % WAS_READ) as usize
     }
 
     /// Returns whether the value is stored in a separate, shared allocation.
@@ -59,40 +59,40 @@ impl Node {
     }
 }
 
-/// A pointer to an entry. It may be dereferenced only while its [`Entries`] is alive.
+/// A pointer to an entry. It may be dereferenced only while its [`Arena`] is alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place(NonNull<Node>);
+pub(super) struct NodePtr(NonNull<Node>);
 
-// SAFETY: a `Place` is only an address, and the entry it points to is mutated only through atomics.
-unsafe impl Send for Place {}
+// SAFETY: a `NodePtr` is only an address, and the entry it points to is mutated only through atomics.
+unsafe impl Send for NodePtr {}
 // SAFETY: as above.
-unsafe impl Sync for Place {}
+unsafe impl Sync for NodePtr {}
 
-/// An optional `Place` that writers update while readers load it.
+/// An optional `NodePtr` that writers update while readers load it.
 #[derive(Default)]
 #[repr(transparent)]
-pub(super) struct AtomicPlace(AtomicPtr<Node>);
+pub(super) struct AtomicNodePtr(AtomicPtr<Node>);
 
-impl AtomicPlace {
-    pub(super) fn load(&self) -> Option<Place> {
-        NonNull::new(self.0.load(Ordering::Acquire)).map(Place)
+impl AtomicNodePtr {
+    pub(super) fn load(&self) -> Option<NodePtr> {
+        NonNull::new(self.0.load(Ordering::Acquire)).map(NodePtr)
     }
 
-    pub(super) fn store(&self, place: Option<Place>) {
+    pub(super) fn store(&self, place: Option<NodePtr>) {
         self.0.store(pointer(place), Ordering::Release);
     }
 
     /// Stores `new` if the value is still `current`. Returns whether it was.
-    pub(super) fn try_replace(&self, current: Option<Place>, new: Place) -> bool {
+    pub(super) fn try_replace(&self, current: Option<NodePtr>, new: NodePtr) -> bool {
         try_replace(&self.0, current, new)
     }
 }
 
-fn pointer(place: Option<Place>) -> *mut Node {
+fn pointer(place: Option<NodePtr>) -> *mut Node {
     place.map_or(ptr::null_mut(), |place| place.0.as_ptr())
 }
 
-fn try_replace(link: &AtomicPtr<Node>, current: Option<Place>, new: Place) -> bool {
+fn try_replace(link: &AtomicPtr<Node>, current: Option<NodePtr>, new: NodePtr) -> bool {
     let (current, new) = (pointer(current), new.0.as_ptr());
     may_switch();
     let replaced = link.compare_exchange(current, new, Ordering::AcqRel, Ordering::Relaxed);
@@ -100,14 +100,14 @@ fn try_replace(link: &AtomicPtr<Node>, current: Option<Place>, new: Place) -> bo
     replaced.is_ok()
 }
 
-impl Place {
+impl NodePtr {
     fn node(&self) -> &Node {
         // SAFETY: places are created only for fully initialised entries, which are freed last.
         unsafe { self.0.as_ref() }
     }
 
     /// Returns the address `bytes` bytes after the node.
-    fn behind(self, bytes: usize) -> *mut u8 {
+    fn address_after(self, bytes: usize) -> *mut u8 {
         // SAFETY: all callers stay within the entry, which is one contiguous piece of memory.
         unsafe { self.0.as_ptr().cast::<u8>().add(size_of::<Node>() + bytes) }
     }
@@ -115,7 +115,7 @@ impl Place {
     /// Returns the pointer to the next entry on a level.
     fn link(&self, level: usize) -> &AtomicPtr<Node> {
         debug_assert!(level < self.node().height());
-        let link = self.behind(level * size_of::<usize>());
+        let link = self.address_after(level * size_of::<usize>());
         // SAFETY: the entry has one link there for each level of its height.
         unsafe { &*link.cast::<AtomicPtr<Node>>() }
     }
@@ -126,11 +126,13 @@ impl Place {
     }
 
     pub(super) fn was_read(self) -> bool {
-        self.node().shape() & WAS_READ != 0
+        self.node().packed_header() & WAS_READ != 0
     }
 
-    pub(super) fn note_read(self) {
-        self.node().shape.fetch_or(WAS_READ, Ordering::Relaxed);
+    pub(super) fn mark_read(self) {
+        self.node()
+            .packed_header
+            .fetch_or(WAS_READ, Ordering::Relaxed);
     }
 
     fn links_bytes(self) -> usize {
@@ -138,8 +140,8 @@ impl Place {
     }
 
     /// Returns the next entry on a level.
-    pub(super) fn next(self, level: usize) -> Option<Place> {
-        NonNull::new(self.link(level).load(Ordering::Acquire)).map(Place)
+    pub(super) fn next(self, level: usize) -> Option<NodePtr> {
+        NonNull::new(self.link(level).load(Ordering::Acquire)).map(NodePtr)
     }
 
     /// Prefetches the next entry on a level.
@@ -153,23 +155,28 @@ impl Place {
     }
 
     /// Returns an earlier entry, which is usually the previous one. `None` stands for the head.
-    pub(super) fn earlier(self) -> Option<Place> {
-        NonNull::new(self.node().previous.load(Ordering::Acquire)).map(Place)
+    pub(super) fn earlier(self) -> Option<NodePtr> {
+        NonNull::new(self.node().previous.load(Ordering::Acquire)).map(NodePtr)
     }
 
-    pub(super) fn set_earlier(self, previous: Place) {
+    pub(super) fn set_earlier(self, previous: NodePtr) {
         let previous = previous.0.as_ptr();
         self.node().previous.store(previous, Ordering::Release);
     }
 
     /// Returns the link to the entry previously added to the same bucket of the hash index.
-    pub(super) fn earlier_in_bucket(&self) -> &AtomicPlace {
+    pub(super) fn earlier_in_bucket(&self) -> &AtomicNodePtr {
         &self.node().earlier_in_bucket
     }
 
     /// Links a new entry between this one and `next` on a level. Returns `false` if `next` no longer
     /// follows this entry. A reader that sees the link also sees the complete entry.
-    pub(super) fn try_insert_behind(self, level: usize, new: Place, next: Option<Place>) -> bool {
+    pub(super) fn try_insert_after(
+        self,
+        level: usize,
+        new: NodePtr,
+        next: Option<NodePtr>,
+    ) -> bool {
         new.link(level).store(pointer(next), Ordering::Release);
         try_replace(self.link(level), next, new)
     }
@@ -180,7 +187,7 @@ impl Place {
             true => size_of::<Bytes>(),
             false => 0,
         };
-        let start = self.behind(self.links_bytes() + value);
+        let start = self.address_after(self.links_bytes() + value);
         // SAFETY: the key was written there before the entry was published, and never changes.
         unsafe { std::slice::from_raw_parts(start, self.node().key_bytes()) }
     }
@@ -190,7 +197,7 @@ impl Place {
     }
 
     pub(super) fn value(self) -> Bytes {
-        let start = self.behind(self.links_bytes());
+        let start = self.address_after(self.links_bytes());
         if self.node().is_shared() {
             // SAFETY: a fully initialised `Bytes` is stored there.
             return unsafe { &*start.cast::<Bytes>() }.clone();
@@ -206,21 +213,21 @@ impl Place {
 
 /// An arena for entries. It only grows, and is freed all at once.
 #[derive(Debug)]
-pub(super) struct Entries {
+pub(super) struct Arena {
     chunks: Vec<(NonNull<u8>, Layout)>,
     /// The start of the unused part of the newest chunk.
     free: *mut u8,
     left: usize,
     /// Entries whose value has to be dropped.
-    shared: Vec<Place>,
+    shared: Vec<NodePtr>,
 }
 
 // SAFETY: this value owns the memory, whichever thread it is on.
-unsafe impl Send for Entries {}
+unsafe impl Send for Arena {}
 
-impl Entries {
-    pub(super) fn new() -> Entries {
-        Entries {
+impl Arena {
+    pub(super) fn new() -> Arena {
+        Arena {
             chunks: Vec::new(),
             free: ptr::null_mut(),
             left: 0,
@@ -230,7 +237,12 @@ impl Entries {
 
     /// Allocates a complete but unlinked entry, whose key is the concatenation of the two parts.
     /// Returns the entry and its memory use in bytes.
-    pub(super) fn add(&mut self, height: usize, key: [&[u8]; 2], value: &Bytes) -> (Place, usize) {
+    pub(super) fn add(
+        &mut self,
+        height: usize,
+        key: [&[u8]; 2],
+        value: &Bytes,
+    ) -> (NodePtr, usize) {
         let is_shared = value.len() > COPIED_BYTES_MAX;
         let links = height * size_of::<usize>();
         let key_bytes = key[0].len() + key[1].len();
@@ -242,8 +254,8 @@ impl Entries {
         let start = self.allocate(bytes);
         let node = Node {
             previous: AtomicPtr::default(),
-            earlier_in_bucket: AtomicPlace::default(),
-            shape: AtomicU32::new(
+            earlier_in_bucket: AtomicNodePtr::default(),
+            packed_header: AtomicU32::new(
                 u32::try_from(key_bytes << 8 | height).expect("keys are limited"),
             ),
             value_bytes: u32::try_from(value.len()).expect("values are limited"),
@@ -267,7 +279,7 @@ impl Entries {
                 at.copy_from_nonoverlapping(value.as_ptr(), value.len());
             }
         }
-        let place = Place(NonNull::new(start.cast()).expect("memory is nowhere at null"));
+        let place = NodePtr(NonNull::new(start.cast()).expect("memory is nowhere at null"));
         if is_shared {
             self.shared.push(place);
             return (place, bytes + value.len());
@@ -296,10 +308,10 @@ impl Entries {
     }
 }
 
-impl Drop for Entries {
+impl Drop for Arena {
     fn drop(&mut self) {
         for place in &self.shared {
-            let value = place.behind(place.links_bytes()).cast::<Bytes>();
+            let value = place.address_after(place.links_bytes()).cast::<Bytes>();
             // SAFETY: the value was written there once, and is never accessed after this.
             unsafe { ptr::drop_in_place(value) };
         }

@@ -9,34 +9,37 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::HEIGHT_MAX;
-use super::entries::Place;
+use super::entries::NodePtr;
 use super::writer::ListWriter;
 use crate::key::{self, TRAILER_BYTES};
 
 /// Number of interleaved searches, about the number of loads that a CPU keeps in flight.
-pub(crate) const SEARCHES: usize = 16;
+pub(crate) const INTERLEAVED_SEARCHES: usize = 16;
 
 /// A user key and, on each level, an entry that precedes all its versions. Later insertions do not
 /// invalidate a hint.
 #[derive(Clone, Copy)]
 pub(crate) struct Hint<'a> {
     user: &'a [u8],
-    before: [Place; HEIGHT_MAX],
+    before: [NodePtr; HEIGHT_MAX],
     /// The search's current entry. `levels` is the number of levels left to search.
-    place: Place,
+    place: NodePtr,
     levels: usize,
 }
 
 impl ListWriter<'_> {
-    /// Returns a hint for each of the first [`SEARCHES`] keys. Any further hints must not be used.
-    pub(crate) fn search<'a>(&self, users: impl Iterator<Item = &'a [u8]>) -> [Hint<'a>; SEARCHES] {
+    /// Returns a hint for each of the first [`INTERLEAVED_SEARCHES`] keys. Any further hints must not be used.
+    pub(crate) fn search<'a>(
+        &self,
+        users: impl Iterator<Item = &'a [u8]>,
+    ) -> [Hint<'a>; INTERLEAVED_SEARCHES] {
         let (place, levels) = (self.list.head, self.list.height.load(Ordering::Relaxed));
         let mut all = [Hint {
             user: &[],
             before: [place; HEIGHT_MAX],
             place,
             levels,
-        }; SEARCHES];
+        }; INTERLEAVED_SEARCHES];
         let mut count = 0;
         for (hint, user) in all.iter_mut().zip(users) {
             hint.user = user;
@@ -48,8 +51,9 @@ impl ListWriter<'_> {
             for hint in hints.iter_mut().filter(|hint| hint.levels > 0) {
                 let level = hint.levels - 1;
                 let next = hint.place.next(level);
-                let goes_on = next
-                    .is_some_and(|it| key::compare_users(key::user(it.key()), hint.user).is_lt());
+                let goes_on = next.is_some_and(|it| {
+                    key::compare_user_keys(key::user_key(it.key()), hint.user).is_lt()
+                });
                 // Avoid a branch, because a misprediction would also cancel the loads of the other
                 // searches.
                 hint.before[level] = hint.place;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::entries::{AtomicPlace, Place};
+use super::entries::{AtomicNodePtr, NodePtr};
 use crate::prefetch::prefetch;
 
 /// Bytes of list capacity per bucket. A bucket itself takes 16 bytes.
@@ -19,7 +19,7 @@ pub(super) struct Index(Box<[Bucket]>);
 
 struct Bucket {
     filter: AtomicU64,
-    latest: AtomicPlace,
+    latest: AtomicNodePtr,
 }
 
 impl Index {
@@ -45,14 +45,14 @@ impl Index {
 
     /// Returns `None` if the key has no entry. Otherwise returns the bucket's latest entry, which
     /// may belong to another key.
-    pub(super) fn candidate(&self, user: &[u8]) -> Option<Place> {
+    pub(super) fn candidate(&self, user: &[u8]) -> Option<NodePtr> {
         let (bucket, bits) = self.bucket(user);
         let passes = bucket.filter.load(Ordering::Relaxed) & bits == bits;
         bucket.latest.load().filter(|_| passes)
     }
 
     /// Adds an entry. Readers rely on the entry only once its sequence number is published.
-    pub(super) fn add(&self, user: &[u8], place: Place) {
+    pub(super) fn add(&self, user: &[u8], place: NodePtr) {
         let (bucket, bits) = self.bucket(user);
         if bucket.filter.load(Ordering::Relaxed) & bits != bits {
             bucket.filter.fetch_or(bits, Ordering::Relaxed);

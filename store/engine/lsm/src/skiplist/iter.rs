@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::entries::Place;
+use super::entries::NodePtr;
 use super::{HEIGHT_MAX, SkipList};
 use crate::key;
 
@@ -13,7 +13,7 @@ use crate::key;
 pub(crate) struct Iter {
     list: Arc<SkipList>,
     /// The current entry, if any.
-    at: Option<Place>,
+    at: Option<NodePtr>,
 }
 
 impl Iter {
@@ -26,11 +26,11 @@ impl Iter {
     }
 
     pub(crate) fn key(&self) -> &[u8] {
-        self.at.map_or(&[], Place::key)
+        self.at.map_or(&[], NodePtr::key)
     }
 
     pub(crate) fn value(&self) -> Bytes {
-        self.at.map_or_else(Bytes::new, Place::value)
+        self.at.map_or_else(Bytes::new, NodePtr::value)
     }
 
     pub(crate) fn first(&mut self) {
@@ -61,8 +61,8 @@ impl Iter {
     /// them.
     pub(crate) fn next_key(&mut self) {
         let Some(mut at) = self.at else { return };
-        let user = key::user(at.key());
-        let is_version = |next: &Place| key::user(next.key()) == user;
+        let user = key::user_key(at.key());
+        let is_version = |next: &NodePtr| key::user_key(next.key()) == user;
         let mut levels = HEIGHT_MAX;
         while let Some(level) = levels.min(at.height()).checked_sub(1) {
             match at.next(level).filter(is_version) {

@@ -15,10 +15,10 @@ use crate::key::Kind;
 type Model = BTreeMap<(Vec<u8>, std::cmp::Reverse<u64>), Vec<u8>>;
 
 /// The turn of a writer that has the list to itself.
-const ALONE: Turn = Turn {
+const ALONE: WriteSlot = WriteSlot {
     lane: 0,
     after: 0,
-    settled: 0,
+    inserted_upto: 0,
 };
 
 fn filled(entries: &[(Vec<u8>, usize)]) -> (Arc<SkipList>, Model) {
@@ -26,14 +26,19 @@ fn filled(entries: &[(Vec<u8>, usize)]) -> (Arc<SkipList>, Model) {
     let mut writer = list.writer(ALONE);
     let mut hints = writer.search(std::iter::empty());
     for (at, (user, value_bytes)) in entries.iter().enumerate() {
-        if at % SEARCHES == 0 {
-            hints = writer.search(entries[at..].iter().take(SEARCHES).map(|it| &it.0[..]));
+        if at % INTERLEAVED_SEARCHES == 0 {
+            hints = writer.search(
+                entries[at..]
+                    .iter()
+                    .take(INTERLEAVED_SEARCHES)
+                    .map(|it| &it.0[..]),
+            );
         }
         let sequence = at as u64 + 1;
         let value = Bytes::from(vec![sequence as u8; *value_bytes]);
         let taken = match value_bytes % 3 {
             0 => writer.insert_at(
-                &hints[at % SEARCHES],
+                &hints[at % INTERLEAVED_SEARCHES],
                 key::trailer(sequence, Kind::Put),
                 &value,
             ),
@@ -54,7 +59,7 @@ proptest! {
     #[test]
     fn keys_are_ordered_as_bytes(shared in 0..20_usize, ends in prop::array::uniform2("[a-b]{0,20}")) {
         let [one, other] = ends.map(|end| "k".repeat(shared) + &end);
-        prop_assert_eq!(key::compare_users(one.as_bytes(), other.as_bytes()), one.cmp(&other));
+        prop_assert_eq!(key::compare_user_keys(one.as_bytes(), other.as_bytes()), one.cmp(&other));
     }
 
     #[test]
@@ -98,7 +103,7 @@ proptest! {
         for (at, (internal, _)) in expected.iter().enumerate() {
             iter.seek(internal);
             iter.next_key();
-            let next = expected[at..].iter().find(|(other, _)| key::user(other) != key::user(internal));
+            let next = expected[at..].iter().find(|(other, _)| key::user_key(other) != key::user_key(internal));
             prop_assert_eq!(iter.valid().then(|| read(&iter)), next.cloned());
         }
 
@@ -175,7 +180,7 @@ fn writers_that_race_lose_no_entry() {
         for lane in 0..WRITERS as usize {
             let (list, taken) = (&list, &taken);
             scope.spawn(move || {
-                let mut writer = list.writer(Turn { lane, ..ALONE });
+                let mut writer = list.writer(WriteSlot { lane, ..ALONE });
                 while let number @ ..ENTRIES = taken.fetch_add(1, Memory::Relaxed) {
                     let trailer = key::trailer(1, Kind::Put);
                     writer.insert(&number.to_be_bytes(), trailer, &Bytes::new());
@@ -188,8 +193,8 @@ fn writers_that_race_lose_no_entry() {
     backward.last();
     for number in 0..ENTRIES {
         let (user, mirrored) = (number.to_be_bytes(), (ENTRIES - 1 - number).to_be_bytes());
-        assert_eq!(key::user(forward.key()), user);
-        assert_eq!(key::user(backward.key()), mirrored);
+        assert_eq!(key::user_key(forward.key()), user);
+        assert_eq!(key::user_key(backward.key()), mirrored);
         assert!(list.get(&user, 1).is_some(), "{number}");
         let sought = list.seek(&key::encode_seek(&user, 1));
         assert_eq!(sought.map(Entry::key), Some(forward.key()));
@@ -204,10 +209,10 @@ fn writers_that_race_lose_no_entry() {
 fn a_version_that_arrives_after_a_newer_one_does_not_hide_it() {
     let list = SkipList::new(16 << 10);
     for sequence in [2, 1] {
-        let turn = Turn {
+        let turn = WriteSlot {
             lane: sequence as usize,
             after: sequence - 1,
-            settled: 0,
+            inserted_upto: 0,
         };
         let trailer = key::trailer(sequence, Kind::Put);
         list.writer(turn).insert(b"key", trailer, &Bytes::new());
@@ -264,7 +269,7 @@ fn a_seek_finds_its_key_while_smaller_ones_arrive_right_before_it() {
         let wanted = key::encode_seek(b"z", 1);
         while !writer.is_finished() {
             assert_eq!(
-                list.seek(&wanted).map(|it| key::user(it.key())),
+                list.seek(&wanted).map(|it| key::user_key(it.key())),
                 Some(&b"z"[..])
             );
         }

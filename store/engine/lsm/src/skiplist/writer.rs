@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use tinykv_sync::MutexGuard;
 
-use super::entries::{Entries, Place};
+use super::entries::{Arena, NodePtr};
 use super::{HEIGHT_MAX, SkipList};
 use crate::key::{self, TRAILER_BYTES};
 
@@ -18,40 +18,40 @@ pub(crate) const LANES: usize = 32;
 
 /// A writer's place among the concurrent writers of a list.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Turn {
+pub(crate) struct WriteSlot {
     /// A number below [`LANES`] that no concurrent writer has.
     pub(crate) lane: usize,
     /// The sequence number that precedes the writer's own, which it inserts in ascending order.
     pub(crate) after: u64,
     /// All entries up to this sequence number are inserted. Those between it and `after` may still
     /// be missing.
-    pub(crate) settled: u64,
+    pub(crate) inserted_upto: u64,
 }
 
 /// State that one writer uses at a time. It shares no cache line with another lane.
 #[repr(align(128))]
 pub(super) struct Lane {
-    entries: Entries,
+    entries: Arena,
     random: u64,
     /// The last insertion point found by an individual search: on each level, an entry at or before
     /// it, or the head.
-    pub(super) before: [Place; HEIGHT_MAX],
+    pub(super) before: [NodePtr; HEIGHT_MAX],
 }
 
 /// Access for inserting entries.
 pub(crate) struct ListWriter<'a> {
     pub(super) list: &'a SkipList,
     pub(super) lane: MutexGuard<'a, Lane>,
-    turn: Turn,
+    slot: WriteSlot,
 }
 
 impl SkipList {
     /// Returns a writer, which may work at the same time as those of other lanes.
-    pub(crate) fn writer(&self, turn: Turn) -> ListWriter<'_> {
+    pub(crate) fn writer(&self, turn: WriteSlot) -> ListWriter<'_> {
         ListWriter {
             list: self,
             lane: self.lanes[turn.lane].lock(),
-            turn,
+            slot: turn,
         }
     }
 }
@@ -66,7 +66,7 @@ impl ListWriter<'_> {
     ) -> usize {
         let list = self.list;
         let (new, bytes) = self.lane.add(user, trailer, value);
-        if !self.lane.follows(list.head, new.key()) {
+        if !self.lane.follows_last_insert(list.head, new.key()) {
             // Fast path: three in four new versions have height 1, and belong directly before the
             // version that they replace.
             if new.height() == 1
@@ -87,7 +87,7 @@ impl ListWriter<'_> {
     }
 
     /// Links an entry on all its levels, starting from the lane's insertion point.
-    pub(super) fn link(&mut self, new: Place) {
+    pub(super) fn link(&mut self, new: NodePtr) {
         let (list, height) = (self.list, new.height());
         if height > list.height.load(Ordering::Relaxed) {
             list.height.fetch_max(height, Ordering::Release);
@@ -96,12 +96,12 @@ impl ListWriter<'_> {
             self.link_on(level, self.lane.before[level], new);
             self.lane.before[level] = new;
         }
-        list.index.add(key::user(new.key()), new);
+        list.index.add(key::user_key(new.key()), new);
     }
 
     /// Links an entry on one level, at its position after `previous`.
     #[inline]
-    fn link_on(&self, level: usize, mut previous: Place, new: Place) {
+    fn link_on(&self, level: usize, mut previous: NodePtr, new: NodePtr) {
         let next = loop {
             let next = previous.next(level);
             if let Some(next) = next
@@ -113,7 +113,7 @@ impl ListWriter<'_> {
             if level == 0 && previous != self.list.head {
                 new.set_earlier(previous);
             }
-            if previous.try_insert_behind(level, new, next) {
+            if previous.try_insert_after(level, new, next) {
                 break next;
             }
         };
@@ -125,10 +125,14 @@ impl ListWriter<'_> {
         }
         // Of two concurrent writers of a key, the one that links later finds the other's version
         // beside its own. It does so before both versions are visible.
-        let Turn { after, settled, .. } = self.turn;
-        let is_version = |place: Place| key::user(place.key()) == key::user(new.key());
+        let WriteSlot {
+            after,
+            inserted_upto: settled,
+            ..
+        } = self.slot;
+        let is_version = |place: NodePtr| key::user_key(place.key()) == key::user_key(new.key());
         let is_unsettled =
-            |place: Place| (settled + 1..=after).contains(&key::sequence(place.key()));
+            |place: NodePtr| (settled + 1..=after).contains(&key::sequence(place.key()));
         if (previous != self.list.head && is_version(previous))
             || (settled < after && next.is_some_and(|it| is_unsettled(it) && is_version(it)))
         {
@@ -138,7 +142,7 @@ impl ListWriter<'_> {
 }
 
 impl Lane {
-    pub(super) fn new(number: usize, entries: Entries, head: Place) -> Lane {
+    pub(super) fn new(number: usize, entries: Arena, head: NodePtr) -> Lane {
         Lane {
             entries,
             random: 0x9E37_79B9_7F4A_7C15_u64.wrapping_mul(number as u64 + 1),
@@ -152,7 +156,7 @@ impl Lane {
         user: &[u8],
         trailer: [u8; TRAILER_BYTES],
         value: &Bytes,
-    ) -> (Place, usize) {
+    ) -> (NodePtr, usize) {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
@@ -162,7 +166,7 @@ impl Lane {
 
     /// Returns whether a key belongs directly after the last inserted entry, as is usual for
     /// ascending keys.
-    fn follows(&self, head: Place, internal: &[u8]) -> bool {
+    fn follows_last_insert(&self, head: NodePtr, internal: &[u8]) -> bool {
         let last = self.before[0];
         (last == head || key::compare(last.key(), internal).is_lt())
             && last

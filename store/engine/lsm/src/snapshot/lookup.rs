@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::Snapshot;
 use crate::LsmError;
 use crate::key;
-use crate::table::{Fetch, Getter, Lookup};
+use crate::table::{Lookup, PointReader, ReadPolicy};
 use crate::version::TableFile;
 
 /// The result of a lookup that does not wait for a disk.
@@ -27,7 +27,7 @@ impl Snapshot {
     /// # Errors
     /// Fails on an I/O error or corruption. The error names the file.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, LsmError> {
-        match self.lookup(key, Fetch::Read)? {
+        match self.lookup(key, ReadPolicy::Read)? {
             Cached::Found(value) => Ok(Some(value)),
             Cached::Missing => Ok(None),
             Cached::NeedsRead => unreachable!("a lookup that may read does"),
@@ -39,7 +39,7 @@ impl Snapshot {
     /// # Errors
     /// Fails if a cached block is corrupt.
     pub fn get_cached(&self, key: &[u8]) -> Result<Cached, LsmError> {
-        self.lookup(key, Fetch::CacheOnly)
+        self.lookup(key, ReadPolicy::CacheOnly)
     }
 
     /// Like [`Snapshot::get_cached`], but also reads, verifies and caches the filter, index and data
@@ -53,7 +53,7 @@ impl Snapshot {
     /// Fails if a block is corrupt. An I/O error yields `NeedsRead`, and [`Snapshot::get`] reports
     /// it.
     pub fn try_get(&self, key: &[u8]) -> Result<Cached, LsmError> {
-        self.lookup(key, Fetch::NoWait)
+        self.lookup(key, ReadPolicy::NoWait)
     }
 
     /// Prefetches the memory for a later lookup of `key`. Lookups mostly wait for memory, and
@@ -71,14 +71,14 @@ impl Snapshot {
         // Sort the keys so that those in the same block are adjacent.
         let mut order: Vec<usize> = (0..keys.len()).collect();
         order.sort_by(|&a, &b| keys[a].as_ref().cmp(keys[b].as_ref()));
-        let mut asked: Vec<Asked<'_>> = order
+        let mut asked: Vec<KeyLookup<'_>> = order
             .iter()
-            .map(|&index| Asked::new(keys[index].as_ref(), self.sequence))
+            .map(|&index| KeyLookup::new(keys[index].as_ref(), self.sequence))
             .collect();
         for asked in &mut asked {
-            asked.answer = self.look_into_memtables(asked)?;
+            asked.answer = self.search_memtables(asked)?;
         }
-        self.look_into_tables(&mut asked, Fetch::Read)?;
+        self.search_tables(&mut asked, ReadPolicy::Read)?;
         let mut values = vec![None; keys.len()];
         for (index, asked) in order.into_iter().zip(asked) {
             values[index] = match asked.answer {
@@ -89,22 +89,28 @@ impl Snapshot {
         Ok(values)
     }
 
-    fn lookup(&self, user: &[u8], fetch: Fetch) -> Result<Cached, LsmError> {
-        let mut asked = Asked::new(user, self.sequence);
-        asked.answer = self.look_into_memtables(&mut asked)?;
+    fn lookup(&self, user: &[u8], fetch: ReadPolicy) -> Result<Cached, LsmError> {
+        let mut asked = KeyLookup::new(user, self.sequence);
+        asked.answer = self.search_memtables(&mut asked)?;
         if asked.answer.is_none() {
-            self.look_into_tables(std::slice::from_mut(&mut asked), fetch)?;
+            self.search_tables(std::slice::from_mut(&mut asked), fetch)?;
         }
         Ok(asked.answer.unwrap_or(Cached::Missing))
     }
 
     /// Looks up a key in the memtables, newest first. Returns `None` if the tables must be
     /// searched.
-    fn look_into_memtables(&self, asked: &mut Asked<'_>) -> Result<Option<Cached>, LsmError> {
+    fn search_memtables(&self, asked: &mut KeyLookup<'_>) -> Result<Option<Cached>, LsmError> {
         for memtable in self.state.memtables() {
-            asked.cover = asked.cover.max(memtable.cover(asked.user, self.sequence));
+            asked.cover = asked
+                .cover
+                .max(memtable.covering_sequence(asked.user, self.sequence));
             if let Some(found) = memtable.get(asked.user, self.sequence)? {
-                return Ok(Some(decide(found.sequence, found.value, asked.cover)));
+                return Ok(Some(resolve_version(
+                    found.sequence,
+                    found.value,
+                    asked.cover,
+                )));
             }
             if asked.cover > 0 {
                 // All remaining sources are older than the range delete.
@@ -115,13 +121,17 @@ impl Snapshot {
     }
 
     /// Looks up sorted keys in the tables, newest first.
-    fn look_into_tables(&self, asked: &mut [Asked<'_>], fetch: Fetch) -> Result<(), LsmError> {
+    fn search_tables(
+        &self,
+        asked: &mut [KeyLookup<'_>],
+        fetch: ReadPolicy,
+    ) -> Result<(), LsmError> {
         let version = &self.state.version;
         for file in version.level(0) {
             let mut getter = None;
             for asked in asked.iter_mut().filter(|asked| asked.answer.is_none()) {
                 if file.meta().range.contains(asked.user) {
-                    asked.look_into(file, &mut getter, fetch)?;
+                    asked.search_table(file, &mut getter, fetch)?;
                 }
             }
         }
@@ -136,7 +146,7 @@ impl Snapshot {
                     last = Some(file);
                     getter = None;
                 }
-                asked.look_into(file, &mut getter, fetch)?;
+                asked.search_table(file, &mut getter, fetch)?;
             }
         }
         Ok(())
@@ -144,7 +154,7 @@ impl Snapshot {
 }
 
 /// The state of one key's lookup.
-struct Asked<'a> {
+struct KeyLookup<'a> {
     user: &'a [u8],
     sequence: u64,
     /// The internal key to seek, built when the first table is searched.
@@ -155,9 +165,9 @@ struct Asked<'a> {
     answer: Option<Cached>,
 }
 
-impl<'a> Asked<'a> {
-    fn new(user: &'a [u8], sequence: u64) -> Asked<'a> {
-        Asked {
+impl<'a> KeyLookup<'a> {
+    fn new(user: &'a [u8], sequence: u64) -> KeyLookup<'a> {
+        KeyLookup {
             user,
             sequence,
             seek: None,
@@ -167,33 +177,33 @@ impl<'a> Asked<'a> {
     }
 
     /// Looks up the key in one table. `getter` caches that table's getter across keys.
-    fn look_into(
+    fn search_table(
         &mut self,
         file: &TableFile,
-        getter: &mut Option<Getter>,
-        fetch: Fetch,
+        getter: &mut Option<PointReader>,
+        fetch: ReadPolicy,
     ) -> Result<(), LsmError> {
         if self.cover > file.meta().largest_sequence {
             return Ok(());
         }
-        if !fetch.may_wait() && file.opened().is_none() {
+        if !fetch.may_wait() && file.table_if_open().is_none() {
             self.answer = Some(Cached::NeedsRead);
             return Ok(());
         }
         let getter = match getter {
             Some(getter) => getter,
-            None => getter.insert(Getter::new(file.table()?, fetch)),
+            None => getter.insert(PointReader::new(file.table()?, fetch)),
         };
         if file.meta().range_tombstones > 0 {
             let tombstones = getter.table().tombstones();
-            let cover = tombstones.cover(self.user, self.sequence);
+            let cover = tombstones.covering_sequence(self.user, self.sequence);
             self.cover = self.cover.max(cover);
         }
         let seek = self
             .seek
             .get_or_insert_with(|| key::encode_seek(self.user, self.sequence));
         self.answer = match getter.get(self.user, seek)? {
-            Lookup::Found(found) => Some(decide(found.sequence, found.value, self.cover)),
+            Lookup::Found(found) => Some(resolve_version(found.sequence, found.value, self.cover)),
             Lookup::Missing => None,
             Lookup::NeedsRead => Some(Cached::NeedsRead),
         };
@@ -201,7 +211,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-fn decide(sequence: u64, value: Option<Bytes>, cover: u64) -> Cached {
+fn resolve_version(sequence: u64, value: Option<Bytes>, cover: u64) -> Cached {
     match value {
         Some(value) if cover < sequence => Cached::Found(value),
         _ => Cached::Missing,

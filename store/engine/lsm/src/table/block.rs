@@ -56,7 +56,7 @@ impl BlockBuilder {
             self.since_restart = 0;
             0
         } else {
-            shared_prefix(key::user(&self.last_key), key::user(internal))
+            shared_prefix(key::user_key(&self.last_key), key::user_key(internal))
         };
         self.since_restart += 1;
         put_varint(&mut self.bytes, shared as u64);
@@ -287,8 +287,8 @@ impl BlockIter {
         let (_, kind) = key::split_trailer(&self.key).unwrap_or((0, 0));
         let stored = (!u64::from(kind)).to_be_bytes();
         let target_trailer = &target[target.len().saturating_sub(TRAILER_BYTES)..];
-        key::user(&self.key)
-            .cmp(key::user(target))
+        key::user_key(&self.key)
+            .cmp(key::user_key(target))
             .then_with(|| stored.as_slice().cmp(target_trailer))
     }
 

@@ -16,12 +16,12 @@ use crate::codec::{Malformed, Reader};
 const RATIO_MAX: usize = 256;
 /// The zstd level. Slower levels gain little on blocks of a few KiB.
 const ZSTD_LEVEL: i32 = 3;
-/// Compression must save at least `1 / SAVED_PARTS` of a block, because every read pays for
+/// Compression must save at least `1 / SAVINGS_DIVISOR` of a block, because every read pays for
 /// decompression.
-const SAVED_PARTS: usize = 8;
+const SAVINGS_DIVISOR: usize = 8;
 /// After this many consecutive uncompressed blocks, compression is attempted for only one in
-/// `TRIES` blocks.
-const TRIES: usize = 8;
+/// `RETRY_INTERVAL_BLOCKS` blocks.
+const RETRY_INTERVAL_BLOCKS: usize = 8;
 
 /// The encoding of a block, stored in its trailer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,11 @@ impl Compressor {
     ) -> Option<(Codec, Vec<u8>)> {
         let compressed = match compression {
             Compression::None => return None,
-            _ if self.stored > TRIES && !self.stored.is_multiple_of(TRIES) => None,
+            _ if self.stored > RETRY_INTERVAL_BLOCKS
+                && !self.stored.is_multiple_of(RETRY_INTERVAL_BLOCKS) =>
+            {
+                None
+            }
             Compression::Lz4 => lz4(block),
             Compression::Zstd => self
                 .zstd(block)
@@ -74,7 +78,7 @@ impl Compressor {
                 .filter(|(_, compressed)| block.len() <= compressed.len() * RATIO_MAX)
                 .or_else(|| lz4(block)),
         };
-        let len_max = block.len() - block.len() / SAVED_PARTS;
+        let len_max = block.len() - block.len() / SAVINGS_DIVISOR;
         let compressed = compressed.filter(|(_, compressed)| compressed.len() < len_max);
         self.stored = compressed.as_ref().map_or(self.stored + 1, |_| 0);
         compressed
@@ -113,7 +117,7 @@ pub(super) fn uncompress(codec: Codec, bytes: &[u8]) -> Result<Vec<u8>, Malforme
     let block = match codec {
         Codec::Stored => Some(body.to_vec()),
         Codec::Lz4 => lz4_flex::block::decompress(body, len).ok(),
-        Codec::Zstd => un_zstd(body, len),
+        Codec::Zstd => decompress_zstd(body, len),
     };
     let block = block.ok_or(Malformed("a block does not uncompress"))?;
     if block.len() != len {
@@ -127,7 +131,7 @@ thread_local! {
     static ZSTD: RefCell<Option<bulk::Decompressor<'static>>> = const { RefCell::new(None) };
 }
 
-fn un_zstd(body: &[u8], len: usize) -> Option<Vec<u8>> {
+fn decompress_zstd(body: &[u8], len: usize) -> Option<Vec<u8>> {
     ZSTD.with_borrow_mut(|zstd| {
         if zstd.is_none() {
             *zstd = bulk::Decompressor::new().ok();

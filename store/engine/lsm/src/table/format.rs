@@ -43,7 +43,7 @@ impl Handle {
         out.extend_from_slice(&self.len.to_le_bytes());
     }
 
-    fn fixed(reader: &mut Reader<'_>) -> Result<Handle, Malformed> {
+    fn read_fixed(reader: &mut Reader<'_>) -> Result<Handle, Malformed> {
         Ok(Handle {
             offset: reader.u64()?,
             len: reader.u32()?,
@@ -93,9 +93,9 @@ impl Footer {
         let mut reader = Reader::new(bytes);
         let footer = Footer {
             salt: reader.u64()?,
-            top_index: Handle::fixed(&mut reader)?,
-            tombstones: Handle::fixed(&mut reader)?,
-            properties: Handle::fixed(&mut reader)?,
+            top_index: Handle::read_fixed(&mut reader)?,
+            tombstones: Handle::read_fixed(&mut reader)?,
+            properties: Handle::read_fixed(&mut reader)?,
         };
         let version = reader.u32()?;
         let checksum = reader.u32()?;

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use super::block::BlockIter;
 use super::filter::Filter;
 use super::format::Handle;
-use super::reader::{Fetch, Lookup, Table};
+use super::reader::{Lookup, ReadPolicy, Table};
 use crate::LsmError;
 use crate::codec::Malformed;
 use crate::key::{self, Kind};
-use crate::memtable::Found;
+use crate::memtable::KeyVersion;
 
 /// A reader for successive point lookups. It keeps the last filter, index block and data block, so
 /// that lookups in key order share them.
 #[derive(Debug)]
-pub(crate) struct Getter {
+pub(crate) struct PointReader {
     table: Arc<Table>,
-    fetch: Fetch,
+    fetch: ReadPolicy,
     partition: Option<PartitionParts>,
     data: Option<(Handle, BlockIter)>,
 }
@@ -29,9 +29,9 @@ struct PartitionParts {
     index: Option<BlockIter>,
 }
 
-impl Getter {
-    pub(crate) fn new(table: Arc<Table>, fetch: Fetch) -> Getter {
-        Getter {
+impl PointReader {
+    pub(crate) fn new(table: Arc<Table>, fetch: ReadPolicy) -> PointReader {
+        PointReader {
             table,
             fetch,
             partition: None,
@@ -74,10 +74,10 @@ impl Getter {
             });
         }
         let passes = filter.is_none() || {
-            let Some(passes) = self.ask_filter(filter, user)? else {
+            let Some(passes) = self.check_filter(filter, user)? else {
                 return Ok(Lookup::NeedsRead);
             };
-            self.table.filter_counters().asked(passes);
+            self.table.filter_counters().record_check(passes);
             passes
         };
         if !passes {
@@ -90,14 +90,14 @@ impl Getter {
             return Ok(Lookup::NeedsRead);
         };
         if found == Lookup::Missing && !filter.is_none() {
-            self.table.filter_counters().missed();
+            self.table.filter_counters().record_false_positive();
         }
         Ok(found)
     }
 
     /// Returns whether the filter may contain the key, or `None` if the filter is not cached and
     /// may not be read.
-    fn ask_filter(&mut self, handle: Handle, user: &[u8]) -> Result<Option<bool>, LsmError> {
+    fn check_filter(&mut self, handle: Handle, user: &[u8]) -> Result<Option<bool>, LsmError> {
         let Some(parts) = &mut self.partition else {
             return Ok(None);
         };
@@ -153,7 +153,7 @@ impl Getter {
         };
         let sought = data.seek(target);
         sought.map_err(|m| self.table.corrupt(handle, m))?;
-        if !data.valid() || key::user(data.key()) != user {
+        if !data.valid() || key::user_key(data.key()) != user {
             return Ok(Some(Lookup::Missing));
         }
         let (sequence, kind) = key::split_trailer(data.key()).unwrap_or((0, u8::MAX));
@@ -165,6 +165,6 @@ impl Getter {
                 return Err(self.table.corrupt(handle, reason));
             }
         };
-        Ok(Some(Lookup::Found(Found { sequence, value })))
+        Ok(Some(Lookup::Found(KeyVersion { sequence, value })))
     }
 }

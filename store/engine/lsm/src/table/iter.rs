@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::ahead::ReadAhead;
 use super::block::BlockIter;
 use super::format::Handle;
-use super::reader::{Fetch, Table};
+use super::read_ahead::ReadAhead;
+use super::reader::{ReadPolicy, Table};
 use crate::LsmError;
 
 /// An iterator over one block of a table, with the block's handle for error messages.
@@ -22,7 +22,7 @@ struct Cursor {
 #[derive(Debug)]
 pub(crate) struct TableIter {
     table: Arc<Table>,
-    fetch: Fetch,
+    fetch: ReadPolicy,
     /// The partition of the index cursor.
     partition: usize,
     index: Option<Cursor>,
@@ -31,7 +31,7 @@ pub(crate) struct TableIter {
 }
 
 impl TableIter {
-    pub(crate) fn new(table: Arc<Table>, fetch: Fetch) -> TableIter {
+    pub(crate) fn new(table: Arc<Table>, fetch: ReadPolicy) -> TableIter {
         TableIter {
             table,
             fetch,
@@ -168,7 +168,7 @@ impl TableIter {
         }
         let block = self
             .table
-            .block_ahead(handle, self.fetch, &mut self.ahead)?;
+            .block_with_read_ahead(handle, self.fetch, &mut self.ahead)?;
         self.data = Some(Cursor {
             handle,
             iter: BlockIter::new(block, self.table.sequence()),

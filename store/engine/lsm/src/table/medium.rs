@@ -10,21 +10,21 @@ use super::{OpenFiles, TableSource};
 
 /// A file or an in-memory buffer from which a table is read.
 #[derive(Debug)]
-pub(crate) enum Medium {
+pub(crate) enum TableStorage {
     /// A file, which may be closed between two reads.
     Disk(Arc<dyn Env>),
     Memory(Bytes),
 }
 
-impl Medium {
+impl TableStorage {
     pub(super) fn len(&self, source: &TableSource, files: &OpenFiles) -> io::Result<u64> {
         match self {
-            Medium::Disk(env) => files.get(source.number, || env.open(&source.path))?.len(),
-            Medium::Memory(bytes) => Ok(bytes.len() as u64),
+            TableStorage::Disk(env) => files.get(source.number, || env.open(&source.path))?.len(),
+            TableStorage::Memory(bytes) => Ok(bytes.len() as u64),
         }
     }
 
-    /// Like [`Medium::read`], but returns `false` instead of waiting for a disk or failing. It does
+    /// Like [`TableStorage::read`], but returns `false` instead of waiting for a disk or failing. It does
     /// not open a closed file, because that may wait too.
     pub(super) fn try_read(
         &self,
@@ -34,10 +34,10 @@ impl Medium {
         offset: u64,
     ) -> bool {
         match self {
-            Medium::Disk(_) => files
-                .opened(source.number)
+            TableStorage::Disk(_) => files
+                .get_if_open(source.number)
                 .is_some_and(|file| file.try_read_exact_at(into, offset)),
-            Medium::Memory(_) => self.read(source, files, into, offset).is_ok(),
+            TableStorage::Memory(_) => self.read(source, files, into, offset).is_ok(),
         }
     }
 
@@ -49,10 +49,10 @@ impl Medium {
         offset: u64,
     ) -> io::Result<()> {
         match self {
-            Medium::Disk(env) => files
+            TableStorage::Disk(env) => files
                 .get(source.number, || env.open(&source.path))?
                 .read_exact_at(into, offset),
-            Medium::Memory(bytes) => {
+            TableStorage::Memory(bytes) => {
                 io::Read::read_exact(&mut bytes.get(offset as usize..).unwrap_or_default(), into)
             }
         }

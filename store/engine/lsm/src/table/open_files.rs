@@ -11,11 +11,11 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, UnitWeighter};
 use tinykv_env::FileHandle;
 
-use crate::cache::FixedState;
+use crate::cache::DeterministicBuildHasher;
 
 /// The open table files, by file number.
 pub(crate) struct OpenFiles {
-    files: Cache<u64, FileHandle, UnitWeighter, FixedState>,
+    files: Cache<u64, FileHandle, UnitWeighter, DeterministicBuildHasher>,
 }
 
 impl fmt::Debug for OpenFiles {
@@ -36,7 +36,7 @@ impl OpenFiles {
             .expect("both capacities are given");
         let lifecycle = DefaultLifecycle::default();
         OpenFiles {
-            files: Cache::with_options(options, UnitWeighter, FixedState, lifecycle),
+            files: Cache::with_options(options, UnitWeighter, DeterministicBuildHasher, lifecycle),
         }
     }
 
@@ -48,7 +48,7 @@ impl OpenFiles {
         number: u64,
         open: impl Fn() -> io::Result<FileHandle>,
     ) -> io::Result<FileHandle> {
-        if let Some(file) = self.opened(number) {
+        if let Some(file) = self.get_if_open(number) {
             return Ok(file);
         }
         let file = match open() {
@@ -64,7 +64,7 @@ impl OpenFiles {
     }
 
     /// Returns the file with this number if it is open.
-    pub(crate) fn opened(&self, number: u64) -> Option<FileHandle> {
+    pub(crate) fn get_if_open(&self, number: u64) -> Option<FileHandle> {
         self.files.get(&number)
     }
 

@@ -6,28 +6,28 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_env::Env;
 
-use super::ahead::ReadAhead;
 use super::block::{Block, BlockIter};
 use super::filter::{self, Filter};
 use super::format::{
     self, BLOCK_TRAILER_BYTES, FOOTER_BYTES, FORMAT_VERSION, Footer, FooterError, Handle,
     Properties,
 };
-use super::medium::Medium;
+use super::medium::TableStorage;
+use super::read_ahead::ReadAhead;
 use crate::LsmError;
-use crate::cache::{BlockCache, Cached, FilterCounters};
+use crate::cache::{BlockCache, CacheEntry, FilterCounters};
 use crate::codec::{Malformed, Reader};
 use crate::key::{self, Kind};
-use crate::memtable::Found;
+use crate::memtable::KeyVersion;
 use crate::tombstone::Fragments;
 
-/// Maximum size of a block that [`Fetch::NoWait`] reads, in bytes. Verifying and uncompressing a
+/// Maximum size of a block that [`ReadPolicy::NoWait`] reads, in bytes. Verifying and uncompressing a
 /// larger one would itself delay the calling thread.
 const NO_WAIT_BYTES_MAX: u32 = 256 << 10;
 
 /// The cache policy for reading blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fetch {
+pub(crate) enum ReadPolicy {
     /// Reads only from the cache.
     CacheOnly,
     /// Like `Read`, but reads from the file only what the operating system has in memory.
@@ -40,21 +40,21 @@ pub(crate) enum Fetch {
     FileOnly,
 }
 
-impl Fetch {
+impl ReadPolicy {
     /// Returns whether the read may wait for a disk. Only such a read always yields its block.
     pub(crate) fn may_wait(self) -> bool {
-        !matches!(self, Fetch::CacheOnly | Fetch::NoWait)
+        !matches!(self, ReadPolicy::CacheOnly | ReadPolicy::NoWait)
     }
 
     fn fills_cache(self) -> bool {
-        matches!(self, Fetch::Read | Fetch::NoWait)
+        matches!(self, ReadPolicy::Read | ReadPolicy::NoWait)
     }
 }
 
 /// The result of looking up a key in a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Lookup {
-    Found(Found),
+    Found(KeyVersion),
     Missing,
     NeedsRead,
 }
@@ -86,7 +86,7 @@ pub(super) struct Partition {
 #[derive(Debug)]
 pub(crate) struct Table {
     source: TableSource,
-    medium: Medium,
+    medium: TableStorage,
     size: u64,
     tag: u32,
     salt: u64,
@@ -102,11 +102,11 @@ impl Table {
         source: TableSource,
         cache: &Arc<BlockCache>,
     ) -> Result<Table, LsmError> {
-        Table::open_in(Medium::Disk(env.clone()), source, cache)
+        Table::open_in(TableStorage::Disk(env.clone()), source, cache)
     }
 
     pub(crate) fn open_in(
-        medium: Medium,
+        medium: TableStorage,
         source: TableSource,
         cache: &Arc<BlockCache>,
     ) -> Result<Table, LsmError> {
@@ -219,7 +219,7 @@ impl Table {
         let Some(sequence) = self.source.sequence else {
             return target.to_vec();
         };
-        let user = key::user(target);
+        let user = key::user_key(target);
         if key::sequence(target) >= sequence {
             key::encode_seek(user, 0)
         } else {
@@ -232,7 +232,7 @@ impl Table {
     /// more bytes. Reads only filters, never data. An unreadable filter counts as a match.
     pub(crate) fn may_contain_versions(&self, prefix: &[u8], suffix_bytes: usize) -> bool {
         let rule = self.properties.prefix_rule.as_ref();
-        if !rule.is_some_and(|rule| rule.leaves(prefix, suffix_bytes)) {
+        if !rule.is_some_and(|rule| rule.yields_prefix(prefix, suffix_bytes)) {
             return true;
         }
         let mut last = prefix.to_vec();
@@ -244,9 +244,9 @@ impl Table {
         let mut filters = partitions.map(|partition| partition.filter);
         let found = filters.any(|filter| {
             filter.is_none()
-                || !matches!(self.filter(filter, Fetch::Read), Ok(Some(f)) if !f.may_contain(hash))
+                || !matches!(self.filter(filter, ReadPolicy::Read), Ok(Some(f)) if !f.may_contain(hash))
         });
-        self.cache.filters.asked(found);
+        self.cache.filters.record_check(found);
         found
     }
 
@@ -268,7 +268,7 @@ impl Table {
         };
         // The partition's index gives the block's offset. If it is unreadable, fall back to the
         // index's own offset, which follows the partition's data.
-        if let Ok(Some(index)) = self.try_block(partition.index, Fetch::Read) {
+        if let Ok(Some(index)) = self.try_block(partition.index, ReadPolicy::Read) {
             let mut index = BlockIter::new(index, None);
             if index.seek(&target).is_ok()
                 && index.valid()
@@ -284,12 +284,12 @@ impl Table {
     pub(crate) fn verify(self: &Arc<Table>) -> Result<(), LsmError> {
         for partition in &self.partitions {
             if !partition.filter.is_none() {
-                self.filter(partition.filter, Fetch::FileOnly)?;
+                self.filter(partition.filter, ReadPolicy::FileOnly)?;
             }
         }
         let mut entries = 0;
         let mut last: Vec<u8> = Vec::new();
-        let mut iter = super::TableIter::new(self.clone(), Fetch::FileOnly);
+        let mut iter = super::TableIter::new(self.clone(), ReadPolicy::FileOnly);
         iter.first()?;
         while iter.valid() {
             if !last.is_empty() && key::compare(&last, iter.key()).is_ge() {
@@ -307,17 +307,17 @@ impl Table {
         Ok(())
     }
 
-    /// Returns a data or index block. `fetch` must be one that [may wait](Fetch::may_wait).
-    pub(super) fn block(&self, handle: Handle, fetch: Fetch) -> Result<Arc<Block>, LsmError> {
+    /// Returns a data or index block. `fetch` must be one that [may wait](ReadPolicy::may_wait).
+    pub(super) fn block(&self, handle: Handle, fetch: ReadPolicy) -> Result<Arc<Block>, LsmError> {
         self.try_block(handle, fetch)?
             .ok_or_else(|| LsmError::corruption(self.path(), handle.offset, "not in the cache"))
     }
 
     /// Like `block`, but reads through an iterator's read-ahead buffer.
-    pub(super) fn block_ahead(
+    pub(super) fn block_with_read_ahead(
         &self,
         handle: Handle,
-        fetch: Fetch,
+        fetch: ReadPolicy,
         ahead: &mut ReadAhead,
     ) -> Result<Arc<Block>, LsmError> {
         self.find_block(handle, fetch, |table| ahead.read(table, handle))?
@@ -327,7 +327,7 @@ impl Table {
     pub(super) fn try_block(
         &self,
         handle: Handle,
-        fetch: Fetch,
+        fetch: ReadPolicy,
     ) -> Result<Option<Arc<Block>>, LsmError> {
         self.find_block(handle, fetch, |table| table.read_framed(handle))
     }
@@ -335,12 +335,12 @@ impl Table {
     fn find_block(
         &self,
         handle: Handle,
-        fetch: Fetch,
+        fetch: ReadPolicy,
         read: impl FnOnce(&Table) -> Result<Bytes, LsmError>,
     ) -> Result<Option<Arc<Block>>, LsmError> {
         let cache_key = (self.source.number, handle.offset);
-        if fetch != Fetch::FileOnly
-            && let Some(Cached::Block(block)) = self.cache.get(cache_key)
+        if fetch != ReadPolicy::FileOnly
+            && let Some(CacheEntry::Block(block)) = self.cache.get(cache_key)
         {
             return Ok(Some(block));
         }
@@ -349,7 +349,8 @@ impl Table {
         };
         let block = Arc::new(Block::parse(bytes).map_err(|m| self.corrupt(handle, m))?);
         if fetch.fills_cache() {
-            self.cache.insert(cache_key, Cached::Block(block.clone()));
+            self.cache
+                .insert(cache_key, CacheEntry::Block(block.clone()));
         }
         Ok(Some(block))
     }
@@ -357,11 +358,11 @@ impl Table {
     pub(super) fn filter(
         &self,
         handle: Handle,
-        fetch: Fetch,
+        fetch: ReadPolicy,
     ) -> Result<Option<Arc<Filter>>, LsmError> {
         let cache_key = (self.source.number, handle.offset);
-        if fetch != Fetch::FileOnly
-            && let Some(Cached::Filter(filter)) = self.cache.get(cache_key)
+        if fetch != ReadPolicy::FileOnly
+            && let Some(CacheEntry::Filter(filter)) = self.cache.get(cache_key)
         {
             return Ok(Some(filter));
         }
@@ -371,7 +372,8 @@ impl Table {
         };
         let filter = Arc::new(Filter::parse(&bytes).map_err(|m| self.corrupt(handle, m))?);
         if fetch.fills_cache() {
-            self.cache.insert(cache_key, Cached::Filter(filter.clone()));
+            self.cache
+                .insert(cache_key, CacheEntry::Filter(filter.clone()));
         }
         Ok(Some(filter))
     }
@@ -381,15 +383,15 @@ impl Table {
     fn read_uncached(
         &self,
         handle: Handle,
-        fetch: Fetch,
+        fetch: ReadPolicy,
         read: impl FnOnce(&Table) -> Result<Bytes, LsmError>,
     ) -> Result<Option<Bytes>, LsmError> {
-        if fetch == Fetch::CacheOnly {
+        if fetch == ReadPolicy::CacheOnly {
             return Ok(None);
         }
-        self.check_inside(handle)?;
+        self.check_bounds(handle)?;
         let framed = match fetch {
-            Fetch::NoWait => self.try_read_framed(handle),
+            ReadPolicy::NoWait => self.try_read_framed(handle),
             _ => Some(read(self)?),
         };
         framed.map(|it| self.unframe(it, handle)).transpose()
@@ -407,11 +409,11 @@ impl Table {
 
     /// Reads and verifies a block.
     fn read(&self, handle: Handle) -> Result<Bytes, LsmError> {
-        self.check_inside(handle)?;
+        self.check_bounds(handle)?;
         self.unframe(self.read_framed(handle)?, handle)
     }
 
-    fn check_inside(&self, handle: Handle) -> Result<(), LsmError> {
+    fn check_bounds(&self, handle: Handle) -> Result<(), LsmError> {
         let len = u64::from(handle.len) + BLOCK_TRAILER_BYTES as u64;
         let end = handle.offset.checked_add(len);
         if end.is_none_or(|end| end > self.size) {

@@ -11,7 +11,8 @@ use super::block::{Block, BlockBuilder, BlockIter};
 use super::filter;
 use super::format::{self, FOOTER_BYTES, Footer, Handle, Properties};
 use super::{
-    Fetch, Filter, Getter, Lookup, Table, TableIter, TableSettings, TableSource, TableWriter,
+    Filter, Lookup, PointReader, ReadPolicy, Table, TableIter, TableSettings, TableSource,
+    TableWriter,
 };
 use crate::cache::BlockCache;
 use crate::key::{self, Kind};
@@ -250,7 +251,7 @@ fn an_ingested_table_uses_its_assigned_sequence() {
     for user in &users {
         for (sequence, visible) in [(49, false), (50, true), (51, true)] {
             let seek = key::encode_seek(user, sequence);
-            let found = Getter::new(table.clone(), Fetch::Read)
+            let found = PointReader::new(table.clone(), ReadPolicy::Read)
                 .get(user, &seek)
                 .expect("get");
             match found {
@@ -259,7 +260,7 @@ fn an_ingested_table_uses_its_assigned_sequence() {
             }
         }
     }
-    let mut iter = TableIter::new(table, Fetch::Read);
+    let mut iter = TableIter::new(table, ReadPolicy::Read);
     iter.last().expect("last");
     for user in users.iter().rev() {
         assert_eq!(iter.key(), key::encode(user, 50, Kind::Put));
@@ -304,7 +305,7 @@ fn a_prefix_filter_matches_all_versions_of_a_key() {
     let table = Arc::new(table);
     for user in &users {
         let seek = key::encode_seek(user, key::SEQUENCE_MAX);
-        let found = Getter::new(table.clone(), Fetch::Read)
+        let found = PointReader::new(table.clone(), ReadPolicy::Read)
             .get(user, &seek)
             .expect("get");
         assert!(matches!(found, Lookup::Found(_)), "{user:?}");
@@ -350,7 +351,7 @@ fn a_forward_scan_reads_ahead() {
         let mut iter = TableIter::new(table.clone(), fetch);
         iter.first().expect("first");
         for user in &users {
-            assert_eq!(key::user(iter.key()), user.as_bytes());
+            assert_eq!(key::user_key(iter.key()), user.as_bytes());
             assert_eq!(iter.value(), user.as_bytes());
             iter.next().expect("next");
         }
@@ -358,20 +359,20 @@ fn a_forward_scan_reads_ahead() {
         iter.reads()
     };
     let table = open(0);
-    for fetch in [Fetch::Read, Fetch::ReadOnce, Fetch::FileOnly] {
+    for fetch in [ReadPolicy::Read, ReadPolicy::ReadOnce, ReadPolicy::FileOnly] {
         let reads = forward(&table, fetch);
         assert!(reads * 100 < blocks, "{reads} reads for {blocks} blocks");
     }
-    let mut iter = TableIter::new(table, Fetch::Read);
+    let mut iter = TableIter::new(table, ReadPolicy::Read);
     iter.last().expect("last");
     for user in users.iter().rev() {
-        assert_eq!(key::user(iter.key()), user.as_bytes());
+        assert_eq!(key::user_key(iter.key()), user.as_bytes());
         iter.prev().expect("prev");
     }
     assert_eq!(iter.reads(), blocks, "backward every block is read alone");
     let cached = open(64 << 20);
-    forward(&cached, Fetch::Read);
-    assert_eq!(forward(&cached, Fetch::Read), 0, "all is in the cache");
+    forward(&cached, ReadPolicy::Read);
+    assert_eq!(forward(&cached, ReadPolicy::Read), 0, "all is in the cache");
 }
 
 #[test]

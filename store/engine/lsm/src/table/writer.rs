@@ -19,7 +19,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// Bytes written between syncs. A sync of the log waits for all earlier disk writes, so a whole
 /// table must not be pending at once. `sync_file_range` in place of `fdatasync` doubles the p99.9
 /// of puts.
-const SYNC_BYTES: u64 = 1 << 20;
+const SYNC_INTERVAL_BYTES: u64 = 1 << 20;
 
 /// The layout settings of a table.
 #[derive(Clone, Copy, Debug)]
@@ -134,12 +134,12 @@ impl TableWriter {
             "entries of a table rise"
         );
         let (sequence, kind) = key::split_trailer(internal).expect("internal keys have a trailer");
-        let user = key::user(internal);
+        let user = key::user_key(internal);
         if self.properties.entries == 0 {
             self.properties.smallest = Bytes::copy_from_slice(user);
         }
         if self.settings.filter != FilterKind::None
-            && (self.hashes.is_empty() || key::user(&self.last_key) != user)
+            && (self.hashes.is_empty() || key::user_key(&self.last_key) != user)
         {
             let hash = filter::hash(user, self.properties.prefix_rule.as_ref());
             if self.hashes.last() != Some(&hash) {
@@ -163,7 +163,7 @@ impl TableWriter {
 
     /// Completes and syncs the file. `tombstones` may extend beyond the table's keys.
     pub(crate) fn finish(mut self, tombstones: &Fragments) -> Result<TableSummary, LsmError> {
-        let tag = self.complete(tombstones)?;
+        let tag = self.append_metadata(tombstones)?;
         self.write_buffer()?;
         if let Some(file) = &self.file {
             file.sync_data().map_err(LsmError::from_sync)?;
@@ -177,12 +177,12 @@ impl TableWriter {
 
     /// Completes a table in memory.
     pub(crate) fn into_bytes(mut self) -> Result<Bytes, LsmError> {
-        self.complete(&Fragments::default())?;
+        self.append_metadata(&Fragments::default())?;
         Ok(self.buffer.into())
     }
 
     /// Appends the sections that follow the data, and returns the footer's checksum.
-    fn complete(&mut self, tombstones: &Fragments) -> Result<u32, LsmError> {
+    fn append_metadata(&mut self, tombstones: &Fragments) -> Result<u32, LsmError> {
         self.end_block()?;
         self.end_partition()?;
         self.set_bounds(tombstones);
@@ -215,10 +215,10 @@ impl TableWriter {
         let properties = &mut self.properties;
         let has_entries = properties.entries > 0;
         if has_entries {
-            properties.largest = Bytes::copy_from_slice(key::user(&self.last_key));
+            properties.largest = Bytes::copy_from_slice(key::user_key(&self.last_key));
         }
         if let (Some((start, end)), Some((oldest, newest))) =
-            (tombstones.span(), tombstones.sequences())
+            (tombstones.span(), tombstones.sequence_bounds())
         {
             if !has_entries || start < &properties.smallest {
                 properties.smallest = start.clone();
@@ -292,7 +292,7 @@ impl TableWriter {
             return Ok(());
         };
         file.write_at(&self.buffer, self.buffer_offset)?;
-        if self.offset() / SYNC_BYTES > self.buffer_offset / SYNC_BYTES {
+        if self.offset() / SYNC_INTERVAL_BYTES > self.buffer_offset / SYNC_INTERVAL_BYTES {
             file.sync_data().map_err(LsmError::from_sync)?;
         }
         self.buffer_offset = self.offset();

@@ -19,7 +19,7 @@ fn deletes() -> impl Strategy<Value = Vec<(u8, u8)>> {
 fn build(deletes: &[(u8, u8)], first: u64) -> Fragments {
     let numbered = deletes.iter().zip(first..);
     numbered.fold(Fragments::default(), |all, (&(start, end), sequence)| {
-        all.with(&key(start), &key(end), sequence)
+        all.with_delete(&key(start), &key(end), sequence)
     })
 }
 
@@ -45,7 +45,7 @@ proptest! {
         assert_sorted(&fragments);
         for at in 0..17 {
             prop_assert_eq!(
-                fragments.cover(&key(at), sequence),
+                fragments.covering_sequence(&key(at), sequence),
                 naive(&deletes, 1, at, sequence)
             );
         }
@@ -58,7 +58,7 @@ proptest! {
         assert_sorted(&merged);
         for at in 0..17 {
             let expected = naive(&a, 1, at, sequence).max(naive(&b, 20, at, sequence));
-            prop_assert_eq!(merged.cover(&key(at), u64::MAX), expected);
+            prop_assert_eq!(merged.covering_sequence(&key(at), u64::MAX), expected);
         }
     }
 
@@ -70,7 +70,7 @@ proptest! {
         for at in 0..17 {
             let inside = (from..to).contains(&at);
             let expected = if inside { naive(&deletes, 1, at, u64::MAX) } else { 0 };
-            prop_assert_eq!(clipped.cover(&key(at), u64::MAX), expected);
+            prop_assert_eq!(clipped.covering_sequence(&key(at), u64::MAX), expected);
         }
     }
 

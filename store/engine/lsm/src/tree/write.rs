@@ -24,7 +24,7 @@ use tinykv_sync::{MutexGuard, SPINS_MAX};
 
 use super::Inner;
 use crate::batch::{AppliedChange, Operation, OriginId, WriteBatch};
-use crate::skiplist::{LANES, Turn};
+use crate::skiplist::{LANES, WriteSlot};
 use crate::{LsmError, key, reclaim};
 
 /// State protected by the write lock.
@@ -35,7 +35,7 @@ pub(crate) struct Writer {
     /// Applied indexes as of the last write that has begun.
     applied: BTreeMap<OriginId, u64>,
     /// The writes in progress, oldest first. There are at most [`LANES`]; further writes wait.
-    inserting: Vec<Turn>,
+    inserting: Vec<WriteSlot>,
     /// The number of threads that wait for `inserting` to become empty.
     draining: usize,
     /// The indexes that the current batch has replaced, for restoring them if it is invalid. The
@@ -57,7 +57,7 @@ impl Inner {
         let last = writer.last_sequence;
         let state = self.state.load();
         let active = &state.active;
-        active.announce(batch, turn.after + 1);
+        active.register_batch(batch, turn.after + 1);
 
         let has_deletes = if is_parallel {
             drop(writer);
@@ -67,11 +67,12 @@ impl Inner {
         } else {
             active.insert(self, batch, turn)
         };
-        self.counters.written(batch.bytes());
+        self.counters.record_write(batch.bytes());
 
         writer.inserting.retain(|it| it.lane != turn.lane);
         // Never lower the value: an ingest publishes its sequence without the write lock.
-        self.visible.fetch_max(writer.settled(), Ordering::AcqRel);
+        self.visible
+            .fetch_max(writer.inserted_upto(), Ordering::AcqRel);
         self.written.notify_all();
         if has_deletes {
             reclaim::on_delete(self, active);
@@ -85,7 +86,7 @@ impl Inner {
                 self.replace_active();
             }
         }
-        self.await_settled(writer, last);
+        self.await_visible(writer, last);
         Ok(last)
     }
 
@@ -120,7 +121,7 @@ impl Inner {
     pub(super) fn applied(&self, origin: OriginId) -> u64 {
         let writer = self.writer.lock();
         let (index, last) = (writer.applied.get(&origin).copied(), writer.last_sequence);
-        self.await_settled(writer, last);
+        self.await_visible(writer, last);
         index.unwrap_or(0)
     }
 
@@ -142,8 +143,8 @@ impl Inner {
     }
 
     /// Releases the lock, and waits until all writes up to `sequence` are visible.
-    fn await_settled(&self, writer: MutexGuard<'_, Writer>, sequence: u64) {
-        if writer.settled() >= sequence {
+    fn await_visible(&self, writer: MutexGuard<'_, Writer>, sequence: u64) {
+        if writer.inserted_upto() >= sequence {
             return;
         }
         drop(writer);
@@ -155,7 +156,7 @@ impl Inner {
             std::hint::spin_loop();
         }
         let mut writer = self.writer.lock();
-        while writer.settled() < sequence {
+        while writer.inserted_upto() < sequence {
             self.written.wait(&mut writer);
         }
     }
@@ -173,24 +174,24 @@ impl Writer {
     }
 
     /// Returns the sequence number up to which all writes are completely inserted.
-    fn settled(&self) -> u64 {
+    fn inserted_upto(&self) -> u64 {
         let oldest = self.inserting.first();
         oldest.map_or(self.last_sequence, |turn| turn.after)
     }
 
     /// Adds a batch to the writes in progress, on the lowest free lane. An error changes nothing.
-    fn begin(&mut self, batch: &WriteBatch) -> Result<Turn, LsmError> {
+    fn begin(&mut self, batch: &WriteBatch) -> Result<WriteSlot, LsmError> {
         let last = self.last_sequence + batch.len() as u64;
         assert!(last <= key::SEQUENCE_MAX, "sequences are used up");
-        self.move_applied(batch)?;
+        self.advance_applied(batch)?;
         let taken = self
             .inserting
             .iter()
             .fold(0_u64, |all, it| all | 1 << it.lane);
-        let turn = Turn {
+        let turn = WriteSlot {
             lane: taken.trailing_ones() as usize,
             after: self.last_sequence,
-            settled: self.settled(),
+            inserted_upto: self.inserted_upto(),
         };
         self.inserting.push(turn);
         self.last_sequence = last;
@@ -198,7 +199,7 @@ impl Writer {
     }
 
     /// Makes all of a batch's applied index changes, or none if an index would decrease.
-    fn move_applied(&mut self, batch: &WriteBatch) -> Result<(), LsmError> {
+    fn advance_applied(&mut self, batch: &WriteBatch) -> Result<(), LsmError> {
         self.replaced.clear();
         for &(origin, change) in batch.applied_changes() {
             let reached = match change {

@@ -11,11 +11,11 @@ use crate::cache::BlockCache;
 use crate::changes::Changes;
 use crate::key;
 use crate::range::KeyRange;
-use crate::table::{Fetch, Properties, Table, TableIter, TableSource, TableSummary};
+use crate::table::{Properties, ReadPolicy, Table, TableIter, TableSource, TableSummary};
 use crate::{LsmError, LsmOptions};
 
-/// A table is small if it is below `1 / SMALL_PARTS` of the full table size.
-const SMALL_PARTS: u64 = 64;
+/// A table is small if it is below `1 / SMALL_TABLE_DIVISOR` of the full table size.
+const SMALL_TABLE_DIVISOR: u64 = 64;
 
 /// Returns the path of the table with this file number.
 pub(crate) fn table_path(dir: &Path, number: u64) -> PathBuf {
@@ -86,7 +86,7 @@ impl FileMeta {
 
     /// Returns whether the table is small enough that it should be merged with its neighbours.
     pub(crate) fn is_small(&self, options: &LsmOptions) -> bool {
-        self.raw_bytes < options.table_bytes_max / SMALL_PARTS
+        self.raw_bytes < options.table_bytes_max / SMALL_TABLE_DIVISOR
     }
 }
 
@@ -153,7 +153,7 @@ impl TableFile {
     }
 
     /// Returns the table if it is already open.
-    pub(crate) fn opened(&self) -> Option<&Arc<Table>> {
+    pub(crate) fn table_if_open(&self) -> Option<&Arc<Table>> {
         self.table.get()
     }
 
@@ -207,7 +207,7 @@ impl Drop for TableFile {
 
 /// Returns whether any of the tables has a key or a range tombstone in the range. May read one
 /// block of each.
-pub(crate) fn any_touches<'a>(
+pub(crate) fn any_has_data_in<'a>(
     files: impl IntoIterator<Item = &'a Arc<TableFile>>,
     range: &KeyRange,
 ) -> Result<bool, LsmError> {
@@ -220,9 +220,9 @@ pub(crate) fn any_touches<'a>(
             .tombstones()
             .iter()
             .map(|it| KeyRange::half_open(it.start.clone(), it.end.clone()));
-        let mut keys = TableIter::new(Arc::clone(&table), Fetch::Read);
+        let mut keys = TableIter::new(Arc::clone(&table), ReadPolicy::Read);
         keys.seek(&key::encode_seek(&range.start, key::SEQUENCE_MAX))?;
-        if keys.valid() && range.contains(key::user(keys.key()))
+        if keys.valid() && range.contains(key::user_key(keys.key()))
             || deleted.any(|it| it.overlaps(range))
         {
             return Ok(true);

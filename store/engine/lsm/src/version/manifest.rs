@@ -15,7 +15,7 @@
 //!
 //! An edit whose sync ran out of space may still be in the file, and a recovery would apply it. The
 //! files that it references are therefore kept until it is durably rolled back
-//! ([`Manifest::settle`]).
+//! ([`Manifest::repair`]).
 //!
 //! A tree never appends to a MANIFEST from before it was opened. It starts a new one with the full
 //! state and points CURRENT to it.
@@ -128,7 +128,7 @@ pub(crate) struct Manifest {
     syncs: u64,
     state: ManifestState,
     /// Whether CURRENT is known to durably name this MANIFEST.
-    is_named: bool,
+    is_current: bool,
     /// Whether the file has no data after `end`, and the latest slot was written.
     is_clean: bool,
     /// Files that may be removed once the MANIFEST is settled.
@@ -146,7 +146,7 @@ impl Manifest {
     ) -> Result<Manifest, LsmError> {
         let mut manifest = Manifest::write_state(env, dir, number, state)?;
         switch_current(env, dir, number)?;
-        match manifest.settle() {
+        match manifest.repair() {
             // Until the directory is synced, a crash may leave either the old or the new MANIFEST
             // active.
             Err(error) if error.is_final() => Err(error),
@@ -179,7 +179,7 @@ impl Manifest {
             end,
             syncs: 1,
             state,
-            is_named: false,
+            is_current: false,
             is_clean: true,
             unneeded: Vec::new(),
         })
@@ -200,10 +200,10 @@ impl Manifest {
 
     /// Rolls back any remains of a failed edit, and makes it durable that CURRENT names this
     /// MANIFEST. Until this succeeds, no edit is appended and no file is removed.
-    pub(crate) fn settle(&mut self) -> Result<(), LsmError> {
-        if !self.is_named {
+    pub(crate) fn repair(&mut self) -> Result<(), LsmError> {
+        if !self.is_current {
             self.env.sync_dir(&self.dir).map_err(LsmError::from_sync)?;
-            self.is_named = true;
+            self.is_current = true;
         }
         if !self.is_clean {
             self.file.set_len(self.end)?;
@@ -215,22 +215,22 @@ impl Manifest {
     }
 
     /// Queues files for removal. A recovery may still need them until the MANIFEST is settled.
-    pub(crate) fn let_go(&mut self, files: impl IntoIterator<Item = PathBuf>) {
+    pub(crate) fn queue_for_removal(&mut self, files: impl IntoIterator<Item = PathBuf>) {
         self.unneeded.extend(files);
     }
 
     /// Takes the queued files if the MANIFEST is settled, so that no recovery can need them.
     pub(crate) fn take_unneeded(&mut self) -> Vec<PathBuf> {
-        match self.is_named && self.is_clean {
+        match self.is_current && self.is_clean {
             true => std::mem::take(&mut self.unneeded),
             false => Vec::new(),
         }
     }
 
     /// Makes an edit durable. After a non-fatal error the state is unchanged, but the edit's files
-    /// may be removed only through [`Manifest::let_go`].
+    /// may be removed only through [`Manifest::queue_for_removal`].
     pub(crate) fn append(&mut self, edit: &VersionEdit) -> Result<(), LsmError> {
-        self.settle()?;
+        self.repair()?;
         let mut next = self.state.clone();
         next.apply(edit).map_err(|Malformed(reason)| {
             LsmError::corruption(self.file.path(), self.end, reason)
@@ -245,7 +245,7 @@ impl Manifest {
             self.is_clean = false;
             if !error.is_final() {
                 // If this fails, it is retried before the next edit.
-                let _ = self.settle();
+                let _ = self.repair();
             }
             return Err(error);
         }
@@ -270,17 +270,20 @@ impl Manifest {
 
 /// The state recovered from a tree's directory.
 #[derive(Debug)]
-pub(crate) struct Recovered {
+pub(crate) struct RecoveredManifest {
     pub(crate) state: ManifestState,
     /// The number of the MANIFEST it was read from.
     pub(crate) number: u64,
 }
 
 /// Reads the state of the tree in `dir`; `None` if there is no tree.
-pub(crate) fn recover(env: &Arc<dyn Env>, dir: &Path) -> Result<Option<Recovered>, LsmError> {
+pub(crate) fn recover(
+    env: &Arc<dyn Env>,
+    dir: &Path,
+) -> Result<Option<RecoveredManifest>, LsmError> {
     let path = dir.join(CURRENT);
     if !env.exists(&path)? {
-        return refuse_remains(env, dir).map(|()| None);
+        return check_current_not_lost(env, dir).map(|()| None);
     }
     let text = read_all(env, &path)?;
     let number = decode_current(&text)
@@ -297,12 +300,12 @@ pub(crate) fn recover(env: &Arc<dyn Env>, dir: &Path) -> Result<Option<Recovered
         other => other?,
     };
     let state = replay(&manifest, number, &bytes)?;
-    Ok(Some(Recovered { state, number }))
+    Ok(Some(RecoveredManifest { state, number }))
 }
 
 /// Fails if a directory without CURRENT shows that CURRENT was lost. Only a first MANIFEST without
 /// edits is allowed, which a crash during the tree's creation can leave.
-fn refuse_remains(env: &Arc<dyn Env>, dir: &Path) -> Result<(), LsmError> {
+fn check_current_not_lost(env: &Arc<dyn Env>, dir: &Path) -> Result<(), LsmError> {
     for entry in env.list_dir(dir)? {
         let lost = match manifest_number(&entry.name) {
             None => entry.name.ends_with(".sst"),
@@ -361,7 +364,7 @@ pub(crate) fn write_fresh(
     dir: &Path,
     state: ManifestState,
 ) -> Result<(), LsmError> {
-    Manifest::create(env, dir, 1, state)?.settle()
+    Manifest::create(env, dir, 1, state)?.repair()
 }
 
 fn switch_current(env: &Arc<dyn Env>, dir: &Path, number: u64) -> Result<(), LsmError> {

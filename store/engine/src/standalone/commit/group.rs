@@ -7,11 +7,11 @@ use tinykv_raft::{Entry, EntryId, LogIndex, Payload};
 use tinykv_sync::{Mutex, MutexGuard};
 use tinykv_wal::{Batch, Position, Record, Wal, WalError};
 
-use super::{Leadership, Log, Queue, Ticket};
+use super::{Leadership, Log, PendingWrite, Queue};
 use crate::EngineError;
-use crate::standalone::{Durability, Inner, LOCAL, TERM, Write, command};
+use crate::standalone::{Durability, Inner, LOCAL_GROUP, TERM, Write, command};
 
-/// Maximum number of operations for which [`Log::applying`] keeps its allocation.
+/// Maximum number of operations for which [`Log::apply_batch`] keeps its allocation.
 const OPERATIONS_KEPT_MAX: usize = 4096;
 
 impl Inner {
@@ -31,10 +31,10 @@ impl Inner {
             });
         }
         let queue = self.committer.queue.lock();
-        queue.accepting()?;
+        queue.check_writable()?;
         if queue.may_lead() && queue.waiting.is_empty() {
-            let commit = |log: &mut Log| self.commit_alone(log, write, len, durability);
-            self.committer.lead_now(queue, commit)?;
+            let commit = |log: &mut Log| self.commit_uncontended(log, write, len, durability);
+            self.committer.run_as_leader(queue, commit)?;
         } else {
             drop(queue);
             self.commit_queued(write, durability)?;
@@ -44,7 +44,7 @@ impl Inner {
     }
 
     /// Commits a write that meets no other. Its command is `len` bytes long.
-    fn commit_alone(
+    fn commit_uncontended(
         &self,
         log: &mut Log,
         write: Write,
@@ -54,9 +54,9 @@ impl Inner {
         let index = log.last.next();
         let id = EntryId { term: TERM, index };
         let encode = |out: &mut Vec<u8>| command::encode_into(out, write.operations());
-        let append = |wal: &mut Wal| wal.append_command(LOCAL, id, len, &encode);
+        let append = |wal: &mut Wal| wal.append_command(LOCAL_GROUP, id, len, &encode);
         self.append(log, index, append, durability)?;
-        write.add_to(&mut log.applying);
+        write.add_to(&mut log.apply_batch);
         self.apply(log)
     }
 
@@ -64,7 +64,7 @@ impl Inner {
     fn commit_queued(&self, write: Write, durability: Durability) -> Result<(), EngineError> {
         // Encode here, so that the writers of a group share that work.
         let command = command::encode(write.operations());
-        let ticket = Arc::new(Ticket {
+        let ticket = Arc::new(PendingWrite {
             bytes: command.len() as u64,
             command,
             write: Mutex::new(Some(write)),
@@ -72,7 +72,7 @@ impl Inner {
             outcome: Mutex::new(None),
         });
         let mut queue = self.committer.queue.lock();
-        queue.accepting()?;
+        queue.check_writable()?;
         queue.waiting.push_back(ticket.clone());
         let outcome = loop {
             if let Some(outcome) = ticket.outcome.lock().take() {
@@ -84,8 +84,8 @@ impl Inner {
             }
         };
         if durability == Durability::Synced {
-            queue.leaving -= 1;
-            if queue.leaving == 0 {
+            queue.unwoken_writers -= 1;
+            if queue.unwoken_writers == 0 {
                 self.committer.changed.notify_all();
             }
         }
@@ -94,7 +94,7 @@ impl Inner {
 
     /// Commits the oldest group as its leader.
     fn lead_group<'a>(&'a self, mut queue: MutexGuard<'a, Queue>) -> MutexGuard<'a, Queue> {
-        let mut group: Vec<Arc<Ticket>> = Vec::new();
+        let mut group: Vec<Arc<PendingWrite>> = Vec::new();
         let mut bytes = 0;
         while let Some(next) = queue.waiting.front() {
             bytes += next.bytes;
@@ -107,13 +107,13 @@ impl Inner {
             .iter()
             .filter(|it| it.durability == Durability::Synced)
             .count();
-        queue.leaving += synced;
+        queue.unwoken_writers += synced;
         let durability = if synced > 0 {
             Durability::Synced
         } else {
             Durability::Buffered
         };
-        let accepting = queue.accepting();
+        let accepting = queue.check_writable();
         let leadership = Leadership::take(&self.committer, queue);
         let result = accepting
             .and_then(|()| self.commit_group(&mut self.committer.log.lock(), &group, durability));
@@ -121,7 +121,7 @@ impl Inner {
             *ticket.outcome.lock() = Some(result.clone());
         }
         if let Err(error) = &result {
-            self.committer.queue.lock().note(error);
+            self.committer.queue.lock().record_if_fatal(error);
         }
         drop(leadership);
         self.committer.queue.lock()
@@ -131,11 +131,11 @@ impl Inner {
     fn commit_group(
         &self,
         log: &mut Log,
-        group: &[Arc<Ticket>],
+        group: &[Arc<PendingWrite>],
         durability: Durability,
     ) -> Result<(), EngineError> {
         let mut last = log.last;
-        let entry = |ticket: &Arc<Ticket>| {
+        let entry = |ticket: &Arc<PendingWrite>| {
             last = last.next();
             Entry {
                 id: EntryId {
@@ -146,14 +146,14 @@ impl Inner {
             }
         };
         let batch = Batch::from(vec![Record::Entries {
-            group: LOCAL,
+            group: LOCAL_GROUP,
             entries: group.iter().map(entry).collect(),
         }]);
         self.append(log, last, |wal| wal.append(&batch), durability)?;
         for ticket in group {
             let write = ticket.write.lock().take();
             let write = write.expect("a ticket is in one group");
-            write.add_to(&mut log.applying);
+            write.add_to(&mut log.apply_batch);
         }
         self.apply(log)
     }
@@ -178,7 +178,7 @@ impl Inner {
         if durability == Durability::Synced
             && let Err(error) = log.wal.sync()
         {
-            log.void_entries();
+            log.replace_with_noop();
             return Err(error.into());
         }
         log.last = last;
@@ -187,13 +187,13 @@ impl Inner {
 
     /// Applies the operations of the entries that were just appended to the tree.
     fn apply(&self, log: &mut Log) -> Result<(), EngineError> {
-        log.applying.applied(OriginId(LOCAL.0), log.last.0);
+        log.apply_batch.applied(OriginId(LOCAL_GROUP.0), log.last.0);
         // Bypass `Engine::write`, because buffered writes are applied before they are durable. The
         // log is synced before they are flushed (`run_job`).
-        let written = self.engine.lsm().write(&log.applying);
-        match log.applying.len() > OPERATIONS_KEPT_MAX {
-            true => log.applying = WriteBatch::new(),
-            false => log.applying.clear(),
+        let written = self.engine.lsm().write(&log.apply_batch);
+        match log.apply_batch.len() > OPERATIONS_KEPT_MAX {
+            true => log.apply_batch = WriteBatch::new(),
+            false => log.apply_batch.clear(),
         }
         written.map(|_| ()).map_err(EngineError::Diverged)
     }

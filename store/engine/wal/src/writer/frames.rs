@@ -1,27 +1,30 @@
 //! Writes encoded records as frames, and enters them into the index.
 
-use super::{End, Purpose, Wal};
-use crate::codec::RECORD_HEADER;
-use crate::frame::{FRAME_ALIGN, FRAME_HEADER, FrameHeader};
-use crate::parts::{Part, Parts};
-use crate::stored::Stored;
+use super::{LogEnd, Wal, WritePurpose};
+use crate::codec::RECORD_HEADER_BYTES;
+use crate::frame::{FRAME_ALIGN, FRAME_HEADER_BYTES, FrameHeader};
+use crate::parts::{EncodedRecord, EncodedRecords};
+use crate::stored::StoredRecord;
 use crate::{Position, WalError};
 
 impl Wal {
     /// Writes records that the log generates internally. Without any, it writes an empty frame.
-    pub(crate) fn write_own(
+    pub(crate) fn write_internal(
         &mut self,
-        records: impl IntoIterator<Item = Stored>,
+        records: impl IntoIterator<Item = StoredRecord>,
     ) -> Result<Position, WalError> {
-        self.write_parts(&mut Parts::of(self.log_id, records), Purpose::Maintenance)
+        self.write_parts(
+            &mut EncodedRecords::from_records(self.log_id, records),
+            WritePurpose::Maintenance,
+        )
     }
 
     /// Writes parts in order: one frame if they fit a segment, else as few as possible. Their
     /// encoding is consumed.
     pub(crate) fn write_parts(
         &mut self,
-        parts: &mut Parts,
-        purpose: Purpose,
+        parts: &mut EncodedRecords,
+        purpose: WritePurpose,
     ) -> Result<Position, WalError> {
         self.tail.write()?;
         if self.tail.bytes > 2 * u64::from(self.options.segment_bytes) {
@@ -31,25 +34,29 @@ impl Wal {
         if total > self.record_bytes_max() {
             self.write_frames(parts, purpose)?;
         } else {
-            if self.room().is_none_or(|room| total > room) {
-                self.make_ready(1, purpose)?;
+            if self.payload_bytes_left().is_none_or(|room| total > room) {
+                self.ensure_spares(1, purpose)?;
                 self.enter_next_segment();
             }
             self.write_frame(&mut parts.frame, &parts.list, true)?;
         }
         if !parts.list.is_empty() {
-            self.last_record = self.end.continues;
+            self.last_record = self.end.previous_end;
         }
-        Ok(self.end.continues)
+        Ok(self.end.previous_end)
     }
 
     /// Writes parts that do not fit one segment.
-    fn write_frames(&mut self, parts: &Parts, purpose: Purpose) -> Result<(), WalError> {
+    fn write_frames(
+        &mut self,
+        parts: &EncodedRecords,
+        purpose: WritePurpose,
+    ) -> Result<(), WalError> {
         let plan = self.plan(&parts.list);
         let segments = plan.iter().filter(|frame| frame.new_segment).count();
-        self.make_ready(segments as u32, purpose)?;
+        self.ensure_spares(segments as u32, purpose)?;
         let (mut rest, mut payload) = (&parts.list[..], parts.payload());
-        let mut piece = Parts::default();
+        let mut piece = EncodedRecords::default();
         for (i, frame) in plan.into_iter().enumerate() {
             if frame.new_segment {
                 self.enter_next_segment();
@@ -71,7 +78,7 @@ impl Wal {
     fn write_frame(
         &mut self,
         frame: &mut Vec<u8>,
-        parts: &[Part],
+        parts: &[EncodedRecord],
         is_first: bool,
     ) -> Result<(), WalError> {
         let segment = self.current.clone().expect("a log is opened in a segment");
@@ -79,12 +86,12 @@ impl Wal {
         let header = FrameHeader {
             position,
             number: self.end.number + 1,
-            continues: self.end.continues,
+            previous_end: self.end.previous_end,
             durable_upto: self.durable,
             oldest: self.oldest,
-            files: self.pool.files(),
-            damage_known: self.damage_known,
-            payload_len: frame.len() as u32 - FRAME_HEADER,
+            files: self.pool.file_count(),
+            damage_known_upto: self.damage_known_upto,
+            payload_len: frame.len() as u32 - FRAME_HEADER_BYTES,
         };
         let end = header.end();
         assert!(
@@ -97,16 +104,16 @@ impl Wal {
         if let Err(error) = self.tail.write()
             && is_first
         {
-            self.tail.take_back();
+            self.tail.roll_back_last();
             return Err(WalError::from(error));
         }
-        self.end = End {
+        self.end = LogEnd {
             offset: end.offset(),
-            continues: end,
+            previous_end: end,
             number: header.number,
         };
         let mut index = self.index.lock();
-        let mut at = Position(position.0 + u64::from(FRAME_HEADER));
+        let mut at = Position(position.0 + u64::from(FRAME_HEADER_BYTES));
         for part in parts {
             index.apply(&part.stored, at, part.len as u32);
             at.0 += part.len as u64;
@@ -119,15 +126,15 @@ impl Wal {
 
     /// Returns the largest payload of a frame in the rest of the current segment, in bytes, or
     /// `None` if no frame fits.
-    fn room(&self) -> Option<usize> {
+    fn payload_bytes_left(&self) -> Option<usize> {
         let len = self.current.as_ref()?.len;
-        Some(len.checked_sub(self.end.offset + FRAME_HEADER)? as usize)
+        Some(len.checked_sub(self.end.offset + FRAME_HEADER_BYTES)? as usize)
     }
 
     /// Distributes parts over frames, and decides which frames start a new segment.
-    fn plan(&self, parts: &[Part]) -> Vec<PlannedFrame> {
+    fn plan(&self, parts: &[EncodedRecord]) -> Vec<PlannedFrame> {
         let payload_max = self.record_bytes_max();
-        let mut room = self.room().unwrap_or(0);
+        let mut room = self.payload_bytes_left().unwrap_or(0);
         let mut plan = Vec::new();
         let mut frame = PlannedFrame {
             new_segment: false,
@@ -167,5 +174,7 @@ struct PlannedFrame {
     parts: usize,
 }
 
-const _: () =
-    assert!(FRAME_HEADER.is_multiple_of(FRAME_ALIGN) && RECORD_HEADER < FRAME_HEADER as usize);
+const _: () = assert!(
+    FRAME_HEADER_BYTES.is_multiple_of(FRAME_ALIGN)
+        && RECORD_HEADER_BYTES < FRAME_HEADER_BYTES as usize
+);

@@ -60,7 +60,7 @@ impl PageChange {
 
     /// Decodes the output of [`PageChange::encode_all`].
     pub fn decode_all(encoded: &Bytes) -> Result<Vec<PageChange>, CommandError> {
-        Input(encoded.clone()).list(page)
+        Input(encoded.clone()).list(get_page)
     }
 }
 
@@ -89,8 +89,8 @@ pub(super) fn get(input: &mut Input) -> Result<Effects, CommandError> {
     };
     Ok(Effects {
         checks: input.list(check)?,
-        changes: input.list(|input| Ok((input.bytes()?, change(input)?)))?,
-        receipts: input.list(receipt)?,
+        changes: input.list(|input| Ok((input.bytes()?, get_change(input)?)))?,
+        receipts: input.list(get_receipt)?,
         valid_until: Some(PlacementTime(input.u64()?)).filter(|time| time.0 > 0),
     })
 }
@@ -104,7 +104,7 @@ pub(super) fn put_change(out: &mut BytesMut, change: &KeyChange) {
     put_pages(out, &change.pages);
 }
 
-pub(super) fn change(input: &mut Input) -> Result<KeyChange, CommandError> {
+pub(super) fn get_change(input: &mut Input) -> Result<KeyChange, CommandError> {
     let events = match input.0.first() {
         Some(&EVENTS) => input.u8().and_then(|_| input.bytes())?,
         _ => Bytes::new(),
@@ -112,7 +112,7 @@ pub(super) fn change(input: &mut Input) -> Result<KeyChange, CommandError> {
     Ok(KeyChange {
         events,
         stored: input.optional()?,
-        pages: input.list(page)?,
+        pages: input.list(get_page)?,
     })
 }
 
@@ -128,7 +128,7 @@ pub(super) fn put_pages(out: &mut BytesMut, pages: &[PageChange]) {
     });
 }
 
-pub(super) fn page(input: &mut Input) -> Result<PageChange, CommandError> {
+pub(super) fn get_page(input: &mut Input) -> Result<PageChange, CommandError> {
     let id = PageId {
         generation: Generation(input.u64()?),
         number: input.u64()?,
@@ -149,7 +149,7 @@ pub(super) fn put_receipt(out: &mut BytesMut, receipt: &Receipt) {
     put_bytes(out, &receipt.response);
 }
 
-pub(super) fn receipt(input: &mut Input) -> Result<Receipt, CommandError> {
+pub(super) fn get_receipt(input: &mut Input) -> Result<Receipt, CommandError> {
     Ok(Receipt {
         home: input.bytes()?,
         call: CallId {
@@ -170,7 +170,7 @@ pub(super) fn put_garbage(out: &mut BytesMut, garbage: &Garbage) {
     put_each(out, &garbage.numbers, |out, it| out.put_u64_le(*it));
 }
 
-pub(super) fn garbage(input: &mut Input) -> Result<Garbage, CommandError> {
+pub(super) fn get_garbage(input: &mut Input) -> Result<Garbage, CommandError> {
     Ok(Garbage {
         key: input.bytes()?,
         generation: Generation(input.u64()?),

@@ -47,7 +47,7 @@ impl Record {
     pub fn decode(stored: Bytes) -> Result<Record, CommandError> {
         let mut input = Input(stored);
         let record = match input.tag()? {
-            false => Record::Changes(input.list(change)?),
+            false => Record::Changes(input.list(get_change)?),
             true => Record::HandOver(input.list(|input| {
                 let (start, end) = (input.bytes()?, input.bytes()?);
                 Ok(Span { start, end })
@@ -136,7 +136,7 @@ fn put_change(out: &mut BytesMut, change: &Change) {
     }
 }
 
-fn change(input: &mut Input) -> Result<Change, CommandError> {
+fn get_change(input: &mut Input) -> Result<Change, CommandError> {
     let (key, commit) = (input.bytes()?, Timestamp(input.u64()?));
     let (time, events) = (PlacementTime(input.u64()?), input.bytes()?);
     let kind = match input.u8()? {

@@ -17,7 +17,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::steps::stored;
+use super::steps::decode_stored;
 use super::{
     CommandError, Input, VERSION, bytes_len, effects, put_bytes, put_each, put_len, put_optional,
 };
@@ -150,13 +150,13 @@ pub(super) fn get(input: &mut Input) -> Result<Locking, CommandError> {
             claims: input.list(claim)?,
         },
         1 => Locking::Lock {
-            owner: owner(input)?,
+            owner: get_owner(input)?,
             claims: input.list(claim)?,
         },
-        2 => Locking::Prepare(input.list(preparation)?),
-        3 => Locking::Decide(owner(input)?, one_of(input, &DECISIONS)?),
+        2 => Locking::Prepare(input.list(get_preparation)?),
+        3 => Locking::Decide(get_owner(input)?, decode_variant(input, &DECISIONS)?),
         4 => Locking::Finish {
-            owner: owner(input)?,
+            owner: get_owner(input)?,
             is_committed: input.tag()?,
             keys: input.list(Input::bytes)?,
         },
@@ -166,20 +166,20 @@ pub(super) fn get(input: &mut Input) -> Result<Locking, CommandError> {
             primary: input.bytes()?,
         },
         7 => Locking::TryLock {
-            owner: owner(input)?,
+            owner: get_owner(input)?,
             claims: input.list(claim)?,
         },
         8 => Locking::Stage {
             key: input.bytes()?,
             serial: Serial(input.u64()?),
             index: input.u32()?,
-            pages: input.list(effects::page)?,
+            pages: input.list(effects::get_page)?,
         },
-        9 => Locking::PrepareAt(PlacementTime(input.u64()?), input.list(preparation)?),
+        9 => Locking::PrepareAt(PlacementTime(input.u64()?), input.list(get_preparation)?),
         10 => Locking::Commit {
-            owner: owner(input)?,
+            owner: get_owner(input)?,
             keys: input.list(Input::bytes)?,
-            receipts: input.list(effects::receipt)?,
+            receipts: input.list(effects::get_receipt)?,
         },
         other => return Err(CommandError::Operation(other)),
     })
@@ -215,15 +215,15 @@ impl Answer {
         let input = &mut Input(input.clone());
         Ok(match input.u8()? {
             0 => Answer::Locked {
-                owner: owner(input)?,
+                owner: get_owner(input)?,
                 time: PlacementTime(input.u64()?),
                 found: input.list(|input| {
                     let serial = Serial(input.u64()?);
-                    Ok((serial, input.optional()?.map(stored).transpose()?))
+                    Ok((serial, input.optional()?.map(decode_stored).transpose()?))
                 })?,
             },
             1 => Answer::Served(input.u32()? as usize),
-            2 => Answer::Status(one_of(input, &STATUSES)?),
+            2 => Answer::Status(decode_variant(input, &STATUSES)?),
             3 => Answer::LockLost,
             4 => Answer::TooLong,
             other => return Err(CommandError::Operation(other)),
@@ -245,7 +245,7 @@ impl Intent {
 impl Lock {
     /// Encodes the lock in its stored form.
     pub fn encode(&self) -> Bytes {
-        let mut out = head(self.serial);
+        let mut out = encode_header(self.serial);
         put_owner(&mut out, &self.owner);
         put_intent(&mut out, &self.intent);
         out.freeze()
@@ -253,11 +253,11 @@ impl Lock {
 
     /// Decodes a stored lock.
     pub fn decode(stored: &Bytes) -> Result<Lock, ValueError> {
-        behind_head(stored, |serial, input| {
+        decode_with_header(stored, |serial, input| {
             Ok(Lock {
                 serial,
-                owner: owner(input)?,
-                intent: intent(input)?,
+                owner: get_owner(input)?,
+                intent: get_intent(input)?,
             })
         })
     }
@@ -266,7 +266,7 @@ impl Lock {
 impl Record {
     /// Encodes the record in its stored form.
     pub fn encode(&self) -> Bytes {
-        let mut out = head(self.serial);
+        let mut out = encode_header(self.serial);
         out.put_u64_le(self.nonce);
         out.put_u8(self.is_committed.into());
         put_each(&mut out, &self.keys, put_bytes);
@@ -275,7 +275,7 @@ impl Record {
 
     /// Decodes a stored record.
     pub fn decode(stored: &Bytes) -> Result<Record, ValueError> {
-        behind_head(stored, |serial, input| {
+        decode_with_header(stored, |serial, input| {
             Ok(Record {
                 serial,
                 nonce: input.u64()?,
@@ -290,19 +290,19 @@ impl Blocker {
     /// Decodes the lock or record stored at `engine_key`.
     pub fn decode(engine_key: &[u8], stored: &Bytes) -> Result<Blocker, ValueError> {
         let engine_key = Bytes::copy_from_slice(engine_key);
-        behind_head(stored, |serial, _| Ok(Blocker { engine_key, serial }))
+        decode_with_header(stored, |serial, _| Ok(Blocker { engine_key, serial }))
     }
 }
 
 /// Encodes the header that locks and records share.
-fn head(serial: Serial) -> BytesMut {
+fn encode_header(serial: Serial) -> BytesMut {
     let mut out = BytesMut::new();
     out.put_u8(VERSION);
     out.put_u64_le(serial.0);
     out
 }
 
-fn behind_head<T>(
+fn decode_with_header<T>(
     stored: &Bytes,
     rest: impl FnOnce(Serial, &mut Input) -> Result<T, CommandError>,
 ) -> Result<T, ValueError> {
@@ -318,7 +318,7 @@ fn put_owner(out: &mut BytesMut, owner: &Owner) {
     out.put_u64_le(owner.serial.0);
 }
 
-fn owner(input: &mut Input) -> Result<Owner, CommandError> {
+fn get_owner(input: &mut Input) -> Result<Owner, CommandError> {
     Ok(Owner {
         primary: input.bytes()?,
         serial: Serial(input.u64()?),
@@ -336,11 +336,11 @@ fn put_preparation(out: &mut BytesMut, lock: &Preparation) {
     put_intent(out, &lock.intent);
 }
 
-fn preparation(input: &mut Input) -> Result<Preparation, CommandError> {
+fn get_preparation(input: &mut Input) -> Result<Preparation, CommandError> {
     Ok(Preparation {
         key: input.bytes()?,
         serial: Serial(input.u64()?),
-        intent: intent(input)?,
+        intent: get_intent(input)?,
     })
 }
 
@@ -357,23 +357,23 @@ fn put_intent(out: &mut BytesMut, intent: &Intent) {
     }
 }
 
-fn intent(input: &mut Input) -> Result<Intent, CommandError> {
+fn get_intent(input: &mut Input) -> Result<Intent, CommandError> {
     match input.u8()? {
         0 => Ok(Intent::Keep),
         1 => {
             let value = input.bytes()?;
-            stored(value.clone()).map(|_| Intent::Put(value))
+            decode_stored(value.clone()).map(|_| Intent::Put(value))
         }
         2 => Ok(Intent::Delete),
         3 => Ok(Intent::Change {
             staged: input.u32()?,
-            change: effects::change(input)?,
+            change: effects::get_change(input)?,
         }),
         other => Err(CommandError::Operation(other)),
     }
 }
 
-fn one_of<T: Copy>(input: &mut Input, all: &[T]) -> Result<T, CommandError> {
+fn decode_variant<T: Copy>(input: &mut Input, all: &[T]) -> Result<T, CommandError> {
     let number = input.u8()?;
     let known = all.get(usize::from(number)).copied();
     known.ok_or(CommandError::Operation(number))

@@ -41,31 +41,32 @@ const RESOLVE: u8 = 21;
 
 /// Returns the encoded length of the command after its kind byte.
 pub(super) fn len(command: &Command) -> usize {
-    const NUMBER: usize = 8;
-    const FLAGS: usize = 1;
+    const NUMBER_LEN: usize = 8;
+    const FLAGS_LEN: usize = 1;
     let rest = match command {
         Command::Prewrite(it) => {
-            let mutation = |it: &Mutation| bytes_len(&it.key) + 1 + 4 + value(it).len() + 2;
+            let mutation =
+                |it: &Mutation| bytes_len(&it.key) + 1 + 4 + mutation_value(it).len() + 2;
             let mutations = it.mutations.iter().map(mutation);
             bytes_len(&it.primary)
-                + 6 * NUMBER
-                + FLAGS
+                + 6 * NUMBER_LEN
+                + FLAGS_LEN
                 + keys_len(&it.secondaries)
                 + 4
                 + mutations.sum::<usize>()
         }
         Command::LockKeys(it) => {
             let keys = it.keys.iter().map(|(key, _)| bytes_len(key) + 1);
-            bytes_len(&it.primary) + 3 * NUMBER + FLAGS + 4 + keys.sum::<usize>()
+            bytes_len(&it.primary) + 3 * NUMBER_LEN + FLAGS_LEN + 4 + keys.sum::<usize>()
         }
-        Command::CheckStatus(it) => bytes_len(&it.primary) + 2 * NUMBER + FLAGS,
-        Command::Heartbeat { primary, .. } => bytes_len(primary) + NUMBER,
+        Command::CheckStatus(it) => bytes_len(&it.primary) + 2 * NUMBER_LEN + FLAGS_LEN,
+        Command::Heartbeat { primary, .. } => bytes_len(primary) + NUMBER_LEN,
         Command::Commit { keys, .. }
         | Command::UnlockKeys { keys, .. }
-        | Command::Resolve { keys, .. } => NUMBER + keys_len(keys),
+        | Command::Resolve { keys, .. } => NUMBER_LEN + keys_len(keys),
         Command::RollBack { keys, .. } | Command::CheckSecondaries { keys, .. } => keys_len(keys),
     };
-    NUMBER + rest
+    NUMBER_LEN + rest
 }
 
 pub(super) fn put(out: &mut BytesMut, command: &Command) {
@@ -90,7 +91,7 @@ pub(super) fn put(out: &mut BytesMut, command: &Command) {
             put_len(out, it.keys.len());
             for (key, assertion) in &it.keys {
                 put_bytes(out, key);
-                out.put_u8(number_of_assertion(*assertion));
+                out.put_u8(encode_assertion(*assertion));
             }
         }
         Command::CheckStatus(it) => {
@@ -149,25 +150,25 @@ fn put_prewrite(out: &mut BytesMut, it: &Prewrite) {
             Action::Lock => 3,
             Action::CheckNotExists => 4,
         });
-        put_bytes(out, &value(mutation));
+        put_bytes(out, &mutation_value(mutation));
         out.put_u8(match mutation.check {
             Check::Conflicts => 0,
             Check::Locked => 1,
             Check::Nothing => 2,
         });
-        out.put_u8(number_of_assertion(mutation.assertion));
+        out.put_u8(encode_assertion(mutation.assertion));
     }
 }
 
 /// Returns the value that a mutation stores, or empty bytes if it stores none.
-fn value(mutation: &Mutation) -> Bytes {
+fn mutation_value(mutation: &Mutation) -> Bytes {
     match &mutation.action {
         Action::Put(value) | Action::Insert(value) => value.clone(),
         Action::Delete | Action::Lock | Action::CheckNotExists => Bytes::new(),
     }
 }
 
-fn number_of_assertion(assertion: Option<Assertion>) -> u8 {
+fn encode_assertion(assertion: Option<Assertion>) -> u8 {
     match assertion {
         None => 0,
         Some(Assertion::Exists) => 1,
@@ -200,12 +201,12 @@ pub(super) fn get(kind: u8, input: &mut Input) -> Result<Command, CommandError> 
     if !(PREWRITE..=RESOLVE).contains(&kind) {
         return Err(CommandError::Operation(kind));
     }
-    let start = timestamp(input)?;
+    let start = get_timestamp(input)?;
     Ok(match kind {
-        PREWRITE => Command::Prewrite(prewrite(start, input)?),
+        PREWRITE => Command::Prewrite(get_prewrite(start, input)?),
         COMMIT => Command::Commit {
             start,
-            commit: timestamp(input)?,
+            commit: get_timestamp(input)?,
             keys: input.list(Input::bytes)?,
         },
         ROLL_BACK => Command::RollBack {
@@ -215,8 +216,8 @@ pub(super) fn get(kind: u8, input: &mut Input) -> Result<Command, CommandError> 
         LOCK_KEYS => {
             let primary = input.bytes()?;
             let ttl_ms = input.u64()?;
-            let (for_update, min_commit) = (timestamp(input)?, timestamp(input)?);
-            let [only_if_exists] = flags(input)?;
+            let (for_update, min_commit) = (get_timestamp(input)?, get_timestamp(input)?);
+            let [only_if_exists] = get_flags(input)?;
             Command::LockKeys(LockKeys {
                 start,
                 primary,
@@ -224,12 +225,12 @@ pub(super) fn get(kind: u8, input: &mut Input) -> Result<Command, CommandError> 
                 for_update,
                 min_commit,
                 only_if_exists,
-                keys: input.list(|input| Ok((input.bytes()?, assertion(input)?)))?,
+                keys: input.list(|input| Ok((input.bytes()?, get_assertion(input)?)))?,
             })
         }
         UNLOCK_KEYS => Command::UnlockKeys {
             start,
-            for_update: timestamp(input)?,
+            for_update: get_timestamp(input)?,
             keys: input.list(Input::bytes)?,
         },
         HEARTBEAT => Command::Heartbeat {
@@ -239,8 +240,8 @@ pub(super) fn get(kind: u8, input: &mut Input) -> Result<Command, CommandError> 
         },
         CHECK_STATUS => {
             let primary = input.bytes()?;
-            let (caller, now) = (timestamp(input)?, timestamp(input)?);
-            let [missing, sync, pessimistic, verifies] = flags(input)?;
+            let (caller, now) = (get_timestamp(input)?, get_timestamp(input)?);
+            let [missing, sync, pessimistic, verifies] = get_flags(input)?;
             Command::CheckStatus(CheckStatus {
                 start,
                 primary,
@@ -258,18 +259,18 @@ pub(super) fn get(kind: u8, input: &mut Input) -> Result<Command, CommandError> 
         },
         _ => Command::Resolve {
             start,
-            commit: Some(timestamp(input)?).filter(|commit| *commit != Timestamp::ZERO),
+            commit: Some(get_timestamp(input)?).filter(|commit| *commit != Timestamp::ZERO),
             keys: input.list(Input::bytes)?,
         },
     })
 }
 
-fn prewrite(start: Timestamp, input: &mut Input) -> Result<Prewrite, CommandError> {
+fn get_prewrite(start: Timestamp, input: &mut Input) -> Result<Prewrite, CommandError> {
     let primary = input.bytes()?;
     let (ttl_ms, size) = (input.u64()?, input.u64()?);
-    let (for_update, min_commit) = (timestamp(input)?, timestamp(input)?);
-    let (max_commit, chosen) = (timestamp(input)?, timestamp(input)?);
-    let [is_one_phase, is_async] = flags(input)?;
+    let (for_update, min_commit) = (get_timestamp(input)?, get_timestamp(input)?);
+    let (max_commit, chosen) = (get_timestamp(input)?, get_timestamp(input)?);
+    let [is_one_phase, is_async] = get_flags(input)?;
     Ok(Prewrite {
         start,
         primary,
@@ -282,11 +283,11 @@ fn prewrite(start: Timestamp, input: &mut Input) -> Result<Prewrite, CommandErro
         is_one_phase,
         is_async,
         secondaries: input.list(Input::bytes)?,
-        mutations: input.list(mutation)?,
+        mutations: input.list(get_mutation)?,
     })
 }
 
-fn mutation(input: &mut Input) -> Result<Mutation, CommandError> {
+fn get_mutation(input: &mut Input) -> Result<Mutation, CommandError> {
     let key = input.bytes()?;
     let action = input.u8()?;
     let value = input.bytes()?;
@@ -308,11 +309,11 @@ fn mutation(input: &mut Input) -> Result<Mutation, CommandError> {
         key,
         action,
         check,
-        assertion: assertion(input)?,
+        assertion: get_assertion(input)?,
     })
 }
 
-fn assertion(input: &mut Input) -> Result<Option<Assertion>, CommandError> {
+fn get_assertion(input: &mut Input) -> Result<Option<Assertion>, CommandError> {
     match input.u8()? {
         0 => Ok(None),
         1 => Ok(Some(Assertion::Exists)),
@@ -321,11 +322,11 @@ fn assertion(input: &mut Input) -> Result<Option<Assertion>, CommandError> {
     }
 }
 
-fn timestamp(input: &mut Input) -> Result<Timestamp, CommandError> {
+fn get_timestamp(input: &mut Input) -> Result<Timestamp, CommandError> {
     input.u64().map(Timestamp)
 }
 
-fn flags<const N: usize>(input: &mut Input) -> Result<[bool; N], CommandError> {
+fn get_flags<const N: usize>(input: &mut Input) -> Result<[bool; N], CommandError> {
     match input.u8()? {
         bits if bits >> N == 0 => Ok(std::array::from_fn(|at| bits >> at & 1 == 1)),
         other => Err(CommandError::Condition(other)),

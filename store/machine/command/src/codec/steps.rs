@@ -28,7 +28,7 @@ const STEP_FIXED_LEN: usize = 1 + 1 + 1 + 1 + 8 + 1 + 1 + 8;
 
 /// The encoded fields of a step.
 #[derive(Default)]
-struct Flat {
+struct ChangeFields {
     change: u8,
     expiry: (u8, u64),
     only: (u8, u8),
@@ -94,7 +94,7 @@ fn put_step(out: &mut BytesMut, step: &Step) {
     out.put_u8(when);
     put_bytes(out, &is);
     out.put_u8(step.returns_payload.into());
-    let flat = flat(&step.change);
+    let flat = change_fields(&step.change);
     out.put_u8(flat.change);
     out.put_u8(flat.expiry.0);
     out.put_u64_le(flat.expiry.1);
@@ -104,42 +104,42 @@ fn put_step(out: &mut BytesMut, step: &Step) {
     put_bytes(out, &flat.data);
 }
 
-fn flat(change: &Change) -> Flat {
-    let nothing = Flat::default;
+fn change_fields(change: &Change) -> ChangeFields {
+    let nothing = ChangeFields::default;
     match change {
         Change::Read => nothing(),
-        Change::Put { payload, expiry } => Flat {
+        Change::Put { payload, expiry } => ChangeFields {
             change: 1,
-            expiry: number_of_expiry(*expiry),
+            expiry: encode_expiry(*expiry),
             data: payload.clone(),
             ..nothing()
         },
-        Change::Remove => Flat {
+        Change::Remove => ChangeFields {
             change: 2,
             ..nothing()
         },
-        Change::Expire { expiry, only } => Flat {
+        Change::Expire { expiry, only } => ChangeFields {
             change: 3,
-            expiry: number_of_expiry(*expiry),
-            only: number_of_condition(*only),
+            expiry: encode_expiry(*expiry),
+            only: encode_condition(*only),
             ..nothing()
         },
-        Change::Add { delta } => Flat {
+        Change::Add { delta } => ChangeFields {
             change: 4,
             number: *delta,
             ..nothing()
         },
-        Change::AddDecimal { delta } => Flat {
+        Change::AddDecimal { delta } => ChangeFields {
             change: 5,
             data: delta.clone(),
             ..nothing()
         },
-        Change::Append { suffix } => Flat {
+        Change::Append { suffix } => ChangeFields {
             change: 6,
             data: suffix.clone(),
             ..nothing()
         },
-        Change::Overwrite { offset, bytes } => Flat {
+        Change::Overwrite { offset, bytes } => ChangeFields {
             change: 7,
             number: i64::try_from(*offset).unwrap_or(i64::MAX),
             data: bytes.clone(),
@@ -149,7 +149,7 @@ fn flat(change: &Change) -> Flat {
             to,
             replaces,
             moves,
-        } => Flat {
+        } => ChangeFields {
             change: 8,
             number: i64::from(*replaces) + 2 * i64::from(*moves),
             data: to.clone(),
@@ -158,7 +158,7 @@ fn flat(change: &Change) -> Flat {
     }
 }
 
-fn number_of_expiry(expiry: NextExpiry) -> (u8, u64) {
+fn encode_expiry(expiry: NextExpiry) -> (u8, u64) {
     match expiry {
         NextExpiry::Never => (0, 0),
         NextExpiry::After(ms) => (1, ms),
@@ -168,7 +168,7 @@ fn number_of_expiry(expiry: NextExpiry) -> (u8, u64) {
     }
 }
 
-fn number_of_condition(only: ExpiryCondition) -> (u8, u8) {
+fn encode_condition(only: ExpiryCondition) -> (u8, u8) {
     let exists = match only.exists {
         None => 0,
         Some(false) => 1,
@@ -185,23 +185,23 @@ fn number_of_condition(only: ExpiryCondition) -> (u8, u8) {
 
 pub(super) fn get(input: &mut Input) -> Result<StepList, CommandError> {
     Ok(StepList {
-        expected: input.list(expected)?,
-        steps: input.list(step)?,
+        expected: input.list(get_expected)?,
+        steps: input.list(get_step)?,
     })
 }
 
-fn expected(input: &mut Input) -> Result<Expected, CommandError> {
+fn get_expected(input: &mut Input) -> Result<Expected, CommandError> {
     Ok(Expected {
         key: input.bytes()?,
-        value: input.optional()?.map(stored).transpose()?,
+        value: input.optional()?.map(decode_stored).transpose()?,
     })
 }
 
-pub(super) fn stored(stored: Bytes) -> Result<StoredValue, CommandError> {
+pub(super) fn decode_stored(stored: Bytes) -> Result<StoredValue, CommandError> {
     StoredValue::decode(&stored).map_err(|_| CommandError::CutShort)
 }
 
-fn step(input: &mut Input) -> Result<Step, CommandError> {
+fn get_step(input: &mut Input) -> Result<Step, CommandError> {
     let key = input.bytes()?;
     let when = input.u8()?;
     let is = input.bytes()?;
@@ -213,15 +213,15 @@ fn step(input: &mut Input) -> Result<Step, CommandError> {
         other => return Err(CommandError::Condition(other)),
     };
     let returns_payload = input.tag()?;
-    let told = Flat {
+    let told = ChangeFields {
         change: input.u8()?,
         expiry: (input.u8()?, input.u64()?),
         only: (input.u8()?, input.u8()?),
         number: input.i64()?,
         data: input.bytes()?,
     };
-    let change = change(&told)?;
-    let meant = flat(&change);
+    let change = decode_change(&told)?;
+    let meant = change_fields(&change);
     let is_same = (meant.expiry, meant.only, meant.number, meant.data.len())
         == (told.expiry, told.only, told.number, told.data.len());
     // Reject a step that sets a field its change does not use: a newer build gave that field a
@@ -237,8 +237,8 @@ fn step(input: &mut Input) -> Result<Step, CommandError> {
     })
 }
 
-fn change(flat: &Flat) -> Result<Change, CommandError> {
-    let expiry = expiry(flat.expiry.0, flat.expiry.1)?;
+fn decode_change(flat: &ChangeFields) -> Result<Change, CommandError> {
+    let expiry = decode_expiry(flat.expiry.0, flat.expiry.1)?;
     let data = flat.data.clone();
     Ok(match flat.change {
         0 => Change::Read,
@@ -249,7 +249,7 @@ fn change(flat: &Flat) -> Result<Change, CommandError> {
         2 => Change::Remove,
         3 => Change::Expire {
             expiry,
-            only: condition(flat.only.0, flat.only.1)?,
+            only: decode_condition(flat.only.0, flat.only.1)?,
         },
         4 => Change::Add { delta: flat.number },
         5 => Change::AddDecimal { delta: data },
@@ -267,7 +267,7 @@ fn change(flat: &Flat) -> Result<Change, CommandError> {
     })
 }
 
-fn expiry(kind: u8, ms: u64) -> Result<NextExpiry, CommandError> {
+fn decode_expiry(kind: u8, ms: u64) -> Result<NextExpiry, CommandError> {
     match kind {
         0 => Ok(NextExpiry::Never),
         1 => Ok(NextExpiry::After(ms)),
@@ -278,7 +278,7 @@ fn expiry(kind: u8, ms: u64) -> Result<NextExpiry, CommandError> {
     }
 }
 
-fn condition(exists: u8, compares: u8) -> Result<ExpiryCondition, CommandError> {
+fn decode_condition(exists: u8, compares: u8) -> Result<ExpiryCondition, CommandError> {
     let exists = match exists {
         0 => None,
         1 => Some(false),
@@ -326,7 +326,7 @@ impl StepsOutcome {
     pub fn decode(input: &Bytes) -> Result<StepsOutcome, CommandError> {
         let mut input = Input(input.clone());
         match input.u8()? {
-            0 => input.list(outcome).map(StepsOutcome::Done),
+            0 => input.list(get_outcome).map(StepsOutcome::Done),
             1 => Ok(StepsOutcome::Unexpected),
             2 => Ok(StepsOutcome::TooLong),
             other => Err(CommandError::Tag(other)),
@@ -352,7 +352,7 @@ fn put_outcome(out: &mut BytesMut, outcome: &Result<StepOutcome, StepError>) {
     }
 }
 
-fn outcome(input: &mut Input) -> Result<Result<StepOutcome, StepError>, CommandError> {
+fn get_outcome(input: &mut Input) -> Result<Result<StepOutcome, StepError>, CommandError> {
     let kind = input.u8()?;
     if let Some(at) = usize::from(kind).checked_sub(1) {
         return match ERRORS.get(at) {
@@ -362,7 +362,7 @@ fn outcome(input: &mut Input) -> Result<Result<StepOutcome, StepError>, CommandE
     }
     Ok(Ok(StepOutcome {
         done: input.tag()?,
-        previous: input.optional()?.map(stored).transpose()?,
+        previous: input.optional()?.map(decode_stored).transpose()?,
         number: input.i64()?,
         text: input.bytes()?,
     }))

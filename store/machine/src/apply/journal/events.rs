@@ -51,7 +51,7 @@ impl Events {
         Ok(events)
     }
 
-    pub(super) fn of_key(&self, key: &[u8]) -> Bytes {
+    pub(super) fn for_key(&self, key: &[u8]) -> Bytes {
         self.0.get(key).cloned().unwrap_or_default()
     }
 

@@ -10,7 +10,7 @@ use super::percolator::prewrite;
 use super::*;
 use crate::journal::page::{Cursor, Page, ReadEnd, Selection};
 use crate::journal::retention::{Limits, Retention};
-use crate::journal::{is_record, newest, span};
+use crate::journal::{is_record, newest_mark, span};
 
 const LIMITS: Limits = Limits {
     keep: Duration::from_secs(8),
@@ -28,7 +28,7 @@ impl Single {
             anchor: span.start.clone(),
         };
         let mark = single
-            .with_snapshot(|it| newest(it, &journal))
+            .with_snapshot(|it| newest_mark(it, &journal))
             .expect("readable")
             .expect("a first record");
         (
@@ -118,7 +118,7 @@ impl Single {
         let (region, now) = (self.state().region, Duration::from_secs(now));
         self.with_snapshot(|it| retention.update(it, &region, LIMITS, now))
             .expect("readable");
-        for trim in retention.trims(&region, LIMITS, now) {
+        for trim in retention.due_trims(&region, LIMITS, now) {
             self.maintain(trim);
         }
         self.records().len()
@@ -140,7 +140,7 @@ proptest! {
         let [(mut one, cursor), (mut other, _)] = [Family::Raw; 2].map(Single::watched);
         for (command, is_cold, _) in commands {
             other.drop_expired();
-            other.engine.cold = StoreMachine::wanted(&command).into_iter().filter(|_| is_cold).collect();
+            other.engine.cold = StoreMachine::keys_to_read(&command).into_iter().filter(|_| is_cold).collect();
             prop_assert_eq!(one.reply(&command), other.reply(&command));
         }
         prop_assert_eq!(one.records(), other.records());

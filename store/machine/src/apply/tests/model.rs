@@ -22,7 +22,7 @@ impl Model {
         });
         let payload = write.stored.slice(1..);
         self.values
-            .insert(space::shown(&write.key), (payload, expires_at));
+            .insert(space::display_key(&write.key), (payload, expires_at));
     }
 
     /// The live value of a key; looking at one that may have expired since moves the time.
@@ -50,7 +50,7 @@ impl Model {
     fn update(&mut self, now: u64, operation: &Operation) -> Reply {
         match operation {
             Operation::Shorthand(Shorthand::Increment { key, delta }) => {
-                let key = space::shown(key);
+                let key = space::display_key(key);
                 let (text, expires_at) = self.look(now, &key).unwrap_or(("0".into(), None));
                 let text = std::str::from_utf8(&text).expect("the test stores text");
                 let Some(number) = text.parse::<i64>().ok().filter(|n| n.to_string() == text)
@@ -65,7 +65,7 @@ impl Model {
                 Reply::Sum(sum)
             }
             Operation::Shorthand(Shorthand::Append { key, suffix }) => {
-                let key = space::shown(key);
+                let key = space::display_key(key);
                 let (head, expires_at) = self.look(now, &key).unwrap_or_default();
                 let payload = Bytes::from([head, suffix.clone()].concat());
                 let length = payload.len() as u64;
@@ -78,7 +78,7 @@ impl Model {
                 condition,
                 expiry,
             }) => {
-                let key = space::shown(key);
+                let key = space::display_key(key);
                 let previous = self.look(now, &key);
                 match (condition, &previous) {
                     (Condition::IfAbsent, Some(_)) | (Condition::IfPresent, None) => {
@@ -96,14 +96,14 @@ impl Model {
             Operation::Shorthand(Shorthand::Remove { keys }) => {
                 let mut removed = 0;
                 for key in keys {
-                    let key = space::shown(key);
+                    let key = space::display_key(key);
                     removed += u64::from(self.look(now, &key).is_some());
                     self.values.remove(&key);
                 }
                 Reply::Removed(removed)
             }
             Operation::Shorthand(Shorthand::Expire { key, ttl_ms }) => {
-                let key = space::shown(key);
+                let key = space::display_key(key);
                 let Some((payload, before)) = self.look(now, &key) else {
                     return Reply::Expiry(Expiry::NotFound);
                 };
@@ -123,16 +123,16 @@ impl Model {
             Operation::AdvanceTime => self.time = self.time.max(now),
             Operation::Put(write) => self.put(now, write),
             Operation::Delete { key } => {
-                self.values.remove(&space::shown(key));
+                self.values.remove(&space::display_key(key));
             }
             Operation::BatchPut(writes) => writes.iter().for_each(|write| self.put(now, write)),
             Operation::BatchDelete { keys } => {
                 for key in keys {
-                    self.values.remove(&space::shown(key));
+                    self.values.remove(&space::display_key(key));
                 }
             }
             Operation::DeleteRange { start, end } => {
-                let (start, end) = (space::shown(start), space::shown(end));
+                let (start, end) = (space::display_key(start), space::display_key(end));
                 self.values.retain(|key, _| *key < start || *key >= end);
             }
             Operation::CompareAndSwap {
@@ -140,7 +140,7 @@ impl Model {
                 expected,
                 swap,
             } => {
-                let shown = space::shown(key);
+                let shown = space::display_key(key);
                 let previous = self.look(now, &shown).map(|(payload, _)| payload);
                 let succeeded = previous == *expected;
                 match swap {

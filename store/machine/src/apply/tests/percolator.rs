@@ -19,7 +19,10 @@ fn percolate(single: &mut Single, command: Percolator) -> Result<Answer, usize> 
         now: PlacementTime(0),
         operation: Operation::Percolator(command),
     };
-    single.engine.cold.extend(StoreMachine::wanted(&command));
+    single
+        .engine
+        .cold
+        .extend(StoreMachine::keys_to_read(&command));
     let reply = single.reply(&command);
     single.engine.cold.clear();
     match reply {
@@ -127,10 +130,13 @@ fn merging_machine_states_keeps_the_maximum_of_each_field() {
     );
     assert_eq!(new, b"\x02\x03\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0".as_slice());
     for (target, source) in [(&old, &new), (&new, &old)] {
-        assert_eq!(StoreMachine::join(target, source), state(5, 7).encode());
+        assert_eq!(
+            StoreMachine::merge_data(target, source),
+            state(5, 7).encode()
+        );
     }
     assert_eq!(
-        StoreMachine::join(&Bytes::new(), &Bytes::new()),
+        StoreMachine::merge_data(&Bytes::new(), &Bytes::new()),
         Bytes::new()
     );
     for damaged in [
@@ -158,7 +164,7 @@ fn prefetching_grows_with_the_number_of_cache_misses() {
                 operation: Operation::Percolator(commit(number)),
             });
         }
-        single.prefetched / Slot::wanted(&commit(0)).len()
+        single.prefetched / Slot::keys_to_read(&commit(0)).len()
     };
     assert_eq!([0, 1, 100].map(read_ahead), [0, 32, 1_024]);
 }

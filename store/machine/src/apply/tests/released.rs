@@ -32,20 +32,20 @@ impl StateMachine for Tested {
         StoreMachine::check(region, command)
     }
 
-    fn wanted(command: &Command) -> Vec<Bytes> {
-        StoreMachine::wanted(command)
+    fn keys_to_read(command: &Command) -> Vec<Bytes> {
+        StoreMachine::keys_to_read(command)
     }
 
-    fn may_join(border: &[u8]) -> bool {
-        StoreMachine::may_join(border)
+    fn may_merge_at(border: &[u8]) -> bool {
+        StoreMachine::may_merge_at(border)
     }
 
     fn is_content(state: &RegionState, key: &[u8], value: &Bytes) -> bool {
         StoreMachine::is_content(state, key, value)
     }
 
-    fn join(target: &Bytes, source: &Bytes) -> Bytes {
-        StoreMachine::join(target, source)
+    fn merge_data(target: &Bytes, source: &Bytes) -> Bytes {
+        StoreMachine::merge_data(target, source)
     }
 
     fn restore(&mut self, state: &RegionState, reader: &dyn Reader) -> Result<(), ReadError> {
@@ -106,7 +106,7 @@ proptest! {
                 }
                 single.engine.cold.clear();
                 if is_cold {
-                    single.engine.cold.extend(StoreMachine::wanted(&command));
+                    single.engine.cold.extend(StoreMachine::keys_to_read(&command));
                 }
                 single.reply(&command)
             });

@@ -11,7 +11,7 @@ use tinykv_lsm::{Lsm, LsmOptions, WriteBatch};
 use tinykv_raft::GroupId;
 
 use super::*;
-use crate::raw::ranges::{Each, Range};
+use crate::raw::ranges::{BatchScanOptions, Range};
 
 const NOW: PlacementTime = PlacementTime(100);
 
@@ -55,7 +55,7 @@ impl Tree {
         }
     }
 
-    fn view<T>(&self, depth: Depth, read: impl FnOnce(&View<'_>) -> T) -> T {
+    fn view<T>(&self, depth: ReadTier, read: impl FnOnce(&View<'_>) -> T) -> T {
         let snapshot = self.lsm.snapshot();
         read(&View {
             may_have_locks: true,
@@ -71,7 +71,9 @@ impl Tree {
         let mut all = Vec::new();
         loop {
             let scanned = self
-                .view(Depth::Disk, |view| view.scan(Space::Plain, &scan.borrow()))
+                .view(ReadTier::Disk, |view| {
+                    view.scan(Space::Plain, &scan.borrow())
+                })
                 .expect("scan");
             all.extend(scanned.pairs);
             match scanned.resume {
@@ -171,10 +173,10 @@ proptest! {
         let tree = Tree::new(region.clone(), 50, &values);
         let all = expected(&values, &region, 50, &scan);
         prop_assert_eq!(&tree.scan_all(scan.clone()), &all);
-        let counted = tree.view(Depth::Disk, |view| view.count(Space::Plain, &scan.lower, &scan.upper));
+        let counted = tree.view(ReadTier::Disk, |view| view.count(Space::Plain, &scan.lower, &scan.upper));
         prop_assert_eq!(counted.expect("count").count, all.len() as u64);
         let some = Wanted { keys_max: limit, bytes_max: None, ..scan.clone() };
-        let first = tree.view(Depth::Disk, |view| view.scan(Space::Plain, &some.borrow()));
+        let first = tree.view(ReadTier::Disk, |view| view.scan(Space::Plain, &some.borrow()));
         let first = first.expect("scan");
         prop_assert_eq!(&first.pairs[..], &all[..limit.min(all.len())]);
         prop_assert_eq!(first.resume, None);
@@ -183,8 +185,8 @@ proptest! {
             lower: Bytes::copy_from_slice(&scan.lower),
             upper: Bytes::copy_from_slice(&scan.upper),
         });
-        let each = Each { order: scan.order, keys_max: limit, values: super::Values::Included };
-        let found = tree.view(Depth::Disk, |view| view.batch_scan(Space::Plain, &ranges, each));
+        let each = BatchScanOptions { order: scan.order, keys_max: limit, values: super::Values::Included };
+        let found = tree.view(ReadTier::Disk, |view| view.batch_scan(Space::Plain, &ranges, each));
         let every = expected(&values, &region, 50, &whole);
         let limited = |pairs: &[(Bytes, Bytes)]| pairs[..limit.min(pairs.len())].to_vec();
         prop_assert_eq!(found.expect("scan"), [limited(&all), limited(&every)].concat());
@@ -200,10 +202,10 @@ proptest! {
             live.then(|| (key.clone(), Bytes::copy_from_slice(payload)))
         };
         let expected: Vec<_> = keys.iter().filter_map(live).collect();
-        let found = tree.view(Depth::Memory, |view| view.batch_get(Space::Plain, &keys));
+        let found = tree.view(ReadTier::Memory, |view| view.batch_get(Space::Plain, &keys));
         prop_assert_eq!(found.expect("in memory"), expected);
         for key in &keys {
-            let found = tree.view(Depth::Disk, |view| view.get(Space::Plain, key));
+            let found = tree.view(ReadTier::Disk, |view| view.get(Space::Plain, key));
             let found = found.expect("get").map(|value| (key.clone(), value.payload));
             prop_assert_eq!(found, live(key));
         }
@@ -215,13 +217,13 @@ fn a_read_fails_until_region_time_confirms_an_expiry() {
     let mut values = Values::new();
     values.insert(b"k".to_vec(), (b"v".to_vec(), Some(80)));
     let tree = Tree::new(region(b"", b""), 50, &values);
-    let behind = tree.view(Depth::Disk, |view| view.get(Space::Plain, b"k"));
+    let behind = tree.view(ReadTier::Disk, |view| view.get(Space::Plain, b"k"));
     assert!(
-        matches!(behind, Err(Unanswered::TimeBehind(NOW))),
+        matches!(behind, Err(ViewError::TimeBehind(NOW))),
         "{behind:?}"
     );
     let moved = Tree::new(region(b"", b""), 80, &values);
-    let gone = moved.view(Depth::Disk, |view| view.get(Space::Plain, b"k"));
+    let gone = moved.view(ReadTier::Disk, |view| view.get(Space::Plain, b"k"));
     assert_eq!(gone.expect("decided"), None);
 }
 
@@ -235,8 +237,8 @@ fn a_batch_get_reads_only_its_cache_misses_from_disk() {
         let mut looked_up = String::new();
         let look_up = |key: &[u8]| {
             looked_up.push(key[0].into());
-            match depth == Depth::Memory && key[0].is_ascii_uppercase() {
-                true => Err(Unanswered::NotCached),
+            match depth == ReadTier::Memory && key[0].is_ascii_uppercase() {
+                true => Err(ViewError::NotCached),
                 false => Ok(char::from(key[0])),
             }
         };
@@ -246,14 +248,14 @@ fn a_batch_get_reads_only_its_cache_misses_from_disk() {
         });
         format!("{looked_up}: {results:?}")
     };
-    assert_eq!(read(Depth::Memory), "aBcD: Err(NotCached)");
-    assert_eq!(read(Depth::Memory), "aBcD: Err(NotCached)");
-    assert_eq!(read(Depth::Disk), r#"BD: Ok("aBcD")"#);
-    assert_eq!(read(Depth::Disk), r#"aBcD: Ok("aBcD")"#);
-    assert_eq!(read(Depth::Memory), "aBcD: Err(NotCached)");
+    assert_eq!(read(ReadTier::Memory), "aBcD: Err(NotCached)");
+    assert_eq!(read(ReadTier::Memory), "aBcD: Err(NotCached)");
+    assert_eq!(read(ReadTier::Disk), r#"BD: Ok("aBcD")"#);
+    assert_eq!(read(ReadTier::Disk), r#"aBcD: Ok("aBcD")"#);
+    assert_eq!(read(ReadTier::Memory), "aBcD: Err(NotCached)");
     let mut batch = WriteBatch::new();
     tree.lsm.write(batch.put("a", "newer")).expect("write");
-    assert_eq!(read(Depth::Disk), r#"aBcD: Ok("aBcD")"#);
+    assert_eq!(read(ReadTier::Disk), r#"aBcD: Ok("aBcD")"#);
 }
 
 /// Pinned: clients compare these sums with those of other clusters.
@@ -264,7 +266,7 @@ fn a_checksum_covers_live_pairs_in_any_order() {
     values.insert(b"gone".to_vec(), (b"v".to_vec(), Some(40)));
     let tree = Tree::new(region(b"", b""), 50, &values);
     let whole = [Range::default()];
-    let sum = tree.view(Depth::Disk, |view| view.checksum(Space::Plain, &whole));
+    let sum = tree.view(ReadTier::Disk, |view| view.checksum(Space::Plain, &whole));
     let sum = sum.expect("read");
     assert_eq!(sum.checksum, 0x995D_C9BB_DF19_39FA);
     assert_eq!((sum.pairs, sum.bytes), (1, 9));
@@ -272,11 +274,11 @@ fn a_checksum_covers_live_pairs_in_any_order() {
         lower: Bytes::from_static(lower.as_bytes()),
         upper: Bytes::from_static(if lower.is_empty() { b"k" } else { b"" }),
     });
-    let again = tree.view(Depth::Disk, |view| view.checksum(Space::Plain, &parts));
+    let again = tree.view(ReadTier::Disk, |view| view.checksum(Space::Plain, &parts));
     assert_eq!(again.expect("read"), sum);
     // The same pairs twice cancel each other out.
     let twice = [Range::default(), Range::default()];
-    let none = tree.view(Depth::Disk, |view| view.checksum(Space::Plain, &twice));
+    let none = tree.view(ReadTier::Disk, |view| view.checksum(Space::Plain, &twice));
     assert_eq!(none.expect("read").checksum, 0);
 }
 
@@ -290,10 +292,10 @@ fn a_keys_only_scan_omits_values() {
         upper: b"",
         order: Order::Forward,
         keys_max: 10,
-        values: super::Values::LeftOut,
+        values: super::Values::Omitted,
         bytes_max: None,
     };
-    let scanned = tree.view(Depth::Disk, |view| view.scan(Space::Plain, &scan));
+    let scanned = tree.view(ReadTier::Disk, |view| view.scan(Space::Plain, &scan));
     let pair = (Bytes::from_static(b"k"), Bytes::new());
     assert_eq!(scanned.expect("scan").pairs, vec![pair]);
 }
@@ -301,9 +303,9 @@ fn a_keys_only_scan_omits_values() {
 #[test]
 fn counts_exclude_internal_records() {
     let tree = Tree::new(region(b"", b""), 0, &Values::new());
-    let counted = tree.view(Depth::Disk, |view| view.count(Space::Plain, b"", b""));
+    let counted = tree.view(ReadTier::Disk, |view| view.count(Space::Plain, b"", b""));
     assert_eq!(counted.expect("count").count, 0);
-    let counted = tree.view(Depth::Disk, |view| {
+    let counted = tree.view(ReadTier::Disk, |view| {
         view.count(Space::Keyspace, b"r\0\0\0", b"r\0\0\x01")
     });
     assert_eq!(counted.expect("count").count, 0);

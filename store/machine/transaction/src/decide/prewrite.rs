@@ -2,29 +2,29 @@
 
 use tinykv_mutants::{Mutant, planted};
 
-use super::{Decision, one, together};
+use super::{Decision, combine_outcomes, single_refusal};
 use crate::Timestamp;
-use crate::answer::{Answer, Reason, Refusal};
+use crate::answer::{Answer, ConflictReason, Refusal};
 use crate::command::{Action, Assertion, Check, Mutation, Prewrite};
 use crate::record::{Change, Intent, Lock, Value};
-use crate::slot::{Fate, Slot};
+use crate::slot::{KeyOutcome, Slot};
 use crate::write::Writes;
 
 pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Vec<Refusal>> {
     // If the transaction is already committed, this is a late duplicate and has nothing left to do.
-    let committed = slots.iter().find_map(|slot| match slot.fate() {
-        Some(Fate::Committed(commit)) => Some(commit),
+    let committed = slots.iter().find_map(|slot| match slot.outcome() {
+        Some(KeyOutcome::Committed(commit)) => Some(commit),
         _ => None,
     });
     if let Some(commit) = committed {
         return Ok(Decision::new(Answer::Committed(commit), Writes::default()));
     }
     let pairs = || prewrite.mutations.iter().zip(slots);
-    together(pairs().map(|(mutation, slot)| check(prewrite, mutation, slot)))?;
+    combine_outcomes(pairs().map(|(mutation, slot)| check(prewrite, mutation, slot)))?;
 
-    let todo = || pairs().filter(|(_, slot)| slot.prewritten().is_none());
+    let todo = || pairs().filter(|(_, slot)| slot.prewrite_lock().is_none());
     // Keep the promise made to readers that this transaction commits after their read timestamps.
-    let reserved = todo().filter_map(|(_, slot)| slot.reserved());
+    let reserved = todo().filter_map(|(_, slot)| slot.pessimistic_lock());
     let floor = reserved.map(|lock| lock.min_commit).max();
     let floor = floor.unwrap_or_default();
     let chosen = prewrite.chosen.max(floor);
@@ -32,9 +32,9 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
         && (prewrite.max_commit == Timestamp::ZERO || chosen <= prewrite.max_commit);
     if is_timed {
         // This can happen only for a blind write.
-        let overtaken = todo().find(|(_, slot)| chosen <= slot.newest.last());
+        let overtaken = todo().find(|(_, slot)| chosen <= slot.newest.last_commit());
         if let Some((_, slot)) = overtaken {
-            return Err(one(conflict(slot, Reason::Lazy)));
+            return Err(single_refusal(conflict(slot, ConflictReason::Lazy)));
         }
     }
     let mut writes = Writes::default();
@@ -47,7 +47,7 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
     }
     // Locks written by an earlier copy of the request stay unchanged, because other clients may
     // have derived the commit timestamp from them.
-    let earlier: Vec<&Lock> = slots.iter().filter_map(Slot::prewritten).collect();
+    let earlier: Vec<&Lock> = slots.iter().filter_map(Slot::prewrite_lock).collect();
     let can_be_async = prewrite.is_async && earlier.iter().all(|lock| lock.is_async);
     let is_async = can_be_async && (is_timed || todo().next().is_none());
     let own = match is_async {
@@ -61,7 +61,7 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
         let lock = Lock {
             intent: intent(mutation, slot, &mut writes),
             start: prewrite.start,
-            ttl_ms: ttl_ms(prewrite.ttl_ms, slot.reserved()),
+            ttl_ms: ttl_ms(prewrite.ttl_ms, slot.pessimistic_lock()),
             for_update: prewrite.for_update,
             min_commit: own,
             size: prewrite.size,
@@ -85,21 +85,21 @@ pub(super) fn decide(prewrite: &Prewrite, slots: &[Slot]) -> Result<Decision, Ve
 
 /// Checks that the transaction may prewrite a key, or has already done so.
 fn check(prewrite: &Prewrite, mutation: &Mutation, slot: &Slot) -> Result<(), Refusal> {
-    if slot.fate() == Some(Fate::RolledBack) {
+    if slot.outcome() == Some(KeyOutcome::RolledBack) {
         return Err(Refusal::Conflict {
             key: slot.key.clone(),
             by: slot.start,
             committed: slot.start,
-            reason: Reason::SelfRolledBack,
+            reason: ConflictReason::SelfRolledBack,
         });
     }
-    if slot.prewritten().is_some() {
+    if slot.prewrite_lock().is_some() {
         return Ok(());
     }
     if slot.is_collected() {
         return Err(Refusal::TooOld);
     }
-    if slot.reserved().is_none() {
+    if slot.pessimistic_lock().is_none() {
         check_unreserved(prewrite, mutation, slot)?;
     }
     match mutation.assertion {
@@ -121,17 +121,17 @@ fn check_unreserved(prewrite: &Prewrite, mutation: &Mutation, slot: &Slot) -> Re
         // The pessimistic lock was lost, so another transaction may have written the key. If none
         // has, this transaction can continue optimistically.
         (Check::Locked, Some(_)) => return Err(Refusal::ReservationLost { key }),
-        (Check::Locked, None) if slot.newest.last() >= slot.start => {
+        (Check::Locked, None) if slot.newest.last_commit() >= slot.start => {
             return Err(Refusal::ReservationLost { key });
         }
         (Check::Conflicts | Check::Nothing, Some(lock)) => {
             let lock = Box::new(lock.clone());
             return Err(Refusal::Locked { key, lock });
         }
-        (Check::Conflicts, None) if slot.newest.last() > slot.start => {
+        (Check::Conflicts, None) if slot.newest.last_commit() > slot.start => {
             return Err(match is_optimistic {
-                true => conflict(slot, Reason::Optimistic),
-                false => conflict(slot, Reason::Lazy),
+                true => conflict(slot, ConflictReason::Optimistic),
+                false => conflict(slot, ConflictReason::Lazy),
             });
         }
         _ => {}
@@ -149,7 +149,7 @@ fn intent(mutation: &Mutation, slot: &Slot, writes: &mut Writes) -> Intent {
         Action::Put(value) | Action::Insert(value) => {
             let (value, body) = Value::split(value);
             if let Some(body) = body {
-                writes.body(slot, body);
+                writes.put_body(slot, body);
             }
             Intent::Change(Change::Put(value))
         }
@@ -169,12 +169,12 @@ pub(super) fn ttl_ms(asked: u64, reserved: Option<&Lock>) -> u64 {
 }
 
 /// Returns a write conflict with the key's newest commit.
-pub(super) fn conflict(slot: &Slot, reason: Reason) -> Refusal {
+pub(super) fn conflict(slot: &Slot, reason: ConflictReason) -> Refusal {
     let version = slot.newest.version.as_ref();
     Refusal::Conflict {
         key: slot.key.clone(),
         by: version.map_or(Timestamp::ZERO, |version| version.start),
-        committed: slot.newest.last(),
+        committed: slot.newest.last_commit(),
         reason,
     }
 }

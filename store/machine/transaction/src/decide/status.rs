@@ -4,10 +4,10 @@ use tinykv_mutants::{Mutant, planted};
 
 use super::Decision;
 use crate::Timestamp;
-use crate::answer::{Answer, Refusal, RolledBack, Secondaries, Status};
+use crate::answer::{Answer, Refusal, RollbackReason, Secondaries, Status};
 use crate::command::CheckStatus;
 use crate::record::{Intent, Lock};
-use crate::slot::{Fate, Slot};
+use crate::slot::{KeyOutcome, Slot};
 use crate::write::Writes;
 
 pub(super) fn heartbeat(ttl_ms: u64, slot: &Slot) -> Result<Decision, Refusal> {
@@ -32,20 +32,20 @@ pub(super) fn heartbeat(ttl_ms: u64, slot: &Slot) -> Result<Decision, Refusal> {
 
 pub(super) fn check(check: &CheckStatus, slot: &Slot) -> Result<Decision, Refusal> {
     match slot.own_lock() {
-        Some(lock) if lock.primary != slot.key => not_the_primary(check, slot, lock),
-        Some(lock) => Ok(locked(check, slot, lock)),
-        None => unlocked(check, slot),
+        Some(lock) if lock.primary != slot.key => on_primary_mismatch(check, slot, lock),
+        Some(lock) => Ok(check_locked(check, slot, lock)),
+        None => check_unlocked(check, slot),
     }
 }
 
 /// Handles a status check on a key whose lock names a different primary. Only the primary may
 /// decide the outcome: rolling this lock back on expiry could lose part of a committed transaction.
-fn not_the_primary(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Result<Decision, Refusal> {
+fn on_primary_mismatch(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Result<Decision, Refusal> {
     let is_stale = lock.intent == Intent::Pessimistic && !check.is_about_pessimistic;
     if is_stale && check.rolls_back_missing {
         let mut writes = Writes::default();
         writes.roll_back(slot);
-        return Ok(rolled_back(RolledBack::Missing, writes));
+        return Ok(rolled_back(RollbackReason::Missing, writes));
     }
     if is_stale {
         let primary = slot.key.clone();
@@ -56,11 +56,11 @@ fn not_the_primary(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Result<Deci
             key: slot.key.clone(),
             lock: Box::new(lock.clone()),
         }),
-        false => Ok(rolled_back(RolledBack::NoTrace, Writes::default())),
+        false => Ok(rolled_back(RollbackReason::NoTrace, Writes::default())),
     }
 }
 
-fn locked(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Decision {
+fn check_locked(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Decision {
     let open = |lock: Lock, is_pushed, writes| {
         let status = Status::Open { lock, is_pushed };
         Decision::new(Answer::Status(status), writes)
@@ -73,10 +73,10 @@ fn locked(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Decision {
     if lock.is_expired(check.now) {
         if lock.intent == Intent::Pessimistic && check.is_about_pessimistic {
             writes.unlock(slot);
-            return rolled_back(RolledBack::Unlocked, writes);
+            return rolled_back(RollbackReason::Unlocked, writes);
         }
         writes.roll_back(slot);
-        return rolled_back(RolledBack::Expired, writes);
+        return rolled_back(RollbackReason::Expired, writes);
     }
     let mut lock = lock.clone();
     let can_push = !lock.is_async && lock.min_commit != Timestamp::ZERO;
@@ -89,42 +89,42 @@ fn locked(check: &CheckStatus, slot: &Slot, lock: &Lock) -> Decision {
     open(lock, is_pushed, writes)
 }
 
-fn unlocked(check: &CheckStatus, slot: &Slot) -> Result<Decision, Refusal> {
+fn check_unlocked(check: &CheckStatus, slot: &Slot) -> Result<Decision, Refusal> {
     let mut writes = Writes::default();
-    let how = match slot.fate() {
-        Some(Fate::Committed(commit)) => {
+    let how = match slot.outcome() {
+        Some(KeyOutcome::Committed(commit)) => {
             let status = Status::Committed(commit);
             return Ok(Decision::new(Answer::Status(status), writes));
         }
-        Some(Fate::RolledBack) => RolledBack::Earlier,
-        None if slot.is_old => RolledBack::Forgotten,
+        Some(KeyOutcome::RolledBack) => RollbackReason::Earlier,
+        None if slot.is_old => RollbackReason::Forgotten,
         None if !check.rolls_back_missing => {
             let primary = slot.key.clone();
             return Err(Refusal::NotFound { primary });
         }
-        None if check.is_about_pessimistic => RolledBack::NoTrace,
+        None if check.is_about_pessimistic => RollbackReason::NoTrace,
         None => {
             writes.roll_back(slot);
-            RolledBack::Missing
+            RollbackReason::Missing
         }
     };
     Ok(rolled_back(how, writes))
 }
 
-fn rolled_back(how: RolledBack, writes: Writes) -> Decision {
+fn rolled_back(how: RollbackReason, writes: Writes) -> Decision {
     Decision::new(Answer::Status(Status::RolledBack(how)), writes)
 }
 
-pub(super) fn secondaries(slots: &[Slot]) -> Decision {
+pub(super) fn check_secondaries(slots: &[Slot]) -> Decision {
     let mut writes = Writes::default();
     let mut locks = Vec::new();
     for slot in slots {
-        if let Some(lock) = slot.prewritten() {
+        if let Some(lock) = slot.prewrite_lock() {
             locks.push((slot.key.clone(), lock.clone()));
             continue;
         }
-        let found = match slot.fate() {
-            Some(Fate::Committed(commit)) => Secondaries::Committed(commit),
+        let found = match slot.outcome() {
+            Some(KeyOutcome::Committed(commit)) => Secondaries::Committed(commit),
             fate => {
                 if fate.is_none()
                     && !slot.is_collected()

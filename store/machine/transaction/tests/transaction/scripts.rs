@@ -28,7 +28,7 @@ use tinykv_transaction::command::{
     Action, Check, CheckStatus, Command, LockKeys, Mutation, Prewrite,
 };
 use tinykv_transaction::record::{Gone, Lock, Newest, Past};
-use tinykv_transaction::{Reader, Seen, Slot, Timestamp, Write, decide, past_range};
+use tinykv_transaction::{ReadResult, Reader, Slot, Timestamp, Write, decide, past_range};
 
 #[test]
 fn scripts_match_their_golden_output() {
@@ -151,15 +151,15 @@ impl Region {
             let lock = lock.map(|lock| Lock::decode(lock).expect("our own record"));
             let newest = self.data.get(engine::newest(&key).as_slice());
             let newest = newest.map(|newest| Newest::decode(newest).expect("our own record"));
-            let mut seen = reader.see(&key, lock.as_ref(), &newest.unwrap_or_default());
-            if seen == Seen::Replaced {
+            let mut seen = reader.read(&key, lock.as_ref(), &newest.unwrap_or_default());
+            if seen == ReadResult::Replaced {
                 let past = self.data.range(past_range(&key, reader.version));
                 let mut found = past.filter_map(|(at, record)| {
                     let (_, start) = engine::user_key_and_start(at).expect("our own key");
                     let past = Past::decode(record).expect("our own record");
-                    reader.see_past(Timestamp(start), &past)
+                    reader.read_past(Timestamp(start), &past)
                 });
-                seen = found.next().unwrap_or(Seen::Nothing);
+                seen = found.next().unwrap_or(ReadResult::Nothing);
             }
             output += &format!("{}: {seen:?}\n", key.escape_ascii());
         }

@@ -5,7 +5,7 @@ use tinykv_raft::{LogIndex, PeerId, Term};
 
 use super::*;
 use crate::region::Peer;
-use crate::testing::Map;
+use crate::testing::MapMachine;
 
 fn state(id: u64, start: &'static str, end: &'static str, version: u64) -> RegionState {
     let peer = |store| Peer::voter(PeerId(10 * id + store), StoreId(store));
@@ -27,11 +27,11 @@ fn freeze(source: &RegionState, target: &RegionState) -> RegionState {
         term: Term(2),
         index: LogIndex(7),
     };
-    frozen(source, &target.region, prepared)
+    frozen_state(source, &target.region, prepared)
 }
 
 fn absorb(target: &RegionState, source: &RegionState) -> RegionState {
-    merged::<Map>(target, &freeze(source, target))
+    merged_state::<MapMachine>(target, &freeze(source, target))
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn a_merged_region_has_a_newer_epoch_and_the_joined_machine_state() {
         let frozen = freeze(source, target);
         assert_eq!(frozen.region.epoch.version, source.region.epoch.version + 1);
         assert_eq!(frozen.region.epoch.conf_ver, 4);
-        let merged = merged::<Map>(target, &frozen);
+        let merged = merged_state::<MapMachine>(target, &frozen);
         assert_eq!(
             (&merged.region.start[..], &merged.region.end[..]),
             (&b""[..], &b""[..])
@@ -51,7 +51,7 @@ fn a_merged_region_has_a_newer_epoch_and_the_joined_machine_state() {
         let larger = target.region.epoch.version.max(frozen.region.epoch.version);
         assert_eq!(merged.region.epoch.version, larger + 1);
         assert_eq!(merged.machine, Bytes::from_static(b"8"));
-        assert_eq!(remains(&frozen).region, frozen.region);
+        assert_eq!(final_source_state(&frozen).region, frozen.region);
     }
 }
 
@@ -59,7 +59,7 @@ fn a_merged_region_has_a_newer_epoch_and_the_joined_machine_state() {
 fn incompatible_regions_are_refused_with_a_reason() {
     let (left, right) = (state(1, "", "m", 4), state(2, "m", "", 8));
     let check = |source: &RegionState, target: &RegionState| {
-        super::check::<Map>(&source.region, &target.region)
+        super::check::<MapMachine>(&source.region, &target.region)
     };
     assert_eq!(check(&left, &right), Ok(()));
     assert_eq!(check(&right, &left), Ok(()));
@@ -143,12 +143,12 @@ fn merge_history_is_bounded_and_never_gives_a_wrong_status() {
         versions.push((id, target.region.epoch));
         let mut source = state(id, "b", "c", 1);
         // The source brings one group that only it absorbed, and one that all sources list.
-        source.merges.remember(Absorbed {
+        source.merges.record_absorbed(AbsorbedGroup {
             group: GroupId(1_000 + id),
             version: 1,
             is_inherited: false,
         });
-        source.merges.remember(Absorbed {
+        source.merges.record_absorbed(AbsorbedGroup {
             group: GroupId(7),
             version: 1,
             is_inherited: true,

@@ -11,7 +11,9 @@ use super::Replica;
 use super::applying::Progress;
 use crate::command::AdminCommand;
 use crate::effects::DropReason;
-use crate::event::{LocalBody, MergeRequest, MergeWord, PeerBody, ReceivedSnapshot, SourceStopped};
+use crate::event::{
+    LocalBody, MergeMessage, MergeRequest, PeerBody, ReceivedSnapshot, SourceStopped,
+};
 use crate::machine::{ReadError, Reshape, StateMachine};
 use crate::merge::{self, MergeStatus};
 use crate::outcome::{Answer, MergeRefusal, Refusal};
@@ -20,14 +22,14 @@ use crate::region::{RegionEpoch, RegionState};
 use crate::run::Run;
 
 /// Ticks between repeated requests for a source to stop.
-const REMIND_TICKS: u32 = 10;
+const STOP_RETRY_TICKS: u32 = 10;
 
 /// Ticks between repeated flush requests.
 const FLUSH_TICKS: u32 = 40;
 
 /// A committed, valid merge that is waiting for the source's local peer.
 #[derive(Debug)]
-pub(super) struct Absorbing {
+pub(super) struct PendingMerge {
     entry: EntryId,
     source: Box<RegionState>,
     /// The source's local peer. `None` on a store whose peer was removed and will never serve.
@@ -39,14 +41,14 @@ pub(super) struct Absorbing {
 
 /// A received snapshot whose region has absorbed regions that still have local peers.
 #[derive(Debug)]
-pub(super) struct Arriving {
+pub(super) struct PendingSnapshot {
     received: ReceivedSnapshot,
     waiting: BTreeSet<GroupId>,
-    stopped: Stopped,
+    stopped: StoppedSources,
 }
 
 /// The sources that an installation destroys, with their tombstones.
-pub(crate) type Stopped = Vec<(GroupId, TombstoneRecord)>;
+pub(crate) type StoppedSources = Vec<(GroupId, TombstoneRecord)>;
 
 impl<S: StateMachine> Replica<S> {
     /// Handles a request from a frozen region on this store.
@@ -69,18 +71,18 @@ impl<S: StateMachine> Replica<S> {
                 epoch,
                 status,
             };
-            return self.say(source, body, run);
+            return self.send_local(source, body, run);
         }
-        if !is_open || request == MergeRequest::Tell || !self.life.takes_part() {
+        if !is_open || request == MergeRequest::Tell || !self.lifecycle.participates_in_raft() {
             return;
         }
-        self.on_use(run);
+        self.on_client_request(run);
         if self.is_leader() {
-            return self.decide(source, epoch, request, run);
+            return self.propose_merge_decision(source, epoch, request, run);
         }
         let leader = self.leader().filter(|leader| leader.id != self.peer.id);
         if let Some(leader) = leader {
-            let word = MergeWord::MergeRequest {
+            let word = MergeMessage::MergeRequest {
                 epoch,
                 source,
                 request,
@@ -91,31 +93,31 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Handles a merge message from a follower. Only the leader acts on it.
-    pub(super) fn on_merge_word(&mut self, word: MergeWord, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn on_merge_message(&mut self, word: MergeMessage, run: &mut Run<'_, S::Reply>) {
         if !self.is_leader() {
             return;
         }
         match word {
-            MergeWord::MergeRequest {
+            MergeMessage::MergeRequest {
                 epoch,
                 source,
                 request,
-            } => self.decide(source, epoch, request, run),
-            MergeWord::Declined { prepared } => self.on_declined(prepared, run),
-            MergeWord::Merged { .. } => {}
+            } => self.propose_merge_decision(source, epoch, request, run),
+            MergeMessage::Declined { prepared } => self.on_declined(prepared, run),
+            MergeMessage::Merged { .. } => {}
         }
     }
 
     /// Proposes the requested commit or decline, as the target's leader. The source repeats a
     /// request that is not proposed.
-    fn decide(
+    fn propose_merge_decision(
         &mut self,
         source: GroupId,
         epoch: RegionEpoch,
         request: MergeRequest,
         run: &mut Run<'_, S::Reply>,
     ) {
-        if self.admit_verdict(epoch, run).is_err() || self.life.install().is_some() {
+        if self.admit_merge_step(epoch, run).is_err() || self.lifecycle.install().is_some() {
             return;
         }
         let command = match request {
@@ -129,7 +131,7 @@ impl<S: StateMachine> Replica<S> {
                 AdminCommand::CommitMerge { source: state }
             }
         };
-        self.merging.proposed_verdict = self.propose_command(epoch, &command, run).ok();
+        self.merging.proposed_decision = self.propose_command(epoch, &command, run).ok();
     }
 
     fn check_commit(&self, epoch: RegionEpoch, source: &RegionState) -> Result<(), Refusal> {
@@ -156,15 +158,15 @@ impl<S: StateMachine> Replica<S> {
         source: Box<RegionState>,
         run: &mut Run<'_, S::Reply>,
     ) -> Result<Progress<S::Reply>, ReadError> {
-        let ready = |it: &mut Absorbing| it.entry == entry && it.is_ready;
-        if let Some(absorbing) = self.merging.absorbing.take_if(ready) {
+        let ready = |it: &mut PendingMerge| it.entry == entry && it.is_ready;
+        if let Some(absorbing) = self.merging.pending_merge.take_if(ready) {
             let answer = self.absorb(absorbing, run)?;
             return Ok(Progress::Done(Ok(Some(answer))));
         }
         if let Err(refusal) = self.check_commit(epoch, &source) {
             return Ok(Progress::Done(Err(refusal)));
         }
-        let absorbing = Absorbing {
+        let absorbing = PendingMerge {
             entry,
             peer: source
                 .region
@@ -179,42 +181,42 @@ impl<S: StateMachine> Replica<S> {
             let answer = self.absorb(absorbing, run)?;
             return Ok(Progress::Done(Ok(Some(answer))));
         }
-        self.forget_arrival(run);
-        self.ask_to_stop(&absorbing, run);
-        self.merging.absorbing = Some(absorbing);
+        self.discard_pending_snapshot(run);
+        self.request_source_stop(&absorbing, run);
+        self.merging.pending_merge = Some(absorbing);
         Ok(Progress::Parked)
     }
 
-    fn ask_to_stop(&self, absorbing: &Absorbing, run: &mut Run<'_, S::Reply>) {
+    fn request_source_stop(&self, absorbing: &PendingMerge, run: &mut Run<'_, S::Reply>) {
         let freeze = absorbing.source.merges.freeze();
         if let (Some(peer), Some(freeze)) = (absorbing.peer, freeze) {
             let body = LocalBody::StopSource {
                 peer,
                 prepared: freeze.prepared,
             };
-            self.say(absorbing.source.region.id, body, run);
+            self.send_local(absorbing.source.region.id, body, run);
         }
     }
 
     /// Returns whether apply is blocked on a merge whose source has not stopped yet.
     pub(super) fn awaits_source(&self) -> bool {
-        let absorbing = self.merging.absorbing.as_ref();
+        let absorbing = self.merging.pending_merge.as_ref();
         absorbing.is_some_and(|it| !it.is_ready)
     }
 
     fn absorb(
         &mut self,
-        absorbing: Absorbing,
+        absorbing: PendingMerge,
         run: &mut Run<'_, S::Reply>,
     ) -> Result<Answer<S::Reply>, ReadError> {
-        let Absorbing { entry, source, .. } = absorbing;
+        let PendingMerge { entry, source, .. } = absorbing;
         let state = self.state.clone();
         let state = state.ok_or_else(|| ReadError("a merge before the first state".to_owned()))?;
-        let merged = merge::merged::<S>(&state, &source);
+        let merged = merge::merged_state::<S>(&state, &source);
         let from = source.region.id;
         // Write this in the batch of the target's new state, so that a restart finds both or
         // neither.
-        let remains = merge::remains(&source).encode();
+        let remains = merge::final_source_state(&source).encode();
         run.effects.apply.put(S::state_key(from), remains);
         let reshape = Reshape {
             entry,
@@ -227,7 +229,7 @@ impl<S: StateMachine> Replica<S> {
         self.change_state(merged, run);
         self.restore(run);
         // Until the merge is flushed, replaying it needs the source's log.
-        self.owe_children(entry.index);
+        self.raise_split_floor(entry.index);
         self.merging.absorbed.push((entry.index, from));
         run.effects.flush = true;
         Ok(self.changed_answer())
@@ -249,15 +251,15 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(super) fn tick_absorbing(&mut self, run: &mut Run<'_, S::Reply>) {
-        if let Some(mut absorbing) = self.merging.absorbing.take() {
+        if let Some(mut absorbing) = self.merging.pending_merge.take() {
             absorbing.ticks += 1;
-            let is_due = absorbing.ticks.is_multiple_of(REMIND_TICKS);
+            let is_due = absorbing.ticks.is_multiple_of(STOP_RETRY_TICKS);
             // A stop request would resume a source that has stopped for a snapshot.
-            let awaits_snapshot = self.merging.arriving.is_some() || self.offered.is_some();
+            let awaits_snapshot = self.merging.pending_snapshot.is_some() || self.offered.is_some();
             if is_due && !absorbing.is_ready && !awaits_snapshot {
-                self.ask_to_stop(&absorbing, run);
+                self.request_source_stop(&absorbing, run);
             }
-            self.merging.absorbing = Some(absorbing);
+            self.merging.pending_merge = Some(absorbing);
         }
         if self.merging.absorbed.is_empty() {
             self.merging.absorbed_ticks = 0;
@@ -270,9 +272,9 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Abandons the pending merge and notifies its source.
-    pub(super) fn forget_absorbing(&mut self, run: &mut Run<'_, S::Reply>) {
-        if let Some(absorbing) = self.merging.absorbing.take() {
-            self.say(absorbing.source.region.id, LocalBody::TargetGone, run);
+    pub(super) fn abandon_pending_merge(&mut self, run: &mut Run<'_, S::Reply>) {
+        if let Some(absorbing) = self.merging.pending_merge.take() {
+            self.send_local(absorbing.source.region.id, LocalBody::TargetGone, run);
         }
     }
 
@@ -282,7 +284,7 @@ impl<S: StateMachine> Replica<S> {
         let over = self.merging.absorbed.extract_if(.., |it| it.0 <= flushed);
         let over: Vec<GroupId> = over.map(|(_, source)| source).collect();
         for source in over {
-            self.say(source, LocalBody::DestroySource { recorded: None }, run);
+            self.send_local(source, LocalBody::DestroySource { recorded: None }, run);
         }
     }
 
@@ -293,15 +295,15 @@ impl<S: StateMachine> Replica<S> {
         answer: SourceStopped,
         run: &mut Run<'_, S::Reply>,
     ) {
-        let arriving = self.merging.arriving.as_mut();
+        let arriving = self.merging.pending_snapshot.as_mut();
         let awaiting = arriving.filter(|it| it.waiting.contains(&source));
         match (answer, awaiting) {
             (SourceStopped::Applied, _) => {
-                let absorbing = self.merging.absorbing.as_mut();
+                let absorbing = self.merging.pending_merge.as_mut();
                 if let Some(absorbing) = absorbing.filter(|it| it.source.region.id == source) {
                     absorbing.is_ready = true;
                     // The log caught up before the snapshot, which is therefore not needed.
-                    self.forget_arrival(run);
+                    self.discard_pending_snapshot(run);
                 }
             }
             (SourceStopped::Stopped(record), Some(arriving)) => {
@@ -311,10 +313,10 @@ impl<S: StateMachine> Replica<S> {
             (SourceStopped::Never(_), Some(arriving)) => {
                 arriving.waiting.remove(&source);
             }
-            (SourceStopped::Busy, Some(_)) => self.refuse_arrival(run),
+            (SourceStopped::Busy, Some(_)) => self.refuse_pending_snapshot(run),
             (SourceStopped::Never(why), None) => {
-                let is_awaited = |it: &Absorbing| it.source.region.id == source && !it.is_ready;
-                if self.merging.absorbing.as_ref().is_some_and(is_awaited) {
+                let is_awaited = |it: &PendingMerge| it.source.region.id == source && !it.is_ready;
+                if self.merging.pending_merge.as_ref().is_some_and(is_awaited) {
                     let error = format!("cannot absorb merge source group {source}: {why}");
                     self.on_damage(ReadError(error), run);
                 }
@@ -331,9 +333,9 @@ impl<S: StateMachine> Replica<S> {
         run: &mut Run<'_, S::Reply>,
     ) {
         for source in &sources {
-            self.say(*source, LocalBody::StopForSnapshot, run);
+            self.send_local(*source, LocalBody::StopForSnapshot, run);
         }
-        self.merging.arriving = Some(Arriving {
+        self.merging.pending_snapshot = Some(PendingSnapshot {
             received,
             waiting: sources,
             stopped: Vec::new(),
@@ -341,33 +343,36 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Takes the held snapshot once all its sources have stopped.
-    pub(crate) fn take_arrival(&mut self) -> Option<(ReceivedSnapshot, Stopped)> {
-        let is_complete = |it: &mut Arriving| it.waiting.is_empty();
-        let arriving = self.merging.arriving.take_if(is_complete)?;
+    pub(crate) fn take_pending_snapshot(&mut self) -> Option<(ReceivedSnapshot, StoppedSources)> {
+        let is_complete = |it: &mut PendingSnapshot| it.waiting.is_empty();
+        let arriving = self.merging.pending_snapshot.take_if(is_complete)?;
         Some((arriving.received, arriving.stopped))
     }
 
-    fn refuse_arrival(&mut self, run: &mut Run<'_, S::Reply>) {
-        if let Some(from) = self.forget_arrival(run) {
+    fn refuse_pending_snapshot(&mut self, run: &mut Run<'_, S::Reply>) {
+        if let Some(from) = self.discard_pending_snapshot(run) {
             run.drop_message(self.group, from, DropReason::SnapshotNotWanted);
         }
     }
 
     /// Discards the held snapshot and resumes its stopped or stopping sources. Returns the
     /// snapshot's sender.
-    pub(super) fn forget_arrival(&mut self, run: &mut Run<'_, S::Reply>) -> Option<PeerId> {
-        let arriving = self.merging.arriving.take()?;
+    pub(super) fn discard_pending_snapshot(
+        &mut self,
+        run: &mut Run<'_, S::Reply>,
+    ) -> Option<PeerId> {
+        let arriving = self.merging.pending_snapshot.take()?;
         run.effects.snapshot_discards.push(arriving.received.handle);
         for source in arriving.waiting {
-            self.say(source, LocalBody::Resume, run);
+            self.send_local(source, LocalBody::Resume, run);
         }
         self.resume_sources(arriving.stopped, run);
         Some(arriving.received.message.from.id)
     }
 
-    pub(crate) fn resume_sources(&self, stopped: Stopped, run: &mut Run<'_, S::Reply>) {
+    pub(crate) fn resume_sources(&self, stopped: StoppedSources, run: &mut Run<'_, S::Reply>) {
         for (source, _) in stopped {
-            self.say(source, LocalBody::Resume, run);
+            self.send_local(source, LocalBody::Resume, run);
         }
     }
 }

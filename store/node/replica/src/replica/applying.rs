@@ -8,10 +8,10 @@ use tinykv_lsm::OriginId;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{Entry, EntryId, Payload};
 
-use super::{Parked, Replica};
-use crate::command::{AdminCommand, Decoded, decode_entry};
-use crate::effects::{Check, Observed, RegionChange, ValueFetch};
-use crate::machine::{ApplyContext, NeedsKeys, ReadError, Staged, StateMachine, Write};
+use super::{ParkedEntry, Replica};
+use crate::command::{AdminCommand, DecodedEntry, decode_entry};
+use crate::effects::{ChecksumRequest, ObservedEntry, RegionChange, ValueFetch};
+use crate::machine::{ApplyContext, NeedsKeys, ReadError, StagedWrites, StateMachine, Write};
 use crate::outcome::{Answer, Outcome, Refusal};
 use crate::region::{RegionEpoch, RegionState};
 use crate::run::Run;
@@ -19,7 +19,7 @@ use crate::run::Run;
 /// The number of proposals to prefetch after each cache miss, and the cap on their total.
 /// Prefetching looks up every key twice, which does not pay off for a rare miss such as a filter's
 /// false positive.
-const PREFETCHES_FOR_A_MISS: u32 = 32;
+const PREFETCHES_PER_MISS: u32 = 32;
 const PREFETCHES_MAX: u32 = 1024;
 
 /// The result of trying to apply one entry.
@@ -36,7 +36,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn apply_committed(&mut self, run: &mut Run<'_, S::Reply>) {
         let before = self.applied;
         let mut damage = None;
-        while self.life.may_apply()
+        while self.lifecycle.may_apply()
             && !self.awaits_children()
             && !self.awaits_source()
             && !self.is_being_checked
@@ -60,7 +60,7 @@ impl<S: StateMachine> Replica<S> {
                     self.parked = None;
                     self.applied = entry.id;
                     self.answer(entry.id, outcome, run);
-                    self.go_if_free();
+                    self.maybe_continue_removal();
                 }
                 Ok(Progress::Parked) => break,
                 Err(error) => {
@@ -98,7 +98,7 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn change_state(&mut self, state: RegionState, run: &mut Run<'_, S::Reply>) {
         self.is_state_dirty = true;
         let state = self.set_state(state);
-        if self.life.is_recorded() {
+        if self.lifecycle.is_birth_durable() {
             run.announce(RegionChange::Region {
                 peer: self.peer.id,
                 state,
@@ -127,8 +127,8 @@ impl<S: StateMachine> Replica<S> {
         // An entry of an unknown kind was written by a newer version. Skipping it would make this
         // replica diverge, so the replica must stop.
         let decoded = decode_entry(encoded).map_err(|error| ReadError(error.to_string()))?;
-        let ends_freeze = |decoded: &Decoded| {
-            let Decoded::Admin { command, .. } = decoded else {
+        let ends_freeze = |decoded: &DecodedEntry| {
+            let DecodedEntry::Admin { command, .. } = decoded else {
                 return false;
             };
             matches!(command, AdminCommand::RollbackMerge { .. })
@@ -137,8 +137,12 @@ impl<S: StateMachine> Replica<S> {
             return Ok(Progress::Done(Err(self.merging_refusal(run))));
         }
         match decoded {
-            Decoded::Machine { epoch, body } => self.apply_command(entry.id, epoch, &body, run),
-            Decoded::Admin { epoch, command } => self.apply_admin(entry.id, epoch, command, run),
+            DecodedEntry::Machine { epoch, body } => {
+                self.apply_command(entry.id, epoch, &body, run)
+            }
+            DecodedEntry::Admin { epoch, command } => {
+                self.apply_admin(entry.id, epoch, command, run)
+            }
         }
     }
 
@@ -151,7 +155,7 @@ impl<S: StateMachine> Replica<S> {
     ) -> Result<Progress<S::Reply>, ReadError> {
         let outcome = match command {
             AdminCommand::Open => self.check_version(Some(epoch)).map(|()| {
-                self.open(run);
+                self.apply_open(run);
                 self.changed_answer()
             }),
             AdminCommand::Split { keys, ids } => {
@@ -176,7 +180,7 @@ impl<S: StateMachine> Replica<S> {
     fn begin_check(&mut self, entry: EntryId, id: u64, run: &mut Run<'_, S::Reply>) {
         let state = self.state.as_ref().expect("entries are applied to a state");
         self.is_being_checked = true;
-        run.effects.checks.push(Check {
+        run.effects.checks.push(ChecksumRequest {
             group: self.group,
             peer: self.peer.id,
             entry,
@@ -186,7 +190,7 @@ impl<S: StateMachine> Replica<S> {
         });
     }
 
-    fn open(&mut self, run: &mut Run<'_, S::Reply>) {
+    fn apply_open(&mut self, run: &mut Run<'_, S::Reply>) {
         let state = self.state.as_ref().expect("entries are applied to a state");
         if !state.open {
             let open = RegionState {
@@ -235,9 +239,9 @@ impl<S: StateMachine> Replica<S> {
                 .as_ref()
                 .map_or(&nothing, |parked| &parked.fetched),
             state: &state,
-            staged: Staged {
+            staged: StagedWrites {
                 writes: std::mem::take(&mut run.writes),
-                ..Staged::default()
+                ..StagedWrites::default()
             },
         };
         let result = self
@@ -259,7 +263,7 @@ impl<S: StateMachine> Replica<S> {
     fn commit_staged(
         &mut self,
         entry: EntryId,
-        mut staged: Staged,
+        mut staged: StagedWrites,
         state: &RegionState,
         run: &mut Run<'_, S::Reply>,
     ) {
@@ -287,7 +291,7 @@ impl<S: StateMachine> Replica<S> {
             run.announce(RegionChange::Machine(state));
         }
         if run.config.observe && !staged.observed.is_empty() || !writes.is_empty() {
-            run.effects.observed.push(Observed {
+            run.effects.observed.push(ObservedEntry {
                 group: self.group,
                 entry,
                 events: staged.observed,
@@ -306,8 +310,8 @@ impl<S: StateMachine> Replica<S> {
             "group {}: entry {entry} asks again for what it was given",
             self.group
         );
-        self.prefetches_left = PREFETCHES_MAX.min(self.prefetches_left + PREFETCHES_FOR_A_MISS);
-        self.parked = Some(Parked {
+        self.prefetches_left = PREFETCHES_MAX.min(self.prefetches_left + PREFETCHES_PER_MISS);
+        self.parked = Some(ParkedEntry {
             entry,
             is_waiting: true,
             fetched,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tinykv_raft::{LogIndex, MessageBody, PeerId, Role, Term};
 
-use super::{Pace, Replica};
+use super::{Replica, TickRate};
 use crate::event::{HibernationMessage, PeerBody, PeerMessage};
 use crate::machine::StateMachine;
 use crate::region::{Peer, StoreId};
@@ -14,10 +14,10 @@ use crate::run::Run;
 
 /// Ticks between a leader's hibernation proposals. Coprime to the check-quorum interval, because
 /// each check resets the peers' activity flags.
-const ASK_TICKS: u32 = 7;
+const PROPOSAL_INTERVAL_TICKS: u32 = 7;
 
 /// Minimum ticks for which a follower watches its leader's store after a hibernation proposal.
-const WATCH_TICKS: u32 = 10 * ASK_TICKS;
+const WATCH_TICKS: u32 = 10 * PROPOSAL_INTERVAL_TICKS;
 
 /// A peer's progress towards hibernation.
 #[derive(Debug, Default)]
@@ -33,19 +33,19 @@ pub(super) struct IdleState {
     /// On a follower, the remaining ticks for which it watches the leader's store.
     watch_ticks: u32,
     /// Whether the peer was hibernating at the end of the last run.
-    slept: bool,
+    was_hibernating: bool,
 }
 
 impl<S: StateMachine> Replica<S> {
     /// Returns whether the peer is hibernating and needs no ticks.
     pub(crate) fn is_hibernating(&self) -> bool {
-        self.raft.is_hibernating() && self.is_at_rest()
+        self.raft.is_hibernating() && self.is_quiescent()
     }
 
     /// Returns whether the driver has no work in progress outside the Raft core.
-    pub(super) fn is_at_rest(&self) -> bool {
-        let is_in_service = self.life.may_sleep()
-            && !self.owes_children()
+    pub(super) fn is_quiescent(&self) -> bool {
+        let is_in_service = self.lifecycle.may_hibernate()
+            && !self.is_below_split_floor()
             && !self.campaigns_first
             && self.freeze().is_none()
             && self.merging.is_idle()
@@ -66,23 +66,23 @@ impl<S: StateMachine> Replica<S> {
     /// Returns the stores that must be fresh for this peer to hibernate, if it is hibernating or
     /// about to.
     pub(crate) fn stores_watched(&self, limit: Option<u32>) -> BTreeSet<StoreId> {
-        let is_ending = self.life.is_damaged() || self.life.is_removing();
+        let is_ending = self.lifecycle.is_damaged() || self.lifecycle.is_removing();
         let Some(limit) = limit.filter(|_| !is_ending) else {
             return BTreeSet::new();
         };
         let is_hibernating = self.raft.is_hibernating();
         if self.is_leader() {
-            let is_watching = is_hibernating || self.rest.idle_ticks >= limit;
-            let others = self.others().filter(|_| is_watching);
+            let is_watching = is_hibernating || self.idle.idle_ticks >= limit;
+            let others = self.other_peers().filter(|_| is_watching);
             others.map(|peer| peer.store).collect()
         } else {
-            let is_watching = is_hibernating || self.rest.watch_ticks > 0;
+            let is_watching = is_hibernating || self.idle.watch_ticks > 0;
             let leader = self.leader().filter(|_| is_watching);
             leader.map(|peer| peer.store).into_iter().collect()
         }
     }
 
-    pub(super) fn others(&self) -> impl Iterator<Item = Peer> {
+    pub(super) fn other_peers(&self) -> impl Iterator<Item = Peer> {
         let own = self.peer.id;
         let peers = self.region.peers.iter().copied();
         peers.filter(move |peer| peer.id != own)
@@ -91,7 +91,7 @@ impl<S: StateMachine> Replica<S> {
     /// Returns whether this leader is about to propose hibernation. It then sends heartbeats at the
     /// full rate, which announce its commit index and reveal reads under its lease.
     pub(super) fn nears_hibernation(&self, limit: Option<u32>) -> bool {
-        self.is_leader() && limit.is_some_and(|limit| self.rest.idle_ticks >= slow_ticks_max(limit))
+        self.is_leader() && limit.is_some_and(|limit| self.idle.idle_ticks >= slow_ticks_max(limit))
     }
 
     /// Counts idle ticks. A leader that has been idle long enough proposes hibernation to the other
@@ -101,45 +101,55 @@ impl<S: StateMachine> Replica<S> {
             return;
         };
         let last = self.raft.last().index;
-        let is_idle = !self.rest.is_used && last == self.rest.last && self.is_at_rest();
-        self.rest.is_used = false;
-        self.rest.last = last;
+        let is_idle = !self.idle.is_used && last == self.idle.last && self.is_quiescent();
+        self.idle.is_used = false;
+        self.idle.last = last;
         if !is_idle {
-            self.rest.agreed.clear();
-            self.rest.idle_ticks = 0;
-            self.rest.watch_ticks = 0;
+            self.idle.agreed.clear();
+            self.idle.idle_ticks = 0;
+            self.idle.watch_ticks = 0;
             return;
         }
-        let idle_ticks = self.rest.idle_ticks;
+        let idle_ticks = self.idle.idle_ticks;
         let slowly = idle_ticks.saturating_add(ticks).min(slow_ticks_max(limit));
-        self.rest.idle_ticks = slowly.max(idle_ticks.saturating_add(1));
-        self.rest.watch_ticks = self.rest.watch_ticks.saturating_sub(ticks);
-        let since = self.rest.idle_ticks.checked_sub(limit);
-        let is_due = since.is_some_and(|ticks| ticks.is_multiple_of(ASK_TICKS));
+        self.idle.idle_ticks = slowly.max(idle_ticks.saturating_add(1));
+        self.idle.watch_ticks = self.idle.watch_ticks.saturating_sub(ticks);
+        let since = self.idle.idle_ticks.checked_sub(limit);
+        let is_due = since.is_some_and(|ticks| ticks.is_multiple_of(PROPOSAL_INTERVAL_TICKS));
         if is_due && self.is_leader() && self.raft.may_hibernate() && self.are_others_fresh(run) {
             let term = self.raft.term();
-            self.rest.agreed.clear();
-            self.tell_others(HibernationMessage::Ask { term, last }, run);
-            self.sleep_if_agreed(term, last, run);
+            self.idle.agreed.clear();
+            self.broadcast_hibernation(HibernationMessage::Ask { term, last }, run);
+            self.hibernate_if_agreed(term, last, run);
         }
     }
 
     fn are_others_fresh(&self, run: &Run<'_, S::Reply>) -> bool {
-        self.others().all(|peer| run.fresh.contains(&peer.store))
+        self.other_peers()
+            .all(|peer| run.fresh.contains(&peer.store))
     }
 
-    pub(super) fn tell_others(&self, rest: HibernationMessage, run: &mut Run<'_, S::Reply>) {
-        for peer in self.others() {
-            self.tell(peer, rest, run);
+    pub(super) fn broadcast_hibernation(
+        &self,
+        rest: HibernationMessage,
+        run: &mut Run<'_, S::Reply>,
+    ) {
+        for peer in self.other_peers() {
+            self.send_hibernation(peer, rest, run);
         }
     }
 
-    pub(super) fn tell(&self, peer: Peer, rest: HibernationMessage, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn send_hibernation(
+        &self,
+        peer: Peer,
+        rest: HibernationMessage,
+        run: &mut Run<'_, S::Reply>,
+    ) {
         let message = self.envelope(peer, PeerBody::Hibernation(rest));
         run.effects.messages.push(message);
     }
 
-    pub(super) fn on_rest(
+    pub(super) fn on_hibernation_message(
         &mut self,
         from: Peer,
         rest: HibernationMessage,
@@ -147,19 +157,21 @@ impl<S: StateMachine> Replica<S> {
     ) {
         match rest {
             HibernationMessage::Ask { term, last } => {
-                if self.agrees(from, term, last, run) {
-                    self.rest.watch_ticks = WATCH_TICKS;
+                if self.agrees_to_hibernate(from, term, last, run) {
+                    self.idle.watch_ticks = WATCH_TICKS;
                     if run.fresh.contains(&from.store) {
-                        self.tell(from, HibernationMessage::Agree { term, last }, run);
+                        self.send_hibernation(from, HibernationMessage::Agree { term, last }, run);
                     }
                 }
             }
             HibernationMessage::Agree { term, last } => {
-                self.rest.agreed.insert(from.id);
-                self.sleep_if_agreed(term, last, run);
+                self.idle.agreed.insert(from.id);
+                self.hibernate_if_agreed(term, last, run);
             }
             HibernationMessage::Sleep { term, last } => {
-                if self.agrees(from, term, last, run) && run.fresh.contains(&from.store) {
+                if self.agrees_to_hibernate(from, term, last, run)
+                    && run.fresh.contains(&from.store)
+                {
                     self.raft.hibernate();
                 }
             }
@@ -167,7 +179,9 @@ impl<S: StateMachine> Replica<S> {
                 self.raft.wake(run.now);
                 self.raft.send_heartbeats();
             }
-            HibernationMessage::Wake => self.tell(from, HibernationMessage::Disown, run),
+            HibernationMessage::Wake => {
+                self.send_hibernation(from, HibernationMessage::Disown, run)
+            }
             HibernationMessage::Disown => {
                 if !self.is_leader() && self.raft.leader() == Some(from.id) {
                     self.on_leader_dead(Duration::ZERO, from.store, run);
@@ -177,44 +191,50 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns whether this follower is idle and has the leader's term and last index.
-    fn agrees(&self, leader: Peer, term: Term, last: LogIndex, run: &Run<'_, S::Reply>) -> bool {
+    fn agrees_to_hibernate(
+        &self,
+        leader: Peer,
+        term: Term,
+        last: LogIndex,
+        run: &Run<'_, S::Reply>,
+    ) -> bool {
         run.config.hibernate_after_ticks.is_some()
             && self.raft.role() == Role::Follower
             && (self.raft.term(), self.raft.leader()) == (term, Some(leader.id))
             && self.raft.last().index == last
             // The leader's store must be known, because its loss has to wake this peer.
             && self.leader().is_some_and(|it| it.store == leader.store)
-            && self.is_at_rest()
+            && self.is_quiescent()
             && self.raft.may_hibernate()
     }
 
-    fn sleep_if_agreed(&mut self, term: Term, last: LogIndex, run: &mut Run<'_, S::Reply>) {
+    fn hibernate_if_agreed(&mut self, term: Term, last: LogIndex, run: &mut Run<'_, S::Reply>) {
         let limit = run.config.hibernate_after_ticks;
         let is_as_asked = self.is_leader()
             && (self.raft.term(), self.raft.last().index) == (term, last)
-            && limit.is_some_and(|limit| self.rest.idle_ticks >= limit)
-            && !self.rest.is_used
-            && self.is_at_rest();
+            && limit.is_some_and(|limit| self.idle.idle_ticks >= limit)
+            && !self.idle.is_used
+            && self.is_quiescent();
         let is_agreed = self
-            .others()
-            .all(|peer| self.rest.agreed.contains(&peer.id));
+            .other_peers()
+            .all(|peer| self.idle.agreed.contains(&peer.id));
         if is_as_asked && is_agreed && self.are_others_fresh(run) && self.raft.hibernate() {
-            self.tell_others(HibernationMessage::Sleep { term, last }, run);
-            self.dismiss_again(run);
+            self.broadcast_hibernation(HibernationMessage::Sleep { term, last }, run);
+            self.renotify_removed_peers(run);
         }
     }
 
     /// Records a client request. A leader wakes by handling the request. A hibernating follower
     /// wakes explicitly, because it does not know whether its leader still leads.
-    pub(super) fn on_use(&mut self, run: &mut Run<'_, S::Reply>) {
-        self.rest.is_used = true;
+    pub(super) fn on_client_request(&mut self, run: &mut Run<'_, S::Reply>) {
+        self.idle.is_used = true;
         self.wake_with_leader(run);
     }
 
     /// Records lease reads that bypassed the shard. A hibernating peer has no lease, so there is no
     /// need to wake.
     pub(crate) fn on_read_in_lease(&mut self) {
-        self.rest.is_used = true;
+        self.idle.is_used = true;
     }
 
     /// Wakes a hibernating follower and its leader. If the leader sends no heartbeat, the follower
@@ -225,13 +245,13 @@ impl<S: StateMachine> Replica<S> {
         }
         self.raft.wake(run.now);
         if let Some(leader) = self.leader() {
-            self.tell(leader, HibernationMessage::Wake, run);
+            self.send_hibernation(leader, HibernationMessage::Wake, run);
         }
     }
 
     /// Returns whether `message` is a vote request to a hibernating peer, and forgets the leader if
     /// it is the sender. Called before the message is stepped.
-    pub(super) fn is_asked_hibernating(&mut self, message: &PeerMessage) -> bool {
+    pub(super) fn check_vote_while_hibernating(&mut self, message: &PeerMessage) -> bool {
         let PeerBody::Raft(raft) = &message.body else {
             return false;
         };
@@ -253,28 +273,28 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Notifies the followers, which may be hibernating, that this leader cannot continue.
-    pub(super) fn disown(&self, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn release_followers(&self, run: &mut Run<'_, S::Reply>) {
         if self.is_leader() {
-            self.tell_others(HibernationMessage::Disown, run);
+            self.broadcast_hibernation(HibernationMessage::Disown, run);
         }
     }
 
     /// Returns whether this peer is a hibernating follower of a leader on `store`.
-    pub(crate) fn sleeps_under(&self, store: StoreId) -> bool {
+    pub(crate) fn hibernates_with_leader_on(&self, store: StoreId) -> bool {
         let leader = self.leader().filter(|_| !self.is_leader());
         self.raft.is_hibernating() && leader.is_some_and(|leader| leader.store == store)
     }
 
     /// Resets the idle and last-heard times of a peer that woke in this run, so that its
     /// hibernation does not count as silence of the other peers. Neither does a slow pace.
-    pub(super) fn note_waking(&mut self, run: &Run<'_, S::Reply>) {
+    pub(super) fn reset_timers_if_woken(&mut self, run: &Run<'_, S::Reply>) {
         let sleeps = self.raft.is_hibernating();
-        let has_woken = std::mem::replace(&mut self.rest.slept, sleeps) && !sleeps;
+        let has_woken = std::mem::replace(&mut self.idle.was_hibernating, sleeps) && !sleeps;
         if has_woken {
-            self.rest.idle_ticks = 0;
+            self.idle.idle_ticks = 0;
         }
-        if has_woken || self.timer.pace == Pace::Slow {
-            for heard in self.heard.values_mut() {
+        if has_woken || self.timer.tick_rate == TickRate::Slow {
+            for heard in self.last_heard.values_mut() {
                 *heard = run.now;
             }
         }
@@ -283,5 +303,5 @@ impl<S: StateMachine> Replica<S> {
 
 /// Returns the idle ticks that a leader may spend at a slow pace, if it hibernates after `limit`.
 fn slow_ticks_max(limit: u32) -> u32 {
-    limit - ASK_TICKS.min(limit / 2)
+    limit - PROPOSAL_INTERVAL_TICKS.min(limit / 2)
 }

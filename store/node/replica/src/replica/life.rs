@@ -19,7 +19,7 @@
 //! | `Removing` | | | | | its log is not needed: destroyed |
 //!
 //! Damage moves any state to `Damaged`. A damaged peer stops participating, but operations in
-//! progress continue ([`Damage`]), and it is removed like any other peer.
+//! progress continue ([`DamagedPhase`]), and it is removed like any other peer.
 
 use super::{Install, InstallStage, Replica};
 use crate::machine::StateMachine;
@@ -28,7 +28,7 @@ use crate::region::RegionState;
 
 /// A peer's lifecycle state.
 #[derive(Debug)]
-pub(crate) enum Life {
+pub(crate) enum LifecycleState {
     /// The birth record is not durable yet, so no message may reveal this peer.
     Creating(Origin),
     /// The peer is inactive until its local parent applies the split that created it.
@@ -43,13 +43,13 @@ pub(crate) enum Life {
     /// A snapshot is replacing the peer's data. Nothing is applied meanwhile.
     Installing(Box<Install>),
     /// The peer is a merge source that has stopped.
-    Stopped(Stop),
+    Stopped(StopReason),
     /// The peer was removed, but must first apply the entries that other local groups depend on.
     PendingRemoval,
     /// The peer is destroyed as soon as its log is not needed.
     Removing(FlushWait),
     /// The peer does not participate and waits to be replaced.
-    Damaged(Damage),
+    Damaged(DamagedPhase),
 }
 
 /// The cause of a peer's creation.
@@ -65,7 +65,7 @@ pub(crate) enum Origin {
 
 /// The reason a merge source has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum StopReason {
     /// The source has applied its whole log, and the target takes over the data.
     Applied,
     /// The source stopped at its current position and is destroyed when the target installs its
@@ -82,7 +82,7 @@ pub(crate) struct FlushWait {
 
 /// The operation in progress on a damaged peer.
 #[derive(Debug)]
-pub(crate) enum Damage {
+pub(crate) enum DamagedPhase {
     /// The birth record is not durable yet.
     Creating(Origin),
     /// The peer is waiting to be removed.
@@ -90,71 +90,75 @@ pub(crate) enum Damage {
     /// The shell is still replacing the peer's data.
     Installing(Box<Install>),
     /// The peer is a stopped merge source and is destroyed when its target finishes.
-    Stopped(Stop),
+    Stopped(StopReason),
     /// The peer is destroyed as soon as its log is not needed.
     Removing(FlushWait),
 }
 
-impl Life {
+impl LifecycleState {
     /// Returns the state of a peer found at restart, given its region's state, if any.
-    pub(super) fn recovered(region: Option<&RegionState>, awaits_split: bool) -> Life {
+    pub(super) fn recovered(region: Option<&RegionState>, awaits_split: bool) -> LifecycleState {
         match region.map(|region| &region.merges.phase) {
             // The merge target has absorbed the region, and the merge is flushed.
-            Some(MergePhase::Merged { .. }) => Life::Removing(FlushWait::default()),
-            _ if awaits_split => Life::AwaitingSplit,
-            Some(MergePhase::Apart | MergePhase::Frozen(_)) => Life::Active,
-            None => Life::Uninitialized,
+            Some(MergePhase::Merged { .. }) => LifecycleState::Removing(FlushWait::default()),
+            _ if awaits_split => LifecycleState::AwaitingSplit,
+            Some(MergePhase::Apart | MergePhase::Frozen(_)) => LifecycleState::Active,
+            None => LifecycleState::Uninitialized,
         }
     }
 
     /// Returns whether the peer participates in Raft: it handles ticks, messages and log progress.
-    pub(crate) fn takes_part(&self) -> bool {
+    pub(crate) fn participates_in_raft(&self) -> bool {
         match self {
-            Life::Creating(Origin::Bootstrap | Origin::Message)
-            | Life::Initializing
-            | Life::Uninitialized
-            | Life::Active
-            | Life::Installing(_)
-            | Life::PendingRemoval => true,
-            Life::Creating(Origin::Split)
-            | Life::AwaitingSplit
-            | Life::Stopped(_)
-            | Life::Removing(_)
-            | Life::Damaged(_) => false,
+            LifecycleState::Creating(Origin::Bootstrap | Origin::Message)
+            | LifecycleState::Initializing
+            | LifecycleState::Uninitialized
+            | LifecycleState::Active
+            | LifecycleState::Installing(_)
+            | LifecycleState::PendingRemoval => true,
+            LifecycleState::Creating(Origin::Split)
+            | LifecycleState::AwaitingSplit
+            | LifecycleState::Stopped(_)
+            | LifecycleState::Removing(_)
+            | LifecycleState::Damaged(_) => false,
         }
     }
 
     /// Returns whether the peer's data may be used for requests and leases.
     pub(crate) fn may_serve(&self) -> bool {
-        self.takes_part() && !matches!(self, Life::Installing(_))
+        self.participates_in_raft() && !matches!(self, LifecycleState::Installing(_))
     }
 
     /// Returns whether committed entries may be applied.
     pub(crate) fn may_apply(&self) -> bool {
-        self.may_serve() && !matches!(self, Life::Initializing)
+        self.may_serve() && !matches!(self, LifecycleState::Initializing)
     }
 
     /// Returns whether the peer may hibernate.
-    pub(crate) fn may_sleep(&self) -> bool {
-        matches!(self, Life::Active)
+    pub(crate) fn may_hibernate(&self) -> bool {
+        matches!(self, LifecycleState::Active)
     }
 
     /// Returns whether the peer receives messages from other peers. A damaged peer does, so that it
     /// learns of its removal.
-    pub(crate) fn answers(&self) -> bool {
+    pub(crate) fn receives_messages(&self) -> bool {
         match self {
-            Life::Creating(Origin::Bootstrap | Origin::Message)
-            | Life::Initializing
-            | Life::Uninitialized
-            | Life::Active
-            | Life::Installing(_)
-            | Life::Damaged(Damage::Creating(_) | Damage::Waiting | Damage::Installing(_)) => true,
-            Life::Creating(Origin::Split)
-            | Life::AwaitingSplit
-            | Life::Stopped(_)
-            | Life::PendingRemoval
-            | Life::Removing(_)
-            | Life::Damaged(Damage::Stopped(_) | Damage::Removing(_)) => false,
+            LifecycleState::Creating(Origin::Bootstrap | Origin::Message)
+            | LifecycleState::Initializing
+            | LifecycleState::Uninitialized
+            | LifecycleState::Active
+            | LifecycleState::Installing(_)
+            | LifecycleState::Damaged(
+                DamagedPhase::Creating(_) | DamagedPhase::Waiting | DamagedPhase::Installing(_),
+            ) => true,
+            LifecycleState::Creating(Origin::Split)
+            | LifecycleState::AwaitingSplit
+            | LifecycleState::Stopped(_)
+            | LifecycleState::PendingRemoval
+            | LifecycleState::Removing(_)
+            | LifecycleState::Damaged(DamagedPhase::Stopped(_) | DamagedPhase::Removing(_)) => {
+                false
+            }
         }
     }
 
@@ -162,214 +166,263 @@ impl Life {
     /// absorbed it.
     pub(crate) fn may_stop(&self) -> bool {
         match self {
-            Life::Uninitialized
-            | Life::Active
-            | Life::Stopped(_)
-            | Life::Damaged(Damage::Waiting | Damage::Stopped(_)) => true,
-            Life::Creating(_)
-            | Life::AwaitingSplit
-            | Life::Initializing
-            | Life::Installing(_)
-            | Life::PendingRemoval
-            | Life::Removing(_)
-            | Life::Damaged(Damage::Creating(_) | Damage::Installing(_) | Damage::Removing(_)) => {
-                false
-            }
+            LifecycleState::Uninitialized
+            | LifecycleState::Active
+            | LifecycleState::Stopped(_)
+            | LifecycleState::Damaged(DamagedPhase::Waiting | DamagedPhase::Stopped(_)) => true,
+            LifecycleState::Creating(_)
+            | LifecycleState::AwaitingSplit
+            | LifecycleState::Initializing
+            | LifecycleState::Installing(_)
+            | LifecycleState::PendingRemoval
+            | LifecycleState::Removing(_)
+            | LifecycleState::Damaged(
+                DamagedPhase::Creating(_) | DamagedPhase::Installing(_) | DamagedPhase::Removing(_),
+            ) => false,
         }
     }
 
     /// Returns whether the peer's birth record is durable.
-    pub(crate) fn is_recorded(&self) -> bool {
+    pub(crate) fn is_birth_durable(&self) -> bool {
         match self {
-            Life::Creating(_) | Life::Damaged(Damage::Creating(_)) => false,
-            Life::Installing(install) | Life::Damaged(Damage::Installing(install)) => {
+            LifecycleState::Creating(_) | LifecycleState::Damaged(DamagedPhase::Creating(_)) => {
+                false
+            }
+            LifecycleState::Installing(install)
+            | LifecycleState::Damaged(DamagedPhase::Installing(install)) => {
                 install.stage != InstallStage::Creating
             }
-            Life::AwaitingSplit
-            | Life::Initializing
-            | Life::Uninitialized
-            | Life::Active
-            | Life::Stopped(_)
-            | Life::PendingRemoval
-            | Life::Removing(_)
-            | Life::Damaged(Damage::Waiting | Damage::Stopped(_) | Damage::Removing(_)) => true,
+            LifecycleState::AwaitingSplit
+            | LifecycleState::Initializing
+            | LifecycleState::Uninitialized
+            | LifecycleState::Active
+            | LifecycleState::Stopped(_)
+            | LifecycleState::PendingRemoval
+            | LifecycleState::Removing(_)
+            | LifecycleState::Damaged(
+                DamagedPhase::Waiting | DamagedPhase::Stopped(_) | DamagedPhase::Removing(_),
+            ) => true,
         }
     }
 
     /// Returns whether the local parent has yet to apply the split that created this peer.
     pub(crate) fn awaits_split(&self) -> bool {
-        matches!(self, Life::Creating(Origin::Split) | Life::AwaitingSplit)
+        matches!(
+            self,
+            LifecycleState::Creating(Origin::Split) | LifecycleState::AwaitingSplit
+        )
     }
 
     pub(crate) fn is_damaged(&self) -> bool {
-        matches!(self, Life::Damaged(_))
+        matches!(self, LifecycleState::Damaged(_))
     }
 
     /// Returns whether the peer is destroyed as soon as its log is not needed.
     pub(crate) fn is_removing(&self) -> bool {
-        matches!(self, Life::Removing(_) | Life::Damaged(Damage::Removing(_)))
+        matches!(
+            self,
+            LifecycleState::Removing(_) | LifecycleState::Damaged(DamagedPhase::Removing(_))
+        )
     }
 
     /// Returns the snapshot installation in progress, if any.
     pub(crate) fn install(&self) -> Option<&Install> {
         match self {
-            Life::Installing(install) | Life::Damaged(Damage::Installing(install)) => Some(install),
+            LifecycleState::Installing(install)
+            | LifecycleState::Damaged(DamagedPhase::Installing(install)) => Some(install),
             _ => None,
         }
     }
 
     pub(super) fn install_mut(&mut self) -> Option<&mut Install> {
         match self {
-            Life::Installing(install) | Life::Damaged(Damage::Installing(install)) => Some(install),
+            LifecycleState::Installing(install)
+            | LifecycleState::Damaged(DamagedPhase::Installing(install)) => Some(install),
             _ => None,
         }
     }
 
     /// Returns the reason the peer has stopped, if it is a stopped merge source.
-    pub(crate) fn stopped(&self) -> Option<Stop> {
+    pub(crate) fn stop_reason(&self) -> Option<StopReason> {
         match self {
-            Life::Stopped(stop) | Life::Damaged(Damage::Stopped(stop)) => Some(*stop),
+            LifecycleState::Stopped(stop)
+            | LifecycleState::Damaged(DamagedPhase::Stopped(stop)) => Some(*stop),
             _ => None,
         }
     }
 
     /// Returns whether the transition to `next` is allowed. Mirrors the table in the module
     /// documentation.
-    fn may_become(&self, next: &Life) -> bool {
-        if let Life::Damaged(Damage::Waiting) = next {
-            return !matches!(self, Life::Damaged(Damage::Waiting | Damage::Removing(_)));
+    fn may_become(&self, next: &LifecycleState) -> bool {
+        if let LifecycleState::Damaged(DamagedPhase::Waiting) = next {
+            return !matches!(
+                self,
+                LifecycleState::Damaged(DamagedPhase::Waiting | DamagedPhase::Removing(_))
+            );
         }
         match self {
-            Life::Creating(Origin::Bootstrap) => {
-                matches!(next, Life::Active | Life::Installing(_) | Life::Removing(_))
-            }
-            Life::Creating(Origin::Message) => {
+            LifecycleState::Creating(Origin::Bootstrap) => {
                 matches!(
                     next,
-                    Life::Uninitialized | Life::Installing(_) | Life::Removing(_)
+                    LifecycleState::Active
+                        | LifecycleState::Installing(_)
+                        | LifecycleState::Removing(_)
                 )
             }
-            Life::Creating(Origin::Split) => matches!(next, Life::AwaitingSplit),
-            Life::AwaitingSplit => matches!(next, Life::Initializing),
-            Life::Initializing | Life::Installing(_) => matches!(next, Life::Active),
-            Life::Uninitialized => {
+            LifecycleState::Creating(Origin::Message) => {
                 matches!(
                     next,
-                    Life::Installing(_) | Life::Stopped(_) | Life::Removing(_)
+                    LifecycleState::Uninitialized
+                        | LifecycleState::Installing(_)
+                        | LifecycleState::Removing(_)
                 )
             }
-            Life::Active => matches!(
+            LifecycleState::Creating(Origin::Split) => {
+                matches!(next, LifecycleState::AwaitingSplit)
+            }
+            LifecycleState::AwaitingSplit => matches!(next, LifecycleState::Initializing),
+            LifecycleState::Initializing | LifecycleState::Installing(_) => {
+                matches!(next, LifecycleState::Active)
+            }
+            LifecycleState::Uninitialized => {
+                matches!(
+                    next,
+                    LifecycleState::Installing(_)
+                        | LifecycleState::Stopped(_)
+                        | LifecycleState::Removing(_)
+                )
+            }
+            LifecycleState::Active => matches!(
                 next,
-                Life::Installing(_) | Life::Stopped(_) | Life::PendingRemoval | Life::Removing(_)
+                LifecycleState::Installing(_)
+                    | LifecycleState::Stopped(_)
+                    | LifecycleState::PendingRemoval
+                    | LifecycleState::Removing(_)
             ),
-            Life::Stopped(_) => matches!(next, Life::Active | Life::Uninitialized),
-            Life::PendingRemoval => matches!(next, Life::Removing(_)),
-            Life::Removing(_) => false,
-            Life::Damaged(Damage::Waiting) => matches!(next, Life::Damaged(_)),
-            Life::Damaged(Damage::Creating(_)) => {
-                matches!(next, Life::Damaged(Damage::Removing(_)))
+            LifecycleState::Stopped(_) => {
+                matches!(next, LifecycleState::Active | LifecycleState::Uninitialized)
             }
-            Life::Damaged(Damage::Installing(_) | Damage::Stopped(_) | Damage::Removing(_)) => {
-                false
+            LifecycleState::PendingRemoval => matches!(next, LifecycleState::Removing(_)),
+            LifecycleState::Removing(_) => false,
+            LifecycleState::Damaged(DamagedPhase::Waiting) => {
+                matches!(next, LifecycleState::Damaged(_))
             }
+            LifecycleState::Damaged(DamagedPhase::Creating(_)) => {
+                matches!(next, LifecycleState::Damaged(DamagedPhase::Removing(_)))
+            }
+            LifecycleState::Damaged(
+                DamagedPhase::Installing(_) | DamagedPhase::Stopped(_) | DamagedPhase::Removing(_),
+            ) => false,
         }
     }
 }
 
 impl<S: StateMachine> Replica<S> {
     /// Returns the peer's lifecycle state.
-    pub(crate) fn life(&self) -> &Life {
-        &self.life
+    pub(crate) fn lifecycle(&self) -> &LifecycleState {
+        &self.lifecycle
     }
 
     /// Moves to `next` and returns the previous state. Every transition goes through this function.
-    pub(super) fn become_(&mut self, next: Life) -> Life {
+    pub(super) fn transition_to(&mut self, next: LifecycleState) -> LifecycleState {
         assert!(
-            self.life.may_become(&next),
+            self.lifecycle.may_become(&next),
             "group {}: a peer that is {:?} never becomes {next:?}",
             self.group,
-            self.life
+            self.lifecycle
         );
-        std::mem::replace(&mut self.life, next)
+        std::mem::replace(&mut self.lifecycle, next)
     }
 
     /// Marks the peer as damaged, preserving any operation in progress.
     pub(super) fn become_damaged(&mut self) {
-        let goes_on = match self.become_(Life::Damaged(Damage::Waiting)) {
-            Life::Creating(origin) => Damage::Creating(origin),
+        let goes_on = match self.transition_to(LifecycleState::Damaged(DamagedPhase::Waiting)) {
+            LifecycleState::Creating(origin) => DamagedPhase::Creating(origin),
             // An installation that the shell could not start is not retried.
-            Life::Installing(install) if install.stage != InstallStage::Refused => {
-                Damage::Installing(install)
+            LifecycleState::Installing(install) if install.stage != InstallStage::Refused => {
+                DamagedPhase::Installing(install)
             }
-            Life::Stopped(stop) => Damage::Stopped(stop),
+            LifecycleState::Stopped(stop) => DamagedPhase::Stopped(stop),
             // A damaged peer will never apply the entries that other groups depend on.
-            Life::PendingRemoval => Damage::Removing(FlushWait::default()),
-            Life::Removing(wait) => Damage::Removing(wait),
-            Life::AwaitingSplit
-            | Life::Initializing
-            | Life::Uninitialized
-            | Life::Active
-            | Life::Installing(_)
-            | Life::Damaged(_) => return,
+            LifecycleState::PendingRemoval => DamagedPhase::Removing(FlushWait::default()),
+            LifecycleState::Removing(wait) => DamagedPhase::Removing(wait),
+            LifecycleState::AwaitingSplit
+            | LifecycleState::Initializing
+            | LifecycleState::Uninitialized
+            | LifecycleState::Active
+            | LifecycleState::Installing(_)
+            | LifecycleState::Damaged(_) => return,
         };
-        self.become_(Life::Damaged(goes_on));
+        self.transition_to(LifecycleState::Damaged(goes_on));
     }
 
     /// Stops this merge source for its target.
-    pub(super) fn become_stopped(&mut self, stop: Stop) {
-        self.become_(match self.life {
-            Life::Damaged(_) => Life::Damaged(Damage::Stopped(stop)),
-            _ => Life::Stopped(stop),
+    pub(super) fn become_stopped(&mut self, stop: StopReason) {
+        self.transition_to(match self.lifecycle {
+            LifecycleState::Damaged(_) => LifecycleState::Damaged(DamagedPhase::Stopped(stop)),
+            _ => LifecycleState::Stopped(stop),
         });
     }
 
     /// Resumes a merge source whose target does not need it to stay stopped.
     pub(super) fn become_resumed(&mut self) {
-        self.become_(match self.life {
-            Life::Damaged(_) => Life::Damaged(Damage::Waiting),
-            _ if self.state.is_none() => Life::Uninitialized,
-            _ => Life::Active,
+        self.transition_to(match self.lifecycle {
+            LifecycleState::Damaged(_) => LifecycleState::Damaged(DamagedPhase::Waiting),
+            _ if self.state.is_none() => LifecycleState::Uninitialized,
+            _ => LifecycleState::Active,
         });
     }
 
     /// Starts removing the peer. Has no effect in states that do not allow it, because the removal
     /// is requested again later.
     pub(super) fn become_removed(&mut self) {
-        let next = match &self.life {
-            Life::Creating(Origin::Bootstrap | Origin::Message)
-            | Life::Uninitialized
-            | Life::Active => match self.owes_children() {
-                true => Life::PendingRemoval,
-                false => Life::Removing(FlushWait::default()),
+        let next = match &self.lifecycle {
+            LifecycleState::Creating(Origin::Bootstrap | Origin::Message)
+            | LifecycleState::Uninitialized
+            | LifecycleState::Active => match self.is_below_split_floor() {
+                true => LifecycleState::PendingRemoval,
+                false => LifecycleState::Removing(FlushWait::default()),
             },
-            Life::Damaged(Damage::Creating(_) | Damage::Waiting) => {
-                Life::Damaged(Damage::Removing(FlushWait::default()))
+            LifecycleState::Damaged(DamagedPhase::Creating(_) | DamagedPhase::Waiting) => {
+                LifecycleState::Damaged(DamagedPhase::Removing(FlushWait::default()))
             }
             // The keys belong to the parent until the split is applied.
-            Life::Creating(Origin::Split) | Life::AwaitingSplit | Life::Initializing => return,
-            Life::Installing(_) | Life::Damaged(Damage::Installing(_)) => return,
-            Life::Stopped(_) | Life::Damaged(Damage::Stopped(_)) => return,
-            Life::PendingRemoval | Life::Removing(_) | Life::Damaged(Damage::Removing(_)) => return,
+            LifecycleState::Creating(Origin::Split)
+            | LifecycleState::AwaitingSplit
+            | LifecycleState::Initializing => return,
+            LifecycleState::Installing(_)
+            | LifecycleState::Damaged(DamagedPhase::Installing(_)) => return,
+            LifecycleState::Stopped(_) | LifecycleState::Damaged(DamagedPhase::Stopped(_)) => {
+                return;
+            }
+            LifecycleState::PendingRemoval
+            | LifecycleState::Removing(_)
+            | LifecycleState::Damaged(DamagedPhase::Removing(_)) => return,
         };
-        self.become_(next);
+        self.transition_to(next);
     }
 
     /// Panics in debug builds if the lifecycle state is inconsistent with the presence of a region.
-    pub(crate) fn check_life(&self) {
-        let has_region = match &self.life {
-            Life::Creating(Origin::Bootstrap | Origin::Split)
-            | Life::AwaitingSplit
-            | Life::Initializing
-            | Life::Active
-            | Life::PendingRemoval => Some(true),
-            Life::Creating(Origin::Message) | Life::Uninitialized => Some(false),
-            Life::Installing(_) | Life::Stopped(_) | Life::Removing(_) | Life::Damaged(_) => None,
+    pub(crate) fn check_lifecycle(&self) {
+        let has_region = match &self.lifecycle {
+            LifecycleState::Creating(Origin::Bootstrap | Origin::Split)
+            | LifecycleState::AwaitingSplit
+            | LifecycleState::Initializing
+            | LifecycleState::Active
+            | LifecycleState::PendingRemoval => Some(true),
+            LifecycleState::Creating(Origin::Message) | LifecycleState::Uninitialized => {
+                Some(false)
+            }
+            LifecycleState::Installing(_)
+            | LifecycleState::Stopped(_)
+            | LifecycleState::Removing(_)
+            | LifecycleState::Damaged(_) => None,
         };
         debug_assert!(
             has_region.is_none_or(|it| it == self.state.is_some()),
             "group {}: a peer that is {:?} and has the region {:?}",
             self.group,
-            self.life,
+            self.lifecycle,
             self.state
         );
     }

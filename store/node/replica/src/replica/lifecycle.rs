@@ -10,30 +10,30 @@ use tinykv_raft::{
 use tinykv_wal::{Record, RecoveredGroup};
 
 use super::hibernation::IdleState;
-use super::life::{Damage, FlushWait, Life, Origin};
+use super::life::{DamagedPhase, FlushWait, LifecycleState, Origin};
 use super::log::LogExtent;
-use super::merging::Merging;
+use super::merging::MergeProgress;
 use super::requests::Requests;
 use super::{Replica, Timer};
 use crate::apply::Overlay;
 use crate::config::ShardConfig;
 use crate::effects::RegionChange;
-use crate::event::Birth;
+use crate::event::BirthParams;
 use crate::machine::{ReadError, StateMachine};
-use crate::outcome::{Doubt, Outcome, Refusal};
+use crate::outcome::{Outcome, Refusal, UndeterminedReason};
 use crate::record::{BirthRecord, SplitPoint, TombstoneRecord};
 use crate::region::{FIRST_ENTRY, Peer, Region, RegionState};
-use crate::run::{Durable, Run};
+use crate::run::{AwaitedRecord, Run};
 use crate::shard::RecoveredReplica;
 
 impl<S: StateMachine> Replica<S> {
     /// Creates a founding member with its first state.
-    pub(crate) fn create_founder(
-        birth: Birth,
+    pub(crate) fn bootstrap(
+        birth: BirthParams,
         machine: S,
         run: &mut Run<'_, S::Reply>,
     ) -> Replica<S> {
-        let initial = founding(&birth.state, run.now);
+        let initial = initial_raft_state(&birth.state, run.now);
         let mut replica = Replica::create(birth, None, initial, machine, run);
         replica.is_state_dirty = true;
         replica.restore(run);
@@ -42,20 +42,20 @@ impl<S: StateMachine> Replica<S> {
 
     /// Creates a peer with its region's first state, and logs its birth record in this run.
     pub(super) fn create(
-        birth: Birth,
+        birth: BirthParams,
         parent: Option<SplitPoint>,
         initial: Initial,
         machine: S,
         run: &mut Run<'_, S::Reply>,
     ) -> Replica<S> {
-        let Birth { peer, state } = birth;
+        let BirthParams { peer, state } = birth;
         let record = BirthRecord {
             peer,
             epoch: state.region.epoch,
             start: state.region.start.clone(),
             state: Some(state.clone()),
             parent,
-            may_have_lived: false,
+            may_have_existed: false,
         };
         let origin = match parent {
             Some(_) => Origin::Split,
@@ -82,9 +82,9 @@ impl<S: StateMachine> Replica<S> {
             hard_state: initial.hard_state,
             truncated: initial.truncated,
         });
-        let life = Life::Creating(origin);
-        let replica = Replica::with(group, birth, life, initial, machine, run.config);
-        replica.await_durable(Durable::Birth, run);
+        let life = LifecycleState::Creating(origin);
+        let replica = Replica::from_parts(group, birth, life, initial, machine, run.config);
+        replica.await_durable(AwaitedRecord::Birth, run);
         replica
     }
 
@@ -120,7 +120,7 @@ impl<S: StateMachine> Replica<S> {
         let left = known.as_ref().ok().cloned().flatten();
         let recovered = known.and_then(|state| {
             let mut log = found.log;
-            check_whole(&log)?;
+            check_log_usable(&log)?;
             is_new?;
             let applied = match found.applied {
                 LogIndex(0) if state.is_some() => FIRST_ENTRY.index,
@@ -141,9 +141,10 @@ impl<S: StateMachine> Replica<S> {
             Ok(recovered) => recovered,
             Err(error) => {
                 let initial = Initial::new(Configuration::default(), run.now);
-                let life = Life::recovered(left.as_ref(), false);
+                let life = LifecycleState::recovered(left.as_ref(), false);
                 let is_absorbed = life.is_removing();
-                let mut replica = Replica::with(group, &birth, life, initial, machine, run.config);
+                let mut replica =
+                    Replica::from_parts(group, &birth, life, initial, machine, run.config);
                 replica.parent = parent;
                 replica.split_floor = split_floor;
                 // The state lists the peers to probe about removal, and the range to drop on
@@ -160,9 +161,9 @@ impl<S: StateMachine> Replica<S> {
             }
         };
         let is_unwritten = found.applied == LogIndex(0);
-        let life = Life::recovered(state.as_ref(), parent.is_some() && is_unwritten);
-        let is_active = life.takes_part();
-        let mut replica = Replica::with(group, &birth, life, initial, machine, run.config);
+        let life = LifecycleState::recovered(state.as_ref(), parent.is_some() && is_unwritten);
+        let is_active = life.participates_in_raft();
+        let mut replica = Replica::from_parts(group, &birth, life, initial, machine, run.config);
         replica.parent = parent;
         replica.split_floor = split_floor;
         replica.log.flushed = found.applied;
@@ -181,10 +182,10 @@ impl<S: StateMachine> Replica<S> {
         replica
     }
 
-    pub(super) fn with(
+    pub(super) fn from_parts(
         group: GroupId,
         birth: &BirthRecord,
-        life: Life,
+        life: LifecycleState,
         initial: Initial,
         machine: S,
         config: &ShardConfig,
@@ -197,7 +198,7 @@ impl<S: StateMachine> Replica<S> {
         Replica {
             group,
             peer,
-            life,
+            lifecycle: life,
             birth_epoch: birth.epoch,
             state: None,
             region: Arc::new(Region {
@@ -225,20 +226,20 @@ impl<S: StateMachine> Replica<S> {
             overlay: Overlay::default(),
             requests: Requests::default(),
             transfer: None,
-            merging: Merging::default(),
+            merging: MergeProgress::default(),
             offered: None,
             snapshots_wanted: Vec::new(),
             sending: BTreeMap::new(),
-            timed: None,
+            timed_entry: None,
             log: LogExtent::new(truncated),
             published: None,
             dismissing: Vec::new(),
             dismissed: Vec::new(),
             non_members: BTreeMap::new(),
-            heard: BTreeMap::new(),
-            rest: IdleState::default(),
+            last_heard: BTreeMap::new(),
+            idle: IdleState::default(),
             timer: Timer::default(),
-            is_listed: false,
+            is_commit_queued: false,
             listed_commit: LogIndex(0),
             campaign_at: None,
             campaign_delay: Duration::ZERO,
@@ -261,22 +262,22 @@ impl<S: StateMachine> Replica<S> {
     /// Marks the replica as damaged. It fails all pending requests and stays silent until it is
     /// replaced (D7).
     pub(super) fn on_damage(&mut self, error: ReadError, run: &mut Run<'_, S::Reply>) {
-        if self.life.is_damaged() {
+        if self.lifecycle.is_damaged() {
             return;
         }
-        self.disown(run);
+        self.release_followers(run);
         self.become_damaged();
-        self.fail_all(Doubt::Damaged, &Refusal::Damaged, run);
+        self.fail_all(UndeterminedReason::Damaged, &Refusal::Damaged, run);
         self.discard_offer(run);
-        self.forget_arrival(run);
-        self.forget_absorbing(run);
+        self.discard_pending_snapshot(run);
+        self.abandon_pending_merge(run);
         run.effects.damaged.push((self.group, self.peer.id, error));
     }
 
     /// Fails all pending requests and revokes the lease.
     pub(crate) fn fail_all(
         &mut self,
-        doubt: Doubt,
+        doubt: UndeterminedReason,
         refusal: &Refusal,
         run: &mut Run<'_, S::Reply>,
     ) {
@@ -288,14 +289,14 @@ impl<S: StateMachine> Replica<S> {
             run.refuse(Some(waiting.waiter), refusal.clone());
         }
         self.end_transfer(Outcome::Undetermined(doubt), run);
-        self.void_lease(run);
+        self.revoke_lease(run);
     }
 
-    pub(super) fn void_lease(&mut self, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn revoke_lease(&mut self, run: &mut Run<'_, S::Reply>) {
         if self.published.take().is_some() {
             // A lease that this run has granted would be published after its revocation.
             run.effects.leases.retain(|cell| cell.group != self.group);
-            run.effects.lease_voids.push(self.group);
+            run.effects.lease_revocations.push(self.group);
         }
     }
 
@@ -303,19 +304,23 @@ impl<S: StateMachine> Replica<S> {
     /// once the tombstone is durable. Returns the tombstone, which describes the leftover data.
     pub(crate) fn destroy(mut self, run: &mut Run<'_, S::Reply>) -> TombstoneRecord {
         assert!(
-            self.life.install().is_none(),
+            self.lifecycle.install().is_none(),
             "a peer does not die while its data is being replaced"
         );
-        self.fail_all(Doubt::RegionGone, &Refusal::RegionNotFound, run);
+        self.fail_all(
+            UndeterminedReason::RegionGone,
+            &Refusal::RegionNotFound,
+            run,
+        );
         self.discard_offer(run);
-        self.forget_arrival(run);
-        self.forget_absorbing(run);
+        self.discard_pending_snapshot(run);
+        self.abandon_pending_merge(run);
         let record = self.tombstone(self.merge_target());
         run.record(Record::Tombstone {
             group: self.group,
             payload: record.encode(),
         });
-        self.await_durable(Durable::Tombstone, run);
+        self.await_durable(AwaitedRecord::Tombstone, run);
         run.announce(RegionChange::Gone {
             group: self.group,
             peer: self.peer.id,
@@ -324,10 +329,14 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Destroys a peer whose tombstone was already logged with its target's installation.
-    pub(crate) fn end_unrecorded(mut self, run: &mut Run<'_, S::Reply>) {
-        self.fail_all(Doubt::RegionGone, &Refusal::RegionNotFound, run);
-        self.forget_arrival(run);
-        self.forget_absorbing(run);
+    pub(crate) fn destroy_without_logging(mut self, run: &mut Run<'_, S::Reply>) {
+        self.fail_all(
+            UndeterminedReason::RegionGone,
+            &Refusal::RegionNotFound,
+            run,
+        );
+        self.discard_pending_snapshot(run);
+        self.abandon_pending_merge(run);
         run.announce(RegionChange::Gone {
             group: self.group,
             peer: self.peer.id,
@@ -336,9 +345,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// Handles placement's report that this peer was removed or that its group was merged away. In
     /// the second case, the local target may still have to absorb it.
-    pub(crate) fn leave(&mut self) {
-        let is_damaged = self.life.is_damaged();
-        if self.may_go() && (is_damaged || !self.leaves_only_unneeded()) {
+    pub(crate) fn on_destroy_request(&mut self) {
+        let is_damaged = self.lifecycle.is_damaged();
+        if self.may_be_removed() && (is_damaged || !self.defer_removal_for_merge()) {
             self.become_removed();
         }
     }
@@ -347,27 +356,33 @@ impl<S: StateMachine> Replica<S> {
     /// frozen region cannot change its membership, so any freeze that included this peer was rolled
     /// back.
     pub(crate) fn on_removed(&mut self) {
-        if self.may_go() && (self.life.is_damaged() || !self.is_awaited_by_target()) {
+        if self.may_be_removed() && (self.lifecycle.is_damaged() || !self.is_awaited_by_target()) {
             self.become_removed();
         }
     }
 
-    fn may_go(&self) -> bool {
-        self.life.install().is_none() && self.life.stopped().is_none()
+    fn may_be_removed(&self) -> bool {
+        self.lifecycle.install().is_none() && self.lifecycle.stop_reason().is_none()
     }
 
     /// Continues a pending removal once all entries that other groups depend on are applied.
-    pub(super) fn go_if_free(&mut self) {
-        if matches!(self.life, Life::PendingRemoval) && !self.owes_children() {
-            self.become_(Life::Removing(FlushWait::default()));
+    pub(super) fn maybe_continue_removal(&mut self) {
+        if matches!(self.lifecycle, LifecycleState::PendingRemoval) && !self.is_below_split_floor()
+        {
+            self.transition_to(LifecycleState::Removing(FlushWait::default()));
         }
     }
 
     /// Fails a removed peer's requests and requests a flush. The peer is kept until then, because
     /// its log is needed to restore its children's initial data.
-    pub(crate) fn leave_slowly(&mut self, run: &mut Run<'_, S::Reply>) {
-        self.fail_all(Doubt::RegionGone, &Refusal::RegionNotFound, run);
-        if let Life::Removing(wait) | Life::Damaged(Damage::Removing(wait)) = &mut self.life
+    pub(crate) fn flush_before_removal(&mut self, run: &mut Run<'_, S::Reply>) {
+        self.fail_all(
+            UndeterminedReason::RegionGone,
+            &Refusal::RegionNotFound,
+            run,
+        );
+        if let LifecycleState::Removing(wait)
+        | LifecycleState::Damaged(DamagedPhase::Removing(wait)) = &mut self.lifecycle
             && wait.ticks.is_multiple_of(FLUSH_TICKS)
         {
             wait.ticks += 1;
@@ -380,7 +395,7 @@ impl<S: StateMachine> Replica<S> {
 const FLUSH_TICKS: u32 = 40;
 
 /// Returns the initial Raft state of a new group.
-pub(super) fn founding(state: &RegionState, now: Duration) -> Initial {
+pub(super) fn initial_raft_state(state: &RegionState, now: Duration) -> Initial {
     Initial {
         hard_state: HardState {
             term: FIRST_ENTRY.term,
@@ -412,9 +427,9 @@ fn raft_config(group: GroupId, peer: Peer, config: &ShardConfig) -> tinykv_raft:
 }
 
 /// Checks that a recovered log is usable: it is undamaged and has no unfinished installation.
-fn check_whole(log: &RecoveredGroup) -> Result<(), ReadError> {
+fn check_log_usable(log: &RecoveredGroup) -> Result<(), ReadError> {
     let problem = if log.damaged {
-        "its log is damaged below what was acknowledged"
+        "an acknowledged part of its log is damaged"
     } else if log.installing.is_some() {
         "an interrupted snapshot installation was not redone"
     } else {
@@ -424,7 +439,7 @@ fn check_whole(log: &RecoveredGroup) -> Result<(), ReadError> {
 }
 
 fn check_new(birth: &BirthRecord) -> Result<(), ReadError> {
-    if !birth.may_have_lived {
+    if !birth.may_have_existed {
         return Ok(());
     }
     let problem = "the log was damaged, and this peer's records may be lost";

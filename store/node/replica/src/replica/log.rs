@@ -8,7 +8,7 @@ use tinykv_raft::{EntryId, LogIndex, PeerId, PeerStatus};
 use crate::config::ShardConfig;
 
 /// Bytes between two marks of the size index.
-const MARK_BYTES: u64 = 64 << 10;
+const MARK_INTERVAL_BYTES: u64 = 64 << 10;
 
 /// A peer that is catching up after a snapshot may lag by this many times
 /// [`ShardConfig::log_bytes_max`]. Compacting sooner would force another snapshot, during which the
@@ -28,7 +28,7 @@ pub(super) struct LogExtent {
     /// Bytes appended since the process started, and the number of those bytes that were compacted.
     appended_bytes: u64,
     cut_bytes: u64,
-    /// Log indexes with the value of `appended_bytes` after their append, one every [`MARK_BYTES`].
+    /// Log indexes with the value of `appended_bytes` after their append, one every [`MARK_INTERVAL_BYTES`].
     marks: VecDeque<(LogIndex, u64)>,
     /// On a leader, the peers that are receiving a snapshot or still lag far behind after one, with
     /// the snapshot's last index.
@@ -61,7 +61,7 @@ impl LogExtent {
             .marks
             .back()
             .map_or(self.cut_bytes, |(_, bytes)| *bytes);
-        if self.appended_bytes - marked >= MARK_BYTES {
+        if self.appended_bytes - marked >= MARK_INTERVAL_BYTES {
             self.marks.push_back((last, self.appended_bytes));
         }
     }
@@ -83,7 +83,7 @@ impl LogExtent {
 
     /// Returns the index up to which the log can be compacted, if it has advanced. It is the
     /// minimum of the flushed index, `applied` and the `floor` that other peers need.
-    pub(super) fn cut(&self, applied: LogIndex, floor: LogIndex) -> Option<LogIndex> {
+    pub(super) fn compaction_index(&self, applied: LogIndex, floor: LogIndex) -> Option<LogIndex> {
         let flushed = match planted(Mutant::LogCutToApplied) {
             true => applied,
             false => self.flushed,

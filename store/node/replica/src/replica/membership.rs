@@ -35,7 +35,7 @@ impl<S: StateMachine> Replica<S> {
         if self.region.is_joint() {
             return Err(busy(run.config, BusyReason::MembershipPending));
         }
-        changed(&self.region, &changes).map_err(Refusal::Membership)?;
+        peers_after(&self.region, &changes).map_err(Refusal::Membership)?;
         if let [PeerChange::Remove(id) | PeerChange::Demote(id)] = changes[..]
             && id == self.peer.id
         {
@@ -58,7 +58,7 @@ impl<S: StateMachine> Replica<S> {
     fn may_promote(&self, learner: PeerId, run: &Run<'_, S::Reply>) -> bool {
         let peers = self.raft.status().peers;
         let learner = peers.get(&learner);
-        learner.is_some_and(|peer| self.keeps_up(peer, run.config.promote_lag_max))
+        learner.is_some_and(|peer| self.is_caught_up(peer, run.config.promote_lag_max))
     }
 
     /// Applies a committed change. A rejected change has no effect, identically on every replica.
@@ -75,16 +75,16 @@ impl<S: StateMachine> Replica<S> {
         let mut state = state.as_ref().clone();
         if change.steps.is_empty() {
             // Proposed by the leader's core to leave a joint membership.
-            state.region.epoch.conf_ver += settle(&mut state.region.peers);
+            state.region.epoch.conf_ver += resolve_joint_roles(&mut state.region.peers);
         } else {
             let context = MembershipContext::decode(&change.context)
                 .map_err(|error| ReadError(error.to_string()))?;
-            if !context.says(change) {
+            if !context.matches_change(change) {
                 return Err(ReadError(
                     "a membership change whose context does not match its steps".to_owned(),
                 ));
             }
-            match self.changed_in_order(&context) {
+            match self.check_change(&context) {
                 Ok(peers) => state.region.peers = peers,
                 Err(refusal) => return Ok(Err(refusal)),
             }
@@ -92,18 +92,18 @@ impl<S: StateMachine> Replica<S> {
                 state.region.epoch.conf_ver += context.changes.len() as u64;
             }
         }
-        self.take_membership(change, state, run);
+        self.adopt_membership(change, state, run);
         Ok(Ok(()))
     }
 
-    fn changed_in_order(&self, context: &MembershipContext) -> Result<Vec<Peer>, Refusal> {
+    fn check_change(&self, context: &MembershipContext) -> Result<Vec<Peer>, Refusal> {
         if context.epoch.conf_ver != self.region.epoch.conf_ver || self.region.is_joint() {
             return Err(self.epoch_not_match());
         }
-        changed(&self.region, &context.changes).map_err(Refusal::Membership)
+        peers_after(&self.region, &context.changes).map_err(Refusal::Membership)
     }
 
-    fn take_membership(
+    fn adopt_membership(
         &mut self,
         change: &MembershipChange,
         state: RegionState,
@@ -127,23 +127,23 @@ impl<S: StateMachine> Replica<S> {
         if self.is_leader() {
             let others = self.region.peers.iter();
             for peer in others.filter(|peer| peer.id != self.peer.id) {
-                self.heard.entry(peer.id).or_insert(run.now);
+                self.last_heard.entry(peer.id).or_insert(run.now);
             }
         }
-        self.remember_removed(&before);
+        self.queue_dismissals(&before);
     }
 
     /// Queues removed peers for dismissal. A leader dismisses them once their votes cannot be
     /// needed ([`tinykv_raft::Raft::may_dismiss`]). Until then a removed peer votes, even if it
     /// knows of its removal.
-    fn remember_removed(&mut self, before: &Region) {
+    fn queue_dismissals(&mut self, before: &Region) {
         for removed in before
             .peers
             .iter()
             .filter(|peer| self.region.peer(peer.id).is_none())
         {
             self.sending.remove(&removed.id);
-            self.heard.remove(&removed.id);
+            self.last_heard.remove(&removed.id);
             if removed.id != self.peer.id && self.is_leader() {
                 self.dismissing.push(*removed);
             }
@@ -154,11 +154,11 @@ impl<S: StateMachine> Replica<S> {
     /// [`PeerBody::Probe`], unless it is hibernating. The dismissal is therefore repeated before
     /// the group hibernates, and a former leader sends `Disown` so that the peer stops waiting for
     /// it.
-    pub(super) fn dismiss(&mut self, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn notify_removed_peers(&mut self, run: &mut Run<'_, S::Reply>) {
         if !self.is_leader() {
             self.dismissing.clear();
             for removed in std::mem::take(&mut self.dismissed) {
-                self.tell(removed, HibernationMessage::Disown, run);
+                self.send_hibernation(removed, HibernationMessage::Disown, run);
             }
         } else if self.raft.may_dismiss() {
             for removed in std::mem::take(&mut self.dismissing) {
@@ -171,7 +171,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Repeats the dismissals sent since the group last hibernated.
-    pub(super) fn dismiss_again(&mut self, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn renotify_removed_peers(&mut self, run: &mut Run<'_, S::Reply>) {
         for removed in std::mem::take(&mut self.dismissed) {
             self.send_removed(removed, run);
         }
@@ -219,7 +219,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns whether a peer has the region and is replicating within `lag_max` entries. A learner
     /// that has never replied might not exist, and as a voter it would only raise the quorum.
-    pub(super) fn keeps_up(&self, peer: &PeerStatus, lag_max: u64) -> bool {
+    pub(super) fn is_caught_up(&self, peer: &PeerStatus, lag_max: u64) -> bool {
         peer.state == PeerState::Replicate
             && peer.matched >= self.log.truncated.index
             && self.raft.commit().0.saturating_sub(peer.matched.0) <= lag_max
@@ -230,7 +230,7 @@ impl<S: StateMachine> Replica<S> {
 const STEPS_MAX: usize = 16;
 
 /// Returns the region's peers after `changes`, or the reason the changes are invalid.
-pub(super) fn changed(
+pub(super) fn peers_after(
     region: &Region,
     changes: &[PeerChange],
 ) -> Result<Vec<Peer>, MembershipRefusal> {
@@ -246,7 +246,7 @@ pub(super) fn changed(
         if !named.insert(change.peer()) {
             return Err(MembershipRefusal::NamedTwice(change.peer()));
         }
-        take(&mut peers, *change)?;
+        apply_step(&mut peers, *change)?;
     }
     let voters = |peers: &[Peer], role| -> BTreeSet<PeerId> {
         let of_role = peers.iter().filter(|peer| peer.role == role);
@@ -259,14 +259,14 @@ pub(super) fn changed(
     }
     let is_simple = changes.len() == 1 || after == voters(&region.peers, PeerRole::Voter);
     if is_simple {
-        settle(&mut peers);
+        resolve_joint_roles(&mut peers);
     }
     peers.sort_by_key(|peer| peer.id);
     Ok(peers)
 }
 
 /// Applies one step to `peers`, using joint roles.
-fn take(peers: &mut Vec<Peer>, change: PeerChange) -> Result<(), MembershipRefusal> {
+fn apply_step(peers: &mut Vec<Peer>, change: PeerChange) -> Result<(), MembershipRefusal> {
     let id = change.peer();
     let at = peers.iter().position(|peer| peer.id == id);
     if let PeerChange::AddLearner(peer) = change {
@@ -294,7 +294,7 @@ fn take(peers: &mut Vec<Peer>, change: PeerChange) -> Result<(), MembershipRefus
 }
 
 /// Resolves joint roles to their final roles, and returns the number of affected peers.
-pub(super) fn settle(peers: &mut Vec<Peer>) -> u64 {
+pub(super) fn resolve_joint_roles(peers: &mut Vec<Peer>) -> u64 {
     let concerned = peers.iter().filter(|peer| peer.role.is_joint()).count() as u64;
     peers.retain(|peer| peer.role != PeerRole::LeavingVoter);
     for peer in peers {

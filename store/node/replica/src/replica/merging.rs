@@ -5,69 +5,69 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{EntryId, GroupId, LogIndex, PeerId, Term};
 
 use super::Replica;
-use super::absorbing::{Absorbing, Arriving};
-use super::life::{Damage, Life, Stop};
+use super::absorbing::{PendingMerge, PendingSnapshot};
+use super::life::{DamagedPhase, LifecycleState, StopReason};
 use crate::command::AdminCommand;
 use crate::effects::RegionChange;
-use crate::event::{LocalBody, LocalMessage, MergeRequest, MergeWord, PeerBody, SourceStopped};
+use crate::event::{LocalBody, LocalMessage, MergeMessage, MergeRequest, PeerBody, SourceStopped};
 use crate::machine::StateMachine;
 use crate::merge::{self, Freeze, MergePhase, MergeStatus, MergeTarget};
-use crate::outcome::{Answer, BusyReason, Doubt, MergeRefusal, Refusal};
+use crate::outcome::{Answer, BusyReason, MergeRefusal, Refusal, UndeterminedReason};
 use crate::range_owners::RangeOwners;
 use crate::record::TombstoneRecord;
 use crate::region::{Region, RegionEpoch};
 use crate::run::{Run, busy};
 
 /// Ticks between queries for the outcome of a merge.
-const ASK_TICKS: u32 = 4;
+const STATUS_POLL_TICKS: u32 = 4;
 
 /// The in-memory state of merges in progress, as source or target. It is not persisted, because it
 /// follows from the region's state and the log.
 #[derive(Debug, Default)]
-pub(super) struct Merging {
+pub(super) struct MergeProgress {
     /// On a leader, the freeze that is proposed but not applied.
     proposed_freeze: Option<EntryId>,
     /// On a leader, the proposed but unapplied entry that ends a freeze, either of this region or
     /// of its merge source.
-    pub(super) proposed_verdict: Option<EntryId>,
+    pub(super) proposed_decision: Option<EntryId>,
     /// Ticks since this peer learned that the region is frozen.
     frozen_ticks: u32,
     /// The last term in which this leader asked the target to commit without waiting for a tick.
-    asked_in: Option<Term>,
+    commit_request_term: Option<Term>,
     /// The merge target that may still need this peer locally, although the peer was asked to leave
     /// or its region was absorbed on another store.
-    unwanted_for: Option<MergeTarget>,
+    retained_for: Option<MergeTarget>,
     /// Whether a merge destroyed another peer of the group. The local log may or may not have
     /// reached that merge.
     was_merged_elsewhere: bool,
     /// The target's pending request to stop.
-    wanted: Option<Wanted>,
+    stop_request: Option<StopRequest>,
     /// On a target, the committed merge that apply has reached.
-    pub(super) absorbing: Option<Absorbing>,
+    pub(super) pending_merge: Option<PendingMerge>,
     /// On a target, the sources to destroy once the given index is flushed.
     pub(super) absorbed: Vec<(LogIndex, GroupId)>,
     /// Ticks for which `absorbed` has been waiting for a flush.
     pub(super) absorbed_ticks: u32,
     /// On a target, a snapshot that is waiting for sources to stop.
-    pub(super) arriving: Option<Arriving>,
+    pub(super) pending_snapshot: Option<PendingSnapshot>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Wanted {
+struct StopRequest {
     target: GroupId,
     peer: PeerId,
     prepared: EntryId,
 }
 
-impl Merging {
+impl MergeProgress {
     /// Returns whether no merge step is pending.
     pub(super) fn is_idle(&self) -> bool {
         self.proposed_freeze.is_none()
-            && self.proposed_verdict.is_none()
-            && self.wanted.is_none()
-            && self.absorbing.is_none()
+            && self.proposed_decision.is_none()
+            && self.stop_request.is_none()
+            && self.pending_merge.is_none()
             && self.absorbed.is_empty()
-            && self.arriving.is_none()
+            && self.pending_snapshot.is_none()
     }
 }
 
@@ -78,12 +78,12 @@ impl<S: StateMachine> Replica<S> {
         target: &Region,
         run: &mut Run<'_, S::Reply>,
     ) -> Result<EntryId, Refusal> {
-        self.admit_verdict(epoch, run)?;
+        self.admit_merge_step(epoch, run)?;
         merge::check::<S>(&self.region, target).map_err(Refusal::Merge)?;
         if !self.state.as_ref().is_some_and(|state| state.open) {
             return Err(Refusal::NotOpen);
         }
-        if !self.are_all_here(run) {
+        if !self.are_all_peers_ready(run) {
             // A hibernating leader gets no replies. Wake the group so that a retry finds all peers
             // active.
             self.raft.wake(run.now);
@@ -94,7 +94,7 @@ impl<S: StateMachine> Replica<S> {
         self.merging.proposed_freeze = Some(entry);
         if !planted(Mutant::FreezeForgotten) {
             // Stop serving reads before any other peer can learn of the freeze.
-            self.void_lease(run);
+            self.revoke_lease(run);
             self.refuse_reads(run);
         }
         Ok(entry)
@@ -102,37 +102,37 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns whether every peer has replied recently and is caught up. Otherwise a freeze would
     /// be pointless.
-    fn are_all_here(&self, run: &Run<'_, S::Reply>) -> bool {
+    fn are_all_peers_ready(&self, run: &Run<'_, S::Reply>) -> bool {
         let silence = run.config.tick * run.config.election_ticks_max;
         let peers = self.raft.status().peers;
         peers.iter().all(|(id, peer)| {
-            let heard = self.heard.get(id);
+            let heard = self.last_heard.get(id);
             let is_near = heard.is_some_and(|heard| *heard + silence > run.now);
-            is_near && self.keeps_up(peer, run.config.promote_lag_max)
+            is_near && self.is_caught_up(peer, run.config.promote_lag_max)
         })
     }
 
     /// Checks the preconditions for proposing any step of a merge.
-    pub(super) fn admit_verdict(
+    pub(super) fn admit_merge_step(
         &self,
         epoch: RegionEpoch,
         run: &Run<'_, S::Reply>,
     ) -> Result<(), Refusal> {
-        self.admit_reshaping(epoch, run)?;
-        if self.is_frozen() || self.is_verdict_pending() || self.merging.absorbing.is_some() {
+        self.admit_split_or_merge(epoch, run)?;
+        if self.is_frozen() || self.is_decision_pending() || self.merging.pending_merge.is_some() {
             return Err(busy(run.config, BusyReason::Merging));
         }
         Ok(())
     }
 
     /// Returns whether a pending proposal of this leader may still end a freeze.
-    pub(super) fn is_verdict_pending(&self) -> bool {
+    pub(super) fn is_decision_pending(&self) -> bool {
         self.merging
-            .proposed_verdict
-            .is_some_and(|entry| self.is_ahead(entry))
+            .proposed_decision
+            .is_some_and(|entry| self.is_entry_pending(entry))
     }
 
-    fn is_ahead(&self, entry: EntryId) -> bool {
+    fn is_entry_pending(&self, entry: EntryId) -> bool {
         self.applied.index < entry.index && self.raft.term() == entry.term
     }
 
@@ -142,7 +142,7 @@ impl<S: StateMachine> Replica<S> {
         let is_proposed = self
             .merging
             .proposed_freeze
-            .is_some_and(|entry| self.is_ahead(entry));
+            .is_some_and(|entry| self.is_entry_pending(entry));
         (is_proposed || self.freeze().is_some()) && !planted(Mutant::FreezeForgotten)
     }
 
@@ -162,11 +162,11 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Clears merge proposals that were applied or belong to an earlier term.
-    fn settle_proposals(&mut self) {
+    fn clear_stale_proposals(&mut self) {
         let (applied, term) = (self.applied.index, self.raft.term());
         let is_over = |entry: &mut EntryId| applied >= entry.index || term != entry.term;
         self.merging.proposed_freeze.take_if(is_over);
-        self.merging.proposed_verdict.take_if(is_over);
+        self.merging.proposed_decision.take_if(is_over);
     }
 
     pub(super) fn apply_prepare(
@@ -185,13 +185,13 @@ impl<S: StateMachine> Replica<S> {
             return Err(Refusal::NotOpen);
         }
         if !planted(Mutant::FreezeForgotten) {
-            self.void_lease(run);
+            self.revoke_lease(run);
             run.effects.leases.retain(|cell| cell.group != self.group);
             self.refuse_reads(run);
         }
         self.merging.frozen_ticks = 0;
-        self.merging.asked_in = None;
-        self.change_state(merge::frozen(&state, target, entry), run);
+        self.merging.commit_request_term = None;
+        self.change_state(merge::frozen_state(&state, target, entry), run);
         Ok(self.changed_answer())
     }
 
@@ -212,7 +212,7 @@ impl<S: StateMachine> Replica<S> {
         thawed.region.epoch.version += 1;
         self.change_state(thawed, run);
         // A merge reported by a tombstone is a later one, whose target may still need this peer.
-        if !self.merging.was_merged_elsewhere && self.merging.unwanted_for.take().is_some() {
+        if !self.merging.was_merged_elsewhere && self.merging.retained_for.take().is_some() {
             self.become_removed();
         }
         Ok(self.changed_answer())
@@ -221,12 +221,12 @@ impl<S: StateMachine> Replica<S> {
     /// Asks the target to commit as soon as all peers have the whole log, without waiting for a
     /// tick. Called at the end of a run.
     pub(super) fn drive_merge(&mut self, run: &mut Run<'_, S::Reply>) {
-        self.settle_proposals();
+        self.clear_stale_proposals();
         let term = self.raft.term();
-        let is_due = self.freeze().is_some() && self.merging.asked_in != Some(term);
+        let is_due = self.freeze().is_some() && self.merging.commit_request_term != Some(term);
         if is_due && self.is_leader() && self.are_all_caught_up() {
-            self.merging.asked_in = Some(term);
-            self.ask_target(run);
+            self.merging.commit_request_term = Some(term);
+            self.send_merge_request(run);
         }
     }
 
@@ -247,20 +247,20 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn tick_merge(&mut self, run: &mut Run<'_, S::Reply>) {
         if self.freeze().is_some() {
             self.merging.frozen_ticks = self.merging.frozen_ticks.saturating_add(1);
-            if self.merging.frozen_ticks.is_multiple_of(ASK_TICKS) {
-                self.ask_target(run);
+            if self.merging.frozen_ticks.is_multiple_of(STATUS_POLL_TICKS) {
+                self.send_merge_request(run);
             }
         }
         self.tick_absorbing(run);
     }
 
-    fn ask_target(&self, run: &mut Run<'_, S::Reply>) {
+    fn send_merge_request(&self, run: &mut Run<'_, S::Reply>) {
         let (Some(freeze), Some(state)) = (self.freeze(), &self.state) else {
             return;
         };
-        let patience = run.config.merge_patience_ticks;
+        let patience = run.config.merge_timeout_ticks;
         let waited = self.merging.frozen_ticks;
-        let is_over = waited > patience.saturating_mul(PATIENCES_MAX);
+        let is_over = waited > patience.saturating_mul(DECLINE_TIMEOUT_FACTOR);
         let request = if !self.is_leader() {
             MergeRequest::Tell
         } else if self.are_all_caught_up() && !is_over {
@@ -275,10 +275,10 @@ impl<S: StateMachine> Replica<S> {
             epoch: freeze.epoch,
             request,
         };
-        self.say(freeze.target, body, run);
+        self.send_local(freeze.target, body, run);
     }
 
-    pub(super) fn say(&self, to: GroupId, body: LocalBody, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn send_local(&self, to: GroupId, body: LocalBody, run: &mut Run<'_, S::Reply>) {
         run.effects.local.push(LocalMessage {
             from: self.group,
             to,
@@ -301,10 +301,10 @@ impl<S: StateMachine> Replica<S> {
         let declined = declined.map(|freeze| freeze.prepared);
         // A later merge can need this peer only if its log continues past the declined freeze.
         let ends_frozen = declined.is_some_and(|prepared| self.raft.last() == prepared);
-        let is_wanted = self.is_awaited_by_target() || self.life.stopped().is_some();
+        let is_wanted = self.is_awaited_by_target() || self.lifecycle.stop_reason().is_some();
         let is_unneeded = (status == MergeStatus::NotHere || ends_frozen) && !is_wanted;
-        if is_unneeded && self.merging.unwanted_for.is_some() {
-            if self.life.is_damaged() || !self.owes_children() {
+        if is_unneeded && self.merging.retained_for.is_some() {
+            if self.lifecycle.is_damaged() || !self.is_below_split_floor() {
                 self.become_removed();
             }
         } else if let Some(prepared) = declined {
@@ -317,22 +317,22 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn on_merged_elsewhere(&mut self, into: MergeTarget, run: &mut Run<'_, S::Reply>) {
         let target = into.group;
         self.merging.was_merged_elsewhere = true;
-        if into.start.is_some() || self.merging.unwanted_for.is_none() {
-            self.merging.unwanted_for = Some(into);
+        if into.start.is_some() || self.merging.retained_for.is_none() {
+            self.merging.retained_for = Some(into);
         }
         let body = LocalBody::MergeRequest {
             target,
             epoch: RegionEpoch::default(),
             request: MergeRequest::Tell,
         };
-        self.say(target, body, run);
+        self.send_local(target, body, run);
     }
 
     /// Returns whether the absent target may still be created on this store in its state before the
     /// merge. That happens if an older region that still holds the target's keys splits. The target
     /// would then need this peer.
-    pub(crate) fn may_be_looked_for(&self, range_owners: &RangeOwners) -> bool {
-        let merge_target = self.merging.unwanted_for.as_ref();
+    pub(crate) fn may_target_still_appear(&self, range_owners: &RangeOwners) -> bool {
+        let merge_target = self.merging.retained_for.as_ref();
         merge_target.is_some_and(|merge_target| match &merge_target.start {
             Some(start) => {
                 range_owners.is_held_by_older_region(start, merge_target.group, self.group)
@@ -344,89 +344,92 @@ impl<S: StateMachine> Replica<S> {
     /// Rolls back a freeze that the target can never commit. A follower forwards the report to its
     /// leader.
     pub(super) fn on_declined(&mut self, prepared: EntryId, run: &mut Run<'_, S::Reply>) {
-        let is_news =
-            self.freeze().is_some_and(|it| it.prepared == prepared) && self.life.takes_part();
+        let is_news = self.freeze().is_some_and(|it| it.prepared == prepared)
+            && self.lifecycle.participates_in_raft();
         if !is_news {
             return;
         }
         if !self.is_leader() {
             let leader = self.leader().filter(|leader| leader.id != self.peer.id);
             if let Some(leader) = leader {
-                let word = MergeWord::Declined { prepared };
+                let word = MergeMessage::Declined { prepared };
                 let message = self.envelope(leader, PeerBody::Merge(word));
                 run.effects.messages.push(message);
             }
-        } else if !self.is_verdict_pending() && self.transfer.is_none() {
+        } else if !self.is_decision_pending() && self.transfer.is_none() {
             let rollback = AdminCommand::RollbackMerge { prepared };
             let epoch = self.region.epoch;
             // A rejected proposal is retried, because the target is queried every few ticks.
-            self.merging.proposed_verdict = self.propose_command(epoch, &rollback, run).ok();
+            self.merging.proposed_decision = self.propose_command(epoch, &rollback, run).ok();
         }
     }
 
     /// Returns whether a request to leave must be deferred. A frozen peer first asks whether its
     /// local target still has to absorb it, and a peer that the target is waiting for stays.
-    pub(super) fn leaves_only_unneeded(&mut self) -> bool {
+    pub(super) fn defer_removal_for_merge(&mut self) -> bool {
         let merge_target = self.freeze().map(Freeze::merge_target);
         let is_frozen = merge_target.is_some();
-        self.merging.unwanted_for = merge_target.or(self.merging.unwanted_for.take());
+        self.merging.retained_for = merge_target.or(self.merging.retained_for.take());
         is_frozen || self.is_awaited_by_target()
     }
 
     /// Returns whether the target's apply is blocked until this peer stops.
     pub(super) fn is_awaited_by_target(&self) -> bool {
-        self.merging.wanted.is_some()
+        self.merging.stop_request.is_some()
     }
 
     /// Handles the target's request to stop. The target has committed the merge, which proves that
     /// the freeze is committed.
     pub(crate) fn on_stop_source(&mut self, target: GroupId, peer: PeerId, prepared: EntryId) {
         self.resume();
-        self.merging.wanted = Some(Wanted {
+        self.merging.stop_request = Some(StopRequest {
             target,
             peer,
             prepared,
         });
-        if self.life.takes_part() {
+        if self.lifecycle.participates_in_raft() {
             self.raft.learn_commit(prepared);
         }
     }
 
     /// Stops the peer if the target requested it and the log is applied up to the freeze.
-    pub(crate) fn stop_if_wanted(&mut self, run: &mut Run<'_, S::Reply>) {
-        let Some(wanted) = self.merging.wanted else {
+    pub(crate) fn stop_if_requested(&mut self, run: &mut Run<'_, S::Reply>) {
+        let Some(wanted) = self.merging.stop_request else {
             return;
         };
-        let Some(answer) = self.answer_to(wanted) else {
+        let Some(answer) = self.stop_reply(wanted) else {
             return;
         };
-        self.merging.wanted = None;
-        if answer == SourceStopped::Applied && self.life.stopped().is_none() {
-            self.become_stopped(Stop::Applied);
-            self.fall_silent(run);
+        self.merging.stop_request = None;
+        if answer == SourceStopped::Applied && self.lifecycle.stop_reason().is_none() {
+            self.become_stopped(StopReason::Applied);
+            self.stop_serving(run);
             run.announce(RegionChange::Gone {
                 group: self.group,
                 peer: self.peer.id,
             });
         }
-        self.say(wanted.target, LocalBody::SourceStopped(answer), run);
+        self.send_local(wanted.target, LocalBody::SourceStopped(answer), run);
     }
 
-    fn answer_to(&self, wanted: Wanted) -> Option<SourceStopped> {
-        let may_stop = match &self.life {
-            Life::Stopped(Stop::Applied) | Life::Damaged(Damage::Stopped(Stop::Applied)) => {
+    fn stop_reply(&self, wanted: StopRequest) -> Option<SourceStopped> {
+        let may_stop = match &self.lifecycle {
+            LifecycleState::Stopped(StopReason::Applied)
+            | LifecycleState::Damaged(DamagedPhase::Stopped(StopReason::Applied)) => {
                 return Some(SourceStopped::Applied);
             }
-            Life::Damaged(_) | Life::Removing(_) | Life::PendingRemoval => {
+            LifecycleState::Damaged(_)
+            | LifecycleState::Removing(_)
+            | LifecycleState::PendingRemoval => {
                 return Some(SourceStopped::Never("it is damaged or being removed"));
             }
-            Life::Active => self.offered.is_none(),
-            Life::Creating(_)
-            | Life::AwaitingSplit
-            | Life::Initializing
-            | Life::Uninitialized
-            | Life::Installing(_)
-            | Life::Stopped(Stop::ForSnapshot) => false,
+            LifecycleState::Active => self.offered.is_none(),
+            LifecycleState::Creating(_)
+            | LifecycleState::AwaitingSplit
+            | LifecycleState::Initializing
+            | LifecycleState::Uninitialized
+            | LifecycleState::Installing(_)
+            | LifecycleState::Stopped(StopReason::ForSnapshot) => false,
         };
         if self.peer.id != wanted.peer {
             return Some(SourceStopped::Never("its local peer has another id"));
@@ -443,8 +446,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// Handles a request to stop because the target is receiving a snapshot of the merged region.
     pub(crate) fn on_stop_for_snapshot(&mut self, target: GroupId, run: &mut Run<'_, S::Reply>) {
-        let is_busy =
-            !self.life.may_stop() || self.offered.is_some() || self.merging.arriving.is_some();
+        let is_busy = !self.lifecycle.may_stop()
+            || self.offered.is_some()
+            || self.merging.pending_snapshot.is_some();
         let answer = if is_busy {
             SourceStopped::Busy
         } else if !self.is_split_flushed() {
@@ -452,10 +456,10 @@ impl<S: StateMachine> Replica<S> {
             SourceStopped::Busy
         } else {
             // The target repeats its stop request if it does not install the snapshot.
-            self.merging.wanted = None;
-            if self.life.stopped().is_none() {
-                self.become_stopped(Stop::ForSnapshot);
-                self.fall_silent(run);
+            self.merging.stop_request = None;
+            if self.lifecycle.stop_reason().is_none() {
+                self.become_stopped(StopReason::ForSnapshot);
+                self.stop_serving(run);
             }
             let freeze = self.freeze().filter(|it| it.target == target);
             let merge_target = MergeTarget {
@@ -464,16 +468,20 @@ impl<S: StateMachine> Replica<S> {
             };
             SourceStopped::Stopped(Box::new(self.tombstone(Some(merge_target))))
         };
-        self.say(target, LocalBody::SourceStopped(answer), run);
+        self.send_local(target, LocalBody::SourceStopped(answer), run);
     }
 
-    fn fall_silent(&mut self, run: &mut Run<'_, S::Reply>) {
-        self.fail_all(Doubt::RegionGone, &Refusal::RegionNotFound, run);
+    fn stop_serving(&mut self, run: &mut Run<'_, S::Reply>) {
+        self.fail_all(
+            UndeterminedReason::RegionGone,
+            &Refusal::RegionNotFound,
+            run,
+        );
     }
 
     /// Resumes a peer that stopped for a snapshot that will not be installed.
     pub(crate) fn resume(&mut self) {
-        if self.life.stopped() == Some(Stop::ForSnapshot) {
+        if self.lifecycle.stop_reason() == Some(StopReason::ForSnapshot) {
             self.become_resumed();
         }
     }
@@ -481,12 +489,12 @@ impl<S: StateMachine> Replica<S> {
     /// Handles the removal of, or damage to, the local target before it absorbed this peer. The
     /// group is merged on other stores, so this peer is stale and placement will remove it.
     pub(crate) fn on_target_gone(&mut self, run: &mut Run<'_, S::Reply>) {
-        self.merging.wanted = None;
-        let stopped = self.life.stopped();
+        self.merging.stop_request = None;
+        let stopped = self.lifecycle.stop_reason();
         if stopped.is_some() {
             self.become_resumed();
         }
-        if stopped == Some(Stop::Applied)
+        if stopped == Some(StopReason::Applied)
             && let Some(state) = self.state.clone()
         {
             let peer = self.peer.id;
@@ -509,7 +517,9 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn merge_target(&self) -> Option<MergeTarget> {
         match &self.state.as_ref()?.merges.phase {
             MergePhase::Merged { into } => Some(into.clone()),
-            MergePhase::Frozen(freeze) if self.life.stopped() == Some(Stop::Applied) => {
+            MergePhase::Frozen(freeze)
+                if self.lifecycle.stop_reason() == Some(StopReason::Applied) =>
+            {
                 Some(freeze.merge_target())
             }
             MergePhase::Frozen(_) | MergePhase::Apart => None,
@@ -519,7 +529,7 @@ impl<S: StateMachine> Replica<S> {
     /// Returns whether this source has stopped, so that its target's merge or installation may
     /// destroy it.
     pub(crate) fn may_be_taken_over(&self) -> bool {
-        self.life.stopped().is_some()
+        self.lifecycle.stop_reason().is_some()
     }
 
     /// Returns the status of a merge into `target`, which is this region or one that it has
@@ -531,7 +541,7 @@ impl<S: StateMachine> Replica<S> {
         epoch: RegionEpoch,
     ) -> MergeStatus {
         match &self.state {
-            Some(_) if self.life.is_damaged() => MergeStatus::Open,
+            Some(_) if self.lifecycle.is_damaged() => MergeStatus::Open,
             Some(state) if target == self.group => merge::status(state, source, epoch),
             Some(state) => merge::status_by_absorber(state, source, target),
             None => MergeStatus::Open,
@@ -539,6 +549,6 @@ impl<S: StateMachine> Replica<S> {
     }
 }
 
-/// The multiple of `merge_patience_ticks` after which a leader asks its target to decline, even if
+/// The multiple of `merge_timeout_ticks` after which a leader asks its target to decline, even if
 /// all peers are caught up.
-const PATIENCES_MAX: u32 = 4;
+const DECLINE_TIMEOUT_FACTOR: u32 = 4;

@@ -4,15 +4,15 @@ use tinykv_mutants::{Mutant, planted};
 
 use crate::machine::StateMachine;
 use crate::outcome::WaiterId;
-use crate::run::{Durable, Run};
+use crate::run::{AwaitedRecord, Run};
 
-use super::{Life, Replica};
+use super::{LifecycleState, Replica};
 
 impl<S: StateMachine> Replica<S> {
     /// Returns whether this peer waits for nothing that only its current shard can deliver.
     pub(crate) fn may_move(&self) -> bool {
-        matches!(self.life, Life::Active)
-            && !self.owes_children()
+        matches!(self.lifecycle, LifecycleState::Active)
+            && !self.is_below_split_floor()
             && self.splitting.is_none()
             && self.freeze().is_none()
             && self.merging.is_idle()
@@ -27,10 +27,10 @@ impl<S: StateMachine> Replica<S> {
 
     /// Adopts the new shard's priority, and waits for the writes that the old one has begun.
     pub(crate) fn on_moved(&mut self, run: &mut Run<'_, S::Reply>) {
-        self.is_listed = false;
+        self.is_commit_queued = false;
         match self.raft.unpersisted() {
             Some(number) if planted(Mutant::MovedWriteTrusted) => self.raft.on_persisted(number),
-            Some(number) => self.await_durable(Durable::Ready(number), run),
+            Some(number) => self.await_durable(AwaitedRecord::Ready(number), run),
             None => {}
         }
         self.set_leader_priority(run.config.leader_priority, run);

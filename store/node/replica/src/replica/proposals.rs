@@ -4,7 +4,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{PeerId, ProposeError, ReadError, Role, Term};
 
 use super::Replica;
-use super::requests::{Proposed, Reading};
+use super::requests::{PendingProposal, PendingRead};
 use crate::command::{AdminCommand, Command};
 use crate::event::{AdminAction, AdminRequest, Proposal, ReadRequest};
 use crate::machine::StateMachine;
@@ -14,16 +14,16 @@ use crate::run::{Run, busy};
 
 impl<S: StateMachine> Replica<S> {
     pub(crate) fn on_propose(&mut self, proposal: Proposal, run: &mut Run<'_, S::Reply>) {
-        self.on_use(run);
+        self.on_client_request(run);
         let wanted = match self.admit_proposal(&proposal, run) {
             Ok(_) if self.prefetches_left == 0 => Vec::new(),
             Ok(command) => {
                 self.prefetches_left -= 1;
-                S::wanted(&command)
+                S::keys_to_read(&command)
             }
             Err(refusal) => return run.refuse(Some(proposal.waiter), refusal),
         };
-        let proposed = Proposed {
+        let proposed = PendingProposal {
             waiter: proposal.waiter,
             deadline: proposal.answer_by,
         };
@@ -40,13 +40,13 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(crate) fn on_read(&mut self, request: &ReadRequest, run: &mut Run<'_, S::Reply>) {
-        self.on_use(run);
+        self.on_client_request(run);
         let admitted = self
             .admit(request.peer, None, request.deadline, run)
             .and_then(|()| self.admit_unfrozen(run))
             .and_then(|()| self.check_version(request.epoch));
         match admitted {
-            Ok(()) => self.requests.add_read(Reading {
+            Ok(()) => self.requests.add_read(PendingRead {
                 waiter: request.waiter,
                 epoch: request.epoch,
                 deadline: request.deadline,
@@ -56,7 +56,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(crate) fn on_admin(&mut self, request: AdminRequest, run: &mut Run<'_, S::Reply>) {
-        self.on_use(run);
+        self.on_client_request(run);
         if let Err(refusal) = self.admit(None, None, request.deadline, run) {
             return run.refuse(request.waiter, refusal);
         }
@@ -100,12 +100,12 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Requests one read index for all reads of this run.
-    pub(super) fn ask_reads(&mut self, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn request_read_index(&mut self, run: &mut Run<'_, S::Reply>) {
         let Some((id, reads)) = self.requests.take_new_reads() else {
             return;
         };
         let refusal = match self.raft.read_index(id, run.now) {
-            Ok(()) => return self.requests.reads_asked(id, reads),
+            Ok(()) => return self.requests.on_reads_requested(id, reads),
             Err(ReadError::NotLeader { .. }) => self.not_leader(),
             Err(ReadError::Transferring) => busy(run.config, BusyReason::Transferring),
             Err(ReadError::Busy) => busy(run.config, BusyReason::Waiters),
@@ -172,7 +172,7 @@ impl<S: StateMachine> Replica<S> {
         deadline: std::time::Duration,
         run: &Run<'_, S::Reply>,
     ) -> Result<(), Refusal> {
-        if self.life.is_damaged() {
+        if self.lifecycle.is_damaged() {
             return Err(Refusal::Damaged);
         }
         if peer.is_some_and(|peer| peer != self.peer.id) {
@@ -181,7 +181,7 @@ impl<S: StateMachine> Replica<S> {
         if deadline <= run.now && !planted(Mutant::ProposedAfterDeadline) {
             return Err(Refusal::DeadlineExceeded);
         }
-        if !self.life.may_serve() {
+        if !self.lifecycle.may_serve() {
             return Err(busy(run.config, BusyReason::NotInService));
         }
         if self.raft.role() != Role::Leader || term.is_some_and(|term| term != self.raft.term()) {
@@ -241,7 +241,7 @@ impl<S: StateMachine> Replica<S> {
             Ok(entry) => {
                 if let Some(waiter) = waiter {
                     self.requests
-                        .add_proposed(entry, Proposed { waiter, deadline });
+                        .add_proposed(entry, PendingProposal { waiter, deadline });
                 }
             }
             Err(refusal) => run.refuse(waiter, refusal),

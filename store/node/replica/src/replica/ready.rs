@@ -6,25 +6,25 @@ use tinykv_raft::{LeadershipChange, LogIndex, Message, Ready, Role};
 use tinykv_wal::Record;
 
 use super::Replica;
-use super::life::Life;
+use super::life::LifecycleState;
 use crate::effects::{EntryFetch, LeaseCell, RegionChange};
 use crate::event::{HibernationMessage, PeerBody};
 use crate::machine::StateMachine;
 use crate::outcome::{Answer, Outcome, ReadGrant};
-use crate::run::{Awaiting, Durable, Run};
+use crate::run::{AwaitedRecord, PersistWaiter, Run};
 
 impl<S: StateMachine> Replica<S> {
     /// Finishes the group's part of a run by producing all effects of its events. It may be called
     /// again in the same run, once the children of a split are ready.
     pub(crate) fn finish(&mut self, run: &mut Run<'_, S::Reply>) {
-        if !self.life.takes_part() {
+        if !self.lifecycle.participates_in_raft() {
             return;
         }
-        self.ask_reads(run);
+        self.request_read_index(run);
         self.apply_committed(run);
         let mut has_appended = false;
         let mut ready = std::mem::take(&mut run.ready);
-        while !matches!(self.life, Life::Removing(_)) {
+        while !matches!(self.lifecycle, LifecycleState::Removing(_)) {
             self.hand_over_when_drained(run);
             if !self.raft.fill_ready(&mut ready, run.now) {
                 break;
@@ -32,7 +32,7 @@ impl<S: StateMachine> Replica<S> {
             has_appended |= !ready.entries.is_empty();
             self.take_ready(&mut ready, run);
             self.apply_committed(run);
-            if self.life.is_damaged() {
+            if self.lifecycle.is_damaged() {
                 return;
             }
         }
@@ -40,12 +40,12 @@ impl<S: StateMachine> Replica<S> {
         self.time_writes(has_appended, run);
         self.discard_offer(run);
         self.drive_merge(run);
-        self.dismiss(run);
+        self.notify_removed_peers(run);
         self.release_reads(run);
         self.send_snapshots(run);
-        self.watch_transfer(run);
+        self.poll_transfer(run);
         self.publish_lease(run);
-        self.note_waking(run);
+        self.reset_timers_if_woken(run);
     }
 
     /// Clears per-run state. Later runs read this run's writes from the engine.
@@ -75,7 +75,7 @@ impl<S: StateMachine> Replica<S> {
             self.begin_install(metadata, run);
         }
         if ready.must_sync || !ready.send_after_persist.is_empty() {
-            self.await_durable(Durable::Ready(ready.number), run);
+            self.await_durable(AwaitedRecord::Ready(ready.number), run);
         }
         if let Some(epoch) = ready
             .withdraw
@@ -109,7 +109,7 @@ impl<S: StateMachine> Replica<S> {
         }
         self.snapshots_wanted.append(&mut ready.snapshots);
         for read in ready.reads.drain(..) {
-            self.requests.reads_confirmed(read.id, read.index);
+            self.requests.on_reads_confirmed(read.id, read.index);
         }
         for id in ready.failed_reads.drain(..) {
             for read in self.requests.take_failed_reads(id) {
@@ -118,11 +118,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    pub(super) fn await_durable(&self, what: Durable, run: &mut Run<'_, S::Reply>) {
-        run.awaiting.push(Awaiting {
+    pub(super) fn await_durable(&self, what: AwaitedRecord, run: &mut Run<'_, S::Reply>) {
+        run.awaiting.push(PersistWaiter {
             group: self.group,
             peer: self.peer.id,
-            what,
+            record: what,
         });
     }
 
@@ -132,7 +132,7 @@ impl<S: StateMachine> Replica<S> {
         };
         let message = self.envelope(to, PeerBody::Raft(message));
         // Any message of a new peer reveals that it exists.
-        if self.life.is_recorded() {
+        if self.lifecycle.is_birth_durable() {
             run.effects.messages.push(message);
         } else {
             run.effects.messages_after_persist.push(message);
@@ -150,7 +150,7 @@ impl<S: StateMachine> Replica<S> {
                 .peers
                 .iter()
                 .filter(|peer| peer.id != self.peer.id);
-            self.heard = others.map(|peer| (peer.id, run.now)).collect();
+            self.last_heard = others.map(|peer| (peer.id, run.now)).collect();
         }
         if planted(Mutant::DoubtCalledRefusal) && change.role != Role::Leader {
             for proposed in self.requests.take_skipped(LogIndex(u64::MAX - 1)) {
@@ -162,7 +162,7 @@ impl<S: StateMachine> Replica<S> {
             && run.config.uses_support
         {
             // This peer has stepped down, and its bound followers would notice that only slowly.
-            self.tell_others(HibernationMessage::Disown, run);
+            self.broadcast_hibernation(HibernationMessage::Disown, run);
         }
         self.leadership = change;
         self.announce_leader(run);
@@ -172,7 +172,7 @@ impl<S: StateMachine> Replica<S> {
     /// is the store's only notice of the peer. The store needs it, because the region may continue
     /// without that peer.
     pub(super) fn announce_leader(&self, run: &mut Run<'_, S::Reply>) {
-        if self.life.is_recorded() {
+        if self.lifecycle.is_birth_durable() {
             run.announce(RegionChange::Leader {
                 group: self.group,
                 peer: self.peer.id,
@@ -186,7 +186,7 @@ impl<S: StateMachine> Replica<S> {
     /// Releases the reads whose index is applied, or rejects them if the region's range has changed
     /// or it is frozen.
     fn release_reads(&mut self, run: &mut Run<'_, S::Reply>) {
-        if self.life.install().is_some() {
+        if self.lifecycle.install().is_some() {
             return;
         }
         let reached = match planted(Mutant::ReadBeforeApplied) {
@@ -215,7 +215,7 @@ impl<S: StateMachine> Replica<S> {
     /// requested until it ends.
     fn publish_lease(&mut self, run: &mut Run<'_, S::Reply>) {
         let may_serve = self.is_leader()
-            && self.life.may_serve()
+            && self.lifecycle.may_serve()
             && (self.transfer.is_none() || planted(Mutant::LeaseKeptInTransfer))
             && !self.is_frozen()
             && (self.applied.term == self.raft.term() || planted(Mutant::LeaseBeforeOwnEntry));
@@ -245,7 +245,7 @@ impl<S: StateMachine> Replica<S> {
             .as_ref()
             .and_then(|it| it.supporters.as_ref());
         if cell.is_none() || (before.is_some() && before != supporters) {
-            self.void_lease(run);
+            self.revoke_lease(run);
         }
         run.effects.leases.extend(cell.clone());
         self.published = cell;

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use tinykv_raft::{Entry, EntryId, LogIndex, Message, MessageBody, ReadyNumber, Role};
 use tinykv_wal::Record;
 
-use super::life::{Damage, Life, Origin};
+use super::life::{DamagedPhase, LifecycleState, Origin};
 use super::{InstallStage, NON_MEMBERS_MAX, Replica};
 use crate::command::is_readable;
 use crate::effects::{DropReason, EntryFetch, RegionChange};
-use crate::event::{HibernationMessage, MergeWord, PeerBody, PeerMessage};
+use crate::event::{HibernationMessage, MergeMessage, PeerBody, PeerMessage};
 use crate::machine::{ReadError, StateMachine};
-use crate::outcome::{Doubt, Outcome, Refusal};
+use crate::outcome::{Outcome, Refusal, UndeterminedReason};
 use crate::region::{Peer, RegionEpoch, StoreId};
 use crate::run::Run;
 
@@ -20,60 +20,60 @@ impl<S: StateMachine> Replica<S> {
     /// Handles a message addressed to this peer.
     pub(crate) fn on_message(&mut self, message: PeerMessage, run: &mut Run<'_, S::Reply>) {
         let (group, from) = (self.group, message.from);
-        if let Err(reason) = self.take_message(message, run) {
+        if let Err(reason) = self.process_message(message, run) {
             run.drop_message(group, from.id, reason);
         }
     }
 
-    fn take_message(
+    fn process_message(
         &mut self,
         message: PeerMessage,
         run: &mut Run<'_, S::Reply>,
     ) -> Result<(), DropReason> {
-        if !self.life.answers() {
+        if !self.lifecycle.receives_messages() {
             return Err(DropReason::OutOfService);
         }
         // A damaged peer handles this too, because it is waiting to be replaced and removed.
         if let PeerBody::Gone = message.body {
-            return self.on_gone(&message);
+            return self.on_dismissal(&message);
         }
-        if let PeerBody::Merge(MergeWord::Merged { into }) = message.body {
+        if let PeerBody::Merge(MergeMessage::Merged { into }) = message.body {
             self.on_merged_elsewhere(into, run);
             return Ok(());
         }
-        if self.life.is_damaged() {
+        if self.lifecycle.is_damaged() {
             if let PeerBody::Hibernation(HibernationMessage::Wake) = message.body {
-                self.on_rest(message.from, HibernationMessage::Wake, run);
+                self.on_hibernation_message(message.from, HibernationMessage::Wake, run);
             }
             // Remember the sender as a target for membership probes.
-            self.remember(message.from);
+            self.remember_non_member(message.from);
             return Err(DropReason::OutOfService);
         }
         let asker = match message.body {
             PeerBody::AskedBy(removed) => removed,
             _ => message.from,
         };
-        if self.knows_removed(asker, message.epoch) {
+        if self.is_known_removed(asker, message.epoch) {
             if self.is_leader() && self.raft.may_dismiss() {
                 let gone = self.envelope(asker, PeerBody::Gone);
                 run.effects.messages.push(gone);
                 return Err(DropReason::NotMember);
             }
-            self.pass_on(&message, run);
+            self.report_removed_peer(&message, run);
             // Drop only probes. The removed peer's votes and vote requests may still be needed.
             if let PeerBody::Probe | PeerBody::AskedBy(_) = message.body {
                 return Err(DropReason::NotMember);
             }
         }
         if let PeerBody::Hibernation(rest) = message.body {
-            self.on_rest(message.from, rest, run);
+            self.on_hibernation_message(message.from, rest, run);
             return Ok(());
         }
-        let is_asked_hibernating = self.is_asked_hibernating(&message);
+        let is_asked_hibernating = self.check_vote_while_hibernating(&message);
         let raft = match message.body {
             PeerBody::Raft(raft) => raft,
             PeerBody::Merge(word) => {
-                self.on_merge_word(word, run);
+                self.on_merge_message(word, run);
                 return Ok(());
             }
             _ => return Ok(()),
@@ -82,23 +82,23 @@ impl<S: StateMachine> Replica<S> {
             return Err(DropReason::Misaddressed);
         }
         self.check_content(&raft, run)?;
-        self.remember(message.from);
+        self.remember_non_member(message.from);
         let from = raft.from;
         let (support, doubted) = (
-            run.supports.of(message.from.store, &raft),
+            run.supports.epoch_for(message.from.store, &raft),
             self.raft.doubts_leader(),
         );
         self.raft
             .step_supported(raft, support, run.now)
             .map_err(DropReason::Refused)?;
-        self.ask_if_doubted(doubted || is_asked_hibernating, run);
+        self.maybe_request_heartbeat(doubted || is_asked_hibernating, run);
         if is_asked_hibernating {
             self.wake_with_leader(run);
         }
         if self.raft.leader() == Some(from) {
             self.log.leader_keeps_after = message.keep_after;
         }
-        if let Some(heard) = self.heard.get_mut(&from) {
+        if let Some(heard) = self.last_heard.get_mut(&from) {
             *heard = run.now;
         }
         Ok(())
@@ -106,13 +106,13 @@ impl<S: StateMachine> Replica<S> {
 
     /// Handles a dismissal from a peer with a newer membership. Peer ids are never reused, so the
     /// removal is final.
-    fn on_gone(&mut self, message: &PeerMessage) -> Result<(), DropReason> {
+    fn on_dismissal(&mut self, message: &PeerMessage) -> Result<(), DropReason> {
         let here = self.epoch().conf_ver;
         let knows = self.state.is_some() && self.region.peer(self.peer.id).is_none();
         if message.epoch.conf_ver < here || (message.epoch.conf_ver == here && !knows) {
             return Err(DropReason::NotMember);
         }
-        if self.life.install().is_some() {
+        if self.lifecycle.install().is_some() {
             return Err(DropReason::OutOfService);
         }
         self.on_removed();
@@ -121,7 +121,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns whether `peer` was a member and has been removed, according to the locally applied
     /// state. `epoch` is that of the message that names the peer.
-    fn knows_removed(&self, peer: Peer, epoch: RegionEpoch) -> bool {
+    fn is_known_removed(&self, peer: Peer, epoch: RegionEpoch) -> bool {
         self.state.is_some()
             && self.region.peer(peer.id).is_none()
             && epoch.conf_ver <= self.region.epoch.conf_ver
@@ -130,7 +130,7 @@ impl<S: StateMachine> Replica<S> {
     /// Reports a removed peer's probe or vote request to the leader. The removed peer may not know
     /// the current leader, which may have been a learner or not yet a member at the time of the
     /// removal.
-    fn pass_on(&self, message: &PeerMessage, run: &mut Run<'_, S::Reply>) {
+    fn report_removed_peer(&self, message: &PeerMessage, run: &mut Run<'_, S::Reply>) {
         let asks = match &message.body {
             PeerBody::Probe => true,
             PeerBody::Raft(raft) => matches!(raft.body, MessageBody::VoteRequest(_)),
@@ -166,7 +166,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Remembers the address of a peer that is not in the locally applied region.
-    pub(super) fn remember(&mut self, peer: Peer) {
+    pub(super) fn remember_non_member(&mut self, peer: Peer) {
         if self.region.peer(peer.id).is_some() {
             self.non_members.remove(&peer.id);
         } else if self.non_members.len() < NON_MEMBERS_MAX
@@ -179,19 +179,22 @@ impl<S: StateMachine> Replica<S> {
     /// Advances the peer's timers by one tick. `ticks` of the shard have passed since the last call.
     pub(crate) fn on_tick(&mut self, ticks: u32, run: &mut Run<'_, S::Reply>) {
         self.expire_requests(run);
-        match &mut self.life {
-            Life::Removing(wait) | Life::Damaged(Damage::Removing(wait)) => wait.ticks += 1,
-            Life::Damaged(_) => {
+        match &mut self.lifecycle {
+            LifecycleState::Removing(wait)
+            | LifecycleState::Damaged(DamagedPhase::Removing(wait)) => wait.ticks += 1,
+            LifecycleState::Damaged(_) => {
                 self.leaderless_ticks = self.leaderless_ticks.saturating_add(1);
                 self.probe_membership(run);
             }
-            Life::Creating(Origin::Split) | Life::AwaitingSplit | Life::Stopped(_) => {}
-            Life::Creating(Origin::Bootstrap | Origin::Message)
-            | Life::Initializing
-            | Life::Uninitialized
-            | Life::Active
-            | Life::Installing(_)
-            | Life::PendingRemoval => self.tick_in_service(ticks, run),
+            LifecycleState::Creating(Origin::Split)
+            | LifecycleState::AwaitingSplit
+            | LifecycleState::Stopped(_) => {}
+            LifecycleState::Creating(Origin::Bootstrap | Origin::Message)
+            | LifecycleState::Initializing
+            | LifecycleState::Uninitialized
+            | LifecycleState::Active
+            | LifecycleState::Installing(_)
+            | LifecycleState::PendingRemoval => self.tick_in_service(ticks, run),
         }
     }
 
@@ -200,7 +203,7 @@ impl<S: StateMachine> Replica<S> {
         self.want_support(run);
         let doubted = self.raft.doubts_leader();
         self.raft.tick(run.now);
-        self.ask_if_doubted(doubted, run);
+        self.maybe_request_heartbeat(doubted, run);
         self.retry_install(run);
         let free_at = self.raft.vote_hold_until() + self.campaign_delay;
         if self
@@ -210,7 +213,7 @@ impl<S: StateMachine> Replica<S> {
             self.campaign_at = None;
             self.raft.campaign(run.now);
         }
-        self.campaign_beside_leader(run);
+        self.retry_early_campaign(run);
         if self.raft.leader().is_some() {
             self.leaderless_ticks = 0;
         } else {
@@ -226,9 +229,12 @@ impl<S: StateMachine> Replica<S> {
     fn probe_membership(&mut self, run: &mut Run<'_, S::Reply>) {
         let own = self.region.peer(self.peer.id);
         let is_voter = self.state.is_some() && own.is_some_and(|own| own.role.votes());
-        let campaigns = is_voter && !self.life.is_damaged();
+        let campaigns = is_voter && !self.lifecycle.is_damaged();
         let every = run.config.election_ticks_max * 2;
-        if campaigns || !self.life.is_recorded() || !self.leaderless_ticks.is_multiple_of(every) {
+        if campaigns
+            || !self.lifecycle.is_birth_durable()
+            || !self.leaderless_ticks.is_multiple_of(every)
+        {
             return;
         }
         let known = self.region.peers.iter().chain(self.non_members.values());
@@ -246,7 +252,7 @@ impl<S: StateMachine> Replica<S> {
     fn expire_requests(&mut self, run: &mut Run<'_, S::Reply>) {
         let (proposed, reads) = self.requests.take_expired(run.now);
         for waiting in proposed {
-            let doubt = Outcome::Undetermined(Doubt::DeadlineExceeded);
+            let doubt = Outcome::Undetermined(UndeterminedReason::DeadlineExceeded);
             run.reply(Some(waiting.waiter), doubt);
         }
         for waiting in reads {
@@ -255,29 +261,32 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(crate) fn on_birth_durable(&mut self, run: &mut Run<'_, S::Reply>) {
-        let (next, is_founder) = match &mut self.life {
-            Life::Creating(Origin::Bootstrap) => (Life::Active, true),
-            Life::Creating(Origin::Message) => (Life::Uninitialized, false),
-            Life::Creating(Origin::Split) => (Life::AwaitingSplit, false),
-            Life::Damaged(Damage::Creating(origin)) => {
+        let (next, is_founder) = match &mut self.lifecycle {
+            LifecycleState::Creating(Origin::Bootstrap) => (LifecycleState::Active, true),
+            LifecycleState::Creating(Origin::Message) => (LifecycleState::Uninitialized, false),
+            LifecycleState::Creating(Origin::Split) => (LifecycleState::AwaitingSplit, false),
+            LifecycleState::Damaged(DamagedPhase::Creating(origin)) => {
                 let is_founder = *origin == Origin::Bootstrap;
-                (Life::Damaged(Damage::Waiting), is_founder)
+                (LifecycleState::Damaged(DamagedPhase::Waiting), is_founder)
             }
-            Life::Installing(install) | Life::Damaged(Damage::Installing(install)) => {
+            LifecycleState::Installing(install)
+            | LifecycleState::Damaged(DamagedPhase::Installing(install)) => {
                 install.stage = InstallStage::Recording;
                 return;
             }
-            Life::AwaitingSplit
-            | Life::Initializing
-            | Life::Uninitialized
-            | Life::Active
-            | Life::Stopped(_)
-            | Life::PendingRemoval
-            | Life::Removing(_)
-            | Life::Damaged(Damage::Waiting | Damage::Stopped(_) | Damage::Removing(_)) => return,
+            LifecycleState::AwaitingSplit
+            | LifecycleState::Initializing
+            | LifecycleState::Uninitialized
+            | LifecycleState::Active
+            | LifecycleState::Stopped(_)
+            | LifecycleState::PendingRemoval
+            | LifecycleState::Removing(_)
+            | LifecycleState::Damaged(
+                DamagedPhase::Waiting | DamagedPhase::Stopped(_) | DamagedPhase::Removing(_),
+            ) => return,
         };
-        self.become_(next);
-        if self.life.awaits_split() {
+        self.transition_to(next);
+        if self.lifecycle.awaits_split() {
             return;
         }
         if let Some(state) = self.state.clone().filter(|_| is_founder) {
@@ -293,7 +302,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(crate) fn on_ready_durable(&mut self, number: ReadyNumber) {
-        if !self.life.is_damaged() {
+        if !self.lifecycle.is_damaged() {
             self.raft.on_persisted(number);
         }
     }
@@ -304,7 +313,7 @@ impl<S: StateMachine> Replica<S> {
         entries: Result<Vec<Entry>, ReadError>,
         run: &mut Run<'_, S::Reply>,
     ) {
-        if self.life.is_damaged() || request.peer != self.peer.id {
+        if self.lifecycle.is_damaged() || request.peer != self.peer.id {
             return;
         }
         match entries {
@@ -333,7 +342,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Reports to the core that the transport lost its connection to `store`.
     pub(crate) fn on_store_unreachable(&mut self, store: StoreId) {
-        if self.life.is_damaged() {
+        if self.lifecycle.is_damaged() {
             return;
         }
         if let Some(peer) = self
@@ -354,7 +363,7 @@ impl<S: StateMachine> Replica<S> {
         dead: StoreId,
         run: &Run<'_, S::Reply>,
     ) {
-        if self.life.is_damaged() {
+        if self.lifecycle.is_damaged() {
             return;
         }
         self.raft.forget_leader();
@@ -366,7 +375,7 @@ impl<S: StateMachine> Replica<S> {
         let turn = (rank as u64 + self.group.0) % alive.len() as u64;
         let turn_ticks = u32::try_from(turn)
             .unwrap_or(u32::MAX)
-            .saturating_mul(TURN_TICKS);
+            .saturating_mul(CAMPAIGN_GAP_TICKS);
         self.campaign_at = Some(run.now + wait + run.config.tick * turn_ticks);
         self.campaign_delay = run.config.tick * turn_ticks / 2;
     }
@@ -376,7 +385,7 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn on_flushed(&mut self, flushed: LogIndex, run: &mut Run<'_, S::Reply>) {
         self.log.flushed = self.log.flushed.max(flushed);
         self.destroy_absorbed(run);
-        if !self.life.may_serve() || self.state.is_none() {
+        if !self.lifecycle.may_serve() || self.state.is_none() {
             return;
         }
         let floor = if self.raft.role() == Role::Leader {
@@ -386,7 +395,7 @@ impl<S: StateMachine> Replica<S> {
             self.log.catching_up.clear();
             self.log.follower_floor(run.config)
         };
-        let Some(upto) = self.log.cut(self.applied.index, floor) else {
+        let Some(upto) = self.log.compaction_index(self.applied.index, floor) else {
             return;
         };
         let Some(term) = self.raft.term_at(upto) else {
@@ -404,7 +413,7 @@ impl<S: StateMachine> Replica<S> {
     /// Records that the engine compacted the log on its own.
     pub(crate) fn on_log_cut(&mut self, upto: EntryId) {
         let is_news = upto.index > self.log.truncated.index && upto.index <= self.applied.index;
-        if is_news && !self.life.is_damaged() && self.life.install().is_none() {
+        if is_news && !self.lifecycle.is_damaged() && self.lifecycle.install().is_none() {
             self.raft.compact(upto.index);
             self.log.on_cut(upto, self.raft.last().index);
         }
@@ -412,4 +421,4 @@ impl<S: StateMachine> Replica<S> {
 }
 
 /// Ticks between the campaigns of two peers of one group: longer than an election takes.
-const TURN_TICKS: u32 = 4;
+const CAMPAIGN_GAP_TICKS: u32 = 4;

@@ -10,16 +10,16 @@ use tinykv_raft::{
 };
 use tinykv_wal::Record;
 
-use super::life::{Damage, Life};
-use super::{Install, InstallStage, Offer, Replica, Stopped};
+use super::life::{DamagedPhase, LifecycleState};
+use super::{Install, InstallStage, OfferedSnapshot, Replica, StoppedSources};
 use crate::effects::{DropReason, RegionChange, SnapshotInstall, SnapshotSend};
 use crate::event::{InstallError, LocalBody, PeerBody, PeerMessage, ReceivedSnapshot};
 use crate::machine::StateMachine;
-use crate::outcome::{Doubt, Outcome};
+use crate::outcome::{Outcome, UndeterminedReason};
 use crate::range_owners::RangeOwners;
 use crate::record::InstallRecord;
 use crate::region::Region;
-use crate::run::{Durable, Run};
+use crate::run::{AwaitedRecord, Run};
 
 impl<S: StateMachine> Replica<S> {
     /// Asks the shell to send the snapshots that the core requested, as of this run's applied
@@ -60,7 +60,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(crate) fn on_snapshot_sent(&mut self, to: PeerId, delivered: bool) {
-        if self.life.is_damaged() {
+        if self.lifecycle.is_damaged() {
             return;
         }
         let Some(snapshot) = self.sending.remove(&to) else {
@@ -77,13 +77,13 @@ impl<S: StateMachine> Replica<S> {
 
     /// Claims the keys of a snapshot's region, together with the keys whose data it replaces. The
     /// installation destroys `sources`, so their ranges do not conflict.
-    pub(crate) fn claim_for(
+    pub(crate) fn claim_snapshot_range(
         &self,
         region: &Region,
-        sources: &Stopped,
+        sources: &StoppedSources,
         range_owners: &RangeOwners,
     ) -> Result<(), GroupId> {
-        if self.life.install().is_some() || self.offered.is_some() {
+        if self.lifecycle.install().is_some() || self.offered.is_some() {
             // This snapshot will be rejected. Keep the claim of the earlier one.
             return Ok(());
         }
@@ -95,23 +95,23 @@ impl<S: StateMachine> Replica<S> {
             range = range.hull(&source.range());
         }
         let dying: BTreeSet<GroupId> = sources.iter().map(|(group, _)| *group).collect();
-        range_owners.claim_beside(self.group, &range, &dying)
+        range_owners.claim_replacing(self.group, &range, &dying)
     }
 
     /// Resets the claim to the current region if the snapshot was rejected.
-    pub(crate) fn settle_claim(&self, range_owners: &RangeOwners) {
-        let is_idle = self.offered.is_none() && self.life.install().is_none();
+    pub(crate) fn reset_claim(&self, range_owners: &RangeOwners) {
+        let is_idle = self.offered.is_none() && self.lifecycle.install().is_none();
         let region = self.region().filter(|_| is_idle);
-        range_owners.hold(region.map(|region| (self.group, region.range())));
+        range_owners.set_ranges(region.map(|region| (self.group, region.range())));
     }
 
     /// Updates the claim of a peer without a region to the range in its leader's message, unless
     /// another group holds some of those keys.
-    pub(crate) fn hear_range(&self, message: &PeerMessage, range_owners: &RangeOwners) {
+    pub(crate) fn claim_announced_range(&self, message: &PeerMessage, range_owners: &RangeOwners) {
         if let Some(range) = &message.range
             && self.state.is_none()
             && self.offered.is_none()
-            && self.life.install().is_none()
+            && self.lifecycle.install().is_none()
         {
             // On conflict, the peer keeps its current claim, and its snapshot will be rejected too.
             let _unchanged = range_owners.claim(self.group, range);
@@ -123,7 +123,7 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn on_snapshot_received(
         &mut self,
         received: ReceivedSnapshot,
-        sources: Stopped,
+        sources: StoppedSources,
         run: &mut Run<'_, S::Reply>,
     ) {
         let ReceivedSnapshot {
@@ -134,7 +134,7 @@ impl<S: StateMachine> Replica<S> {
         let (group, from) = (self.group, message.from.id);
         let reason = match self.offer_snapshot(&message, &state, run) {
             Ok(()) => {
-                self.offered = Some(Offer {
+                self.offered = Some(OfferedSnapshot {
                     state,
                     handle,
                     sources,
@@ -150,15 +150,15 @@ impl<S: StateMachine> Replica<S> {
 
     /// Checks whether the peer can currently accept a snapshot.
     pub(crate) fn admit_snapshot(&self, run: &mut Run<'_, S::Reply>) -> Result<(), DropReason> {
-        if !self.life.takes_part() {
+        if !self.lifecycle.participates_in_raft() {
             return Err(DropReason::OutOfService);
         }
         if !self.is_split_flushed() && !planted(Mutant::SnapshotBeforeSplitFlushed) {
             run.effects.flush = true;
             return Err(DropReason::SnapshotNotWanted);
         }
-        let is_busy = self.life.install().is_some() || self.offered.is_some();
-        if is_busy || self.merging.arriving.is_some() {
+        let is_busy = self.lifecycle.install().is_some() || self.offered.is_some();
+        if is_busy || self.merging.pending_snapshot.is_some() {
             return Err(DropReason::SnapshotNotWanted);
         }
         Ok(())
@@ -180,7 +180,7 @@ impl<S: StateMachine> Replica<S> {
         let is_consistent = raft.from == message.from.id
             && raft.to == self.peer.id
             && state.region.id == self.group
-            && state.region.epoch.is_possible()
+            && state.region.epoch.is_plausible()
             && state.region.configuration() == snapshot.metadata.configuration;
         if !is_consistent {
             return Err(DropReason::Misaddressed);
@@ -189,7 +189,7 @@ impl<S: StateMachine> Replica<S> {
         if !is_member || state.region.epoch.is_behind(self.epoch()) {
             return Err(DropReason::SnapshotNotWanted);
         }
-        self.remember(message.from);
+        self.remember_non_member(message.from);
         self.raft
             .step(raft.clone(), run.now)
             .map_err(DropReason::Refused)
@@ -247,21 +247,21 @@ impl<S: StateMachine> Replica<S> {
             snapshot: metadata.last,
             payload: record.encode(),
         });
-        self.await_durable(Durable::Installing(metadata.last), run);
+        self.await_durable(AwaitedRecord::Installing(metadata.last), run);
         self.committed.clear();
         self.committed_bytes = 0;
         self.parked = None;
         self.splitting = None;
-        self.merging.absorbing = None;
+        self.merging.pending_merge = None;
         for proposed in self.requests.take_skipped(metadata.last.index) {
-            let doubt = Outcome::Undetermined(Doubt::SnapshotInstalled);
+            let doubt = Outcome::Undetermined(UndeterminedReason::SnapshotInstalled);
             run.reply(Some(proposed.waiter), doubt);
         }
-        let stage = match self.life.is_recorded() {
+        let stage = match self.lifecycle.is_birth_durable() {
             true => InstallStage::Recording,
             false => InstallStage::Creating,
         };
-        self.become_(Life::Installing(Box::new(Install {
+        self.transition_to(LifecycleState::Installing(Box::new(Install {
             stage,
             metadata,
             state: Arc::new(offer.state),
@@ -275,25 +275,25 @@ impl<S: StateMachine> Replica<S> {
     /// Starts replacing the data once the `Installing` record is durable.
     pub(crate) fn on_installing_durable(&mut self, snapshot: EntryId, run: &mut Run<'_, S::Reply>) {
         let is_it = |install: &&mut Install| install.metadata.last == snapshot;
-        if let Some(install) = self.life.install_mut().filter(is_it) {
+        if let Some(install) = self.lifecycle.install_mut().filter(is_it) {
             for (source, tombstone) in std::mem::take(&mut install.sources) {
                 let recorded = Some(Box::new(tombstone));
-                self.say(source, LocalBody::DestroySource { recorded }, run);
+                self.send_local(source, LocalBody::DestroySource { recorded }, run);
             }
-            self.ask_for_install(run);
+            self.request_install(run);
         }
     }
 
     /// Retries an installation that the shell could not start.
     pub(super) fn retry_install(&mut self, run: &mut Run<'_, S::Reply>) {
-        let install = self.life.install();
+        let install = self.lifecycle.install();
         if install.is_some_and(|install| install.stage == InstallStage::Refused) {
-            self.ask_for_install(run);
+            self.request_install(run);
         }
     }
 
-    fn ask_for_install(&mut self, run: &mut Run<'_, S::Reply>) {
-        let Some(install) = self.life.install_mut() else {
+    fn request_install(&mut self, run: &mut Run<'_, S::Reply>) {
+        let Some(install) = self.lifecycle.install_mut() else {
             return;
         };
         install.stage = InstallStage::Replacing;
@@ -323,9 +323,9 @@ impl<S: StateMachine> Replica<S> {
         result: Result<(), InstallError>,
         run: &mut Run<'_, S::Reply>,
     ) {
-        let is_damaged = self.life.is_damaged();
+        let is_damaged = self.lifecycle.is_damaged();
         let is_it = |install: &&mut Install| install.metadata.last == snapshot;
-        let Some(install) = self.life.install_mut().filter(is_it) else {
+        let Some(install) = self.lifecycle.install_mut().filter(is_it) else {
             return;
         };
         if let Err(error) = result {
@@ -333,18 +333,18 @@ impl<S: StateMachine> Replica<S> {
             // destroyed.
             install.stage = InstallStage::Refused;
             if is_damaged {
-                self.become_(Life::Damaged(Damage::Waiting));
+                self.transition_to(LifecycleState::Damaged(DamagedPhase::Waiting));
             } else if let InstallError::Damaged(error) = error {
                 self.on_damage(error, run);
             }
             return;
         }
         let next = match is_damaged {
-            true => Life::Damaged(Damage::Waiting),
-            false => Life::Active,
+            true => LifecycleState::Damaged(DamagedPhase::Waiting),
+            false => LifecycleState::Active,
         };
-        let (Life::Installing(install) | Life::Damaged(Damage::Installing(install))) =
-            self.become_(next)
+        let (LifecycleState::Installing(install)
+        | LifecycleState::Damaged(DamagedPhase::Installing(install))) = self.transition_to(next)
         else {
             unreachable!("it was looked at above");
         };

@@ -12,17 +12,17 @@ use tinykv_raft::{EntryId, GroupId, Initial, LogIndex};
 
 use super::Replica;
 use super::applying::Progress;
-use super::life::Life;
-use super::lifecycle::founding;
+use super::life::LifecycleState;
+use super::lifecycle::initial_raft_state;
 use crate::command::AdminCommand;
 use crate::effects::RegionChange;
-use crate::event::Birth;
+use crate::event::BirthParams;
 use crate::machine::{ReadError, Reshape, StateMachine};
 use crate::outcome::{Answer, BusyReason, Refusal};
 use crate::record::SplitPoint;
 use crate::region::{FIRST_ENTRY, Region, RegionEpoch, RegionState};
 use crate::run::{Run, busy};
-use crate::split::{SplitIds, parts_of};
+use crate::split::{SplitIds, split_into_parts};
 
 /// A split that this leader proposed and has not applied. The lease is not renewed meanwhile.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ pub(super) struct ProposedSplit {
 
 /// A committed, valid split that is waiting for its children to be created.
 #[derive(Debug)]
-pub(super) struct Splitting {
+pub(super) struct PendingSplit {
     entry: EntryId,
     /// The parent region after the split.
     left: Region,
@@ -43,7 +43,7 @@ pub(super) struct Splitting {
     is_ready: bool,
 }
 
-impl Splitting {
+impl PendingSplit {
     /// Returns the pairs that the state machine writes with the first state of one part.
     fn pairs<S: StateMachine>(&self, parent: &RegionState, part: &Region) -> Vec<(Bytes, Bytes)> {
         let children = self.children.iter().map(|it| &it.region);
@@ -65,8 +65,8 @@ impl<S: StateMachine> Replica<S> {
         ids: Vec<SplitIds>,
         run: &Run<'_, S::Reply>,
     ) -> Result<EntryId, Refusal> {
-        self.admit_reshaping(epoch, run)?;
-        parts_of(&self.region, &keys, &ids).map_err(Refusal::Split)?;
+        self.admit_split_or_merge(epoch, run)?;
+        split_into_parts(&self.region, &keys, &ids).map_err(Refusal::Split)?;
         let entry = self.propose_command(epoch, &AdminCommand::Split { keys, ids }, run)?;
         self.proposed_split = Some(ProposedSplit {
             entry,
@@ -76,7 +76,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Checks the preconditions for proposing a split or any step of a merge.
-    pub(super) fn admit_reshaping(
+    pub(super) fn admit_split_or_merge(
         &self,
         epoch: RegionEpoch,
         run: &Run<'_, S::Reply>,
@@ -145,7 +145,7 @@ impl<S: StateMachine> Replica<S> {
             let refusal = busy(run.config, BusyReason::MembershipPending);
             return Ok(Progress::Done(Err(refusal)));
         }
-        let (left, children) = match parts_of(&self.region, keys, ids) {
+        let (left, children) = match split_into_parts(&self.region, keys, ids) {
             Ok(parts) => parts,
             Err(refusal) => return Ok(Progress::Done(Err(Refusal::Split(refusal)))),
         };
@@ -155,7 +155,7 @@ impl<S: StateMachine> Replica<S> {
                 ..state.as_ref().clone()
             })
         };
-        self.splitting = Some(Splitting {
+        self.splitting = Some(PendingSplit {
             entry,
             left,
             children: children.into_iter().map(child).collect(),
@@ -166,7 +166,7 @@ impl<S: StateMachine> Replica<S> {
 
     fn become_left_part(
         &mut self,
-        splitting: Splitting,
+        splitting: PendingSplit,
         run: &mut Run<'_, S::Reply>,
     ) -> Answer<S::Reply> {
         let state = self.state.as_ref().expect("a split is applied to a state");
@@ -178,7 +178,7 @@ impl<S: StateMachine> Replica<S> {
             ..state.as_ref().clone()
         };
         // Revoke the lease on the right part before any effect of this run can reveal the split.
-        self.void_lease(run);
+        self.revoke_lease(run);
 
         self.change_state(state, run);
         let children = splitting.children.iter();
@@ -198,7 +198,7 @@ impl<S: StateMachine> Replica<S> {
     /// Returns the split that apply is blocked on, with the children that it creates.
     pub(crate) fn split_prepared(&self) -> Option<(SplitPoint, Vec<Arc<RegionState>>)> {
         let splitting = self.splitting.as_ref().filter(|it| !it.is_ready)?;
-        if !self.life.may_apply() {
+        if !self.lifecycle.may_apply() {
             return None;
         }
         let point = SplitPoint {
@@ -219,7 +219,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Records that other local groups depend on this replica applying up to `index`. Until it has,
     /// it accepts no snapshot and is not removed.
-    pub(crate) fn owe_children(&mut self, index: LogIndex) {
+    pub(crate) fn raise_split_floor(&mut self, index: LogIndex) {
         self.split_floor = self.split_floor.max(index);
     }
 
@@ -231,10 +231,10 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns whether the replica has yet to apply `index` and can do so without a restart.
     pub(crate) fn has_yet_to_apply(&self, index: LogIndex) -> bool {
-        !self.life.is_damaged() && self.lags_behind(index)
+        !self.lifecycle.is_damaged() && self.lags_behind(index)
     }
 
-    pub(crate) fn owes_children(&self) -> bool {
+    pub(crate) fn is_below_split_floor(&self) -> bool {
         self.applied.index < self.split_floor
     }
 
@@ -263,16 +263,16 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Creates a child whose local parent is about to apply the split. Its birth record is logged
-    /// in this run, and it stays inactive until [`Replica::wake`].
+    /// in this run, and it stays inactive until [`Replica::activate_child`].
     pub(crate) fn create_by_split(
-        birth: Birth,
+        birth: BirthParams,
         parent: SplitPoint,
         machine: S,
         run: &mut Run<'_, S::Reply>,
     ) -> Replica<S> {
         let initial = Initial {
             birth: tinykv_raft::Birth::Split,
-            ..founding(&birth.state, run.now)
+            ..initial_raft_state(&birth.state, run.now)
         };
         Replica::create(birth, Some(parent), initial, machine, run)
     }
@@ -284,8 +284,8 @@ impl<S: StateMachine> Replica<S> {
     /// Activates the child in the run in which its parent applies the split. The child's first
     /// state goes into the same batch. It applies nothing in this run, because the batch is not
     /// visible yet.
-    pub(crate) fn wake(&mut self, beside_leader: bool, run: &mut Run<'_, S::Reply>) {
-        self.become_(Life::Initializing);
+    pub(crate) fn activate_child(&mut self, beside_leader: bool, run: &mut Run<'_, S::Reply>) {
+        self.transition_to(LifecycleState::Initializing);
         self.is_state_dirty = true;
         run.effects.apply.put(
             S::state_key(self.group),
@@ -302,19 +302,19 @@ impl<S: StateMachine> Replica<S> {
         });
         self.announce_leader(run);
         self.campaigns_first = beside_leader;
-        self.campaign_beside_leader(run);
+        self.retry_early_campaign(run);
     }
 
     /// Lets the child apply entries, once the batch that activated it is written.
-    pub(crate) fn begin_to_read(&mut self) {
-        if matches!(self.life, Life::Initializing) {
-            self.become_(Life::Active);
+    pub(crate) fn enable_apply(&mut self) {
+        if matches!(self.lifecycle, LifecycleState::Initializing) {
+            self.transition_to(LifecycleState::Active);
         }
     }
 
     /// Repeats the child's early campaign until there is a leader, because its other peers are
     /// created slightly later.
-    pub(super) fn campaign_beside_leader(&mut self, run: &Run<'_, S::Reply>) {
+    pub(super) fn retry_early_campaign(&mut self, run: &Run<'_, S::Reply>) {
         if !self.campaigns_first {
             return;
         }
@@ -327,7 +327,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Marks the child as damaged, because its parent will never apply the split.
-    pub(crate) fn fail_waiting(&mut self, parent: GroupId, run: &mut Run<'_, S::Reply>) {
+    pub(crate) fn fail_waiting_child(&mut self, parent: GroupId, run: &mut Run<'_, S::Reply>) {
         let error = format!("its parent here, group {parent}, cannot apply the split any more");
         self.on_damage(ReadError(error), run);
     }

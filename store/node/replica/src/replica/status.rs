@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_raft::{EntryId, PeerId, PeerStatus, Role, Status};
 
-use super::{Pace, Replica};
+use super::{Replica, TickRate};
 use crate::config::ShardConfig;
 use crate::machine::StateMachine;
 use crate::region::{Peer, PeerRole, RegionEpoch, RegionState};
@@ -16,7 +16,7 @@ const LAG_BYTES_MAX: u64 = 8 << 20;
 
 /// The number of voters on a shard that could not yet replace another replica in a majority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CatchUp {
+pub struct CatchUpCounts {
     /// Voters that are receiving the data that they have missed.
     pub behind: usize,
     /// Voters that know no leader.
@@ -60,10 +60,11 @@ pub struct GroupStatus {
 
 impl<S: StateMachine> Replica<S> {
     /// Counts this peer if it may be a voter and has to catch up.
-    pub(crate) fn count_catch_up(&self, counts: &mut CatchUp) {
+    pub(crate) fn count_catch_up(&self, counts: &mut CatchUpCounts) {
         let role = self.region.peer(self.peer.id).unwrap_or(self.peer).role;
-        let is_leaving =
-            self.life.is_damaged() || self.life.is_removing() || self.life.stopped().is_some();
+        let is_leaving = self.lifecycle.is_damaged()
+            || self.lifecycle.is_removing()
+            || self.lifecycle.stop_reason().is_some();
         if is_leaving || self.raft.is_caught_up() {
             return;
         }
@@ -85,14 +86,14 @@ impl<S: StateMachine> Replica<S> {
 
     pub(crate) fn status(&self, now: Duration, config: &ShardConfig) -> GroupStatus {
         let mut raft = self.raft.status();
-        if self.life.stopped().is_some() {
+        if self.lifecycle.stop_reason().is_some() {
             // A stopped merge source does not act as a leader.
             raft.role = Role::Follower;
             raft.leader = None;
         }
         let lag_max = config.promote_lag_max;
         let pending = raft.peers.iter().filter(|(_, peer)| {
-            !self.keeps_up(peer, lag_max) || self.lag_bytes(peer) > LAG_BYTES_MAX
+            !self.is_caught_up(peer, lag_max) || self.lag_bytes(peer) > LAG_BYTES_MAX
         });
         let lags = pending
             .clone()
@@ -100,10 +101,10 @@ impl<S: StateMachine> Replica<S> {
         let lag = lags.max_by_key(|(_, bytes)| *bytes);
         let pending_peers = pending.map(|(id, _)| *id).collect();
         let hibernating = self.raft.is_hibernating();
-        let heard = self.heard.iter().filter(|_| raft.role == Role::Leader);
+        let heard = self.last_heard.iter().filter(|_| raft.role == Role::Leader);
         let silent = heard
             .map(
-                |(id, at)| match hibernating || self.timer.pace == Pace::Slow {
+                |(id, at)| match hibernating || self.timer.tick_rate == TickRate::Slow {
                     true => (*id, Duration::ZERO),
                     false => (*id, now.saturating_sub(*at)),
                 },
@@ -120,7 +121,7 @@ impl<S: StateMachine> Replica<S> {
             silent,
             log_bytes: self.log.bytes(),
             waiters: self.requests.len(),
-            damaged: self.life.is_damaged(),
+            damaged: self.lifecycle.is_damaged(),
             hibernating,
             raft,
         }

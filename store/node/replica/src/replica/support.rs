@@ -12,11 +12,11 @@ use crate::region::StoreId;
 use crate::run::Run;
 use crate::store_support::HOLD_MAX;
 
-use super::{Life, Replica};
+use super::{LifecycleState, Replica};
 
 /// How often a replica needs a tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Pace {
+pub(crate) enum TickRate {
     /// At every tick, because it has work in progress or no support.
     Fast,
     /// Rarely, because it is settled and the stores' heartbeats detect failures.
@@ -30,7 +30,7 @@ pub(crate) enum Pace {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Timer {
     /// The pace at the end of the last run.
-    pub(crate) pace: Pace,
+    pub(crate) tick_rate: TickRate,
     /// The next tick that visits the replica.
     pub(crate) due: Option<u64>,
     /// The last tick that the replica got, or at which it woke.
@@ -39,21 +39,21 @@ pub(crate) struct Timer {
 
 impl<S: StateMachine> Replica<S> {
     /// Returns how often this peer needs a tick in its current state.
-    pub(crate) fn pace(&self, hibernate_after_ticks: Option<u32>) -> Pace {
+    pub(crate) fn tick_rate(&self, hibernate_after_ticks: Option<u32>) -> TickRate {
         if self.is_hibernating() {
-            return Pace::Hibernating;
+            return TickRate::Hibernating;
         }
-        let is_settled = self.raft.may_tick_slowly() && self.is_at_rest();
+        let is_settled = self.raft.may_tick_slowly() && self.is_quiescent();
         match is_settled && !self.nears_hibernation(hibernate_after_ticks) {
-            true => Pace::Slow,
-            false => Pace::Fast,
+            true => TickRate::Slow,
+            false => TickRate::Fast,
         }
     }
 
     /// Returns whether this peer can do nothing more when its writes become durable. A follower's
     /// acknowledgements are sent by the log itself.
     pub(crate) fn ignores_log(&self) -> bool {
-        !self.raft.awaits_own_write() && matches!(self.life, Life::Active)
+        !self.raft.awaits_own_write() && matches!(self.lifecycle, LifecycleState::Active)
     }
 
     /// Asks for the support of the other peers' stores, if this peer leads.
@@ -63,17 +63,18 @@ impl<S: StateMachine> Replica<S> {
         }
         self.raft.use_support(run.config.vote_hold_supported);
         if self.is_leader() {
-            self.others().for_each(|peer| run.supports.want(peer.store));
+            self.other_peers()
+                .for_each(|peer| run.supports.want(peer.store));
         }
     }
 
     /// Asks for a heartbeat if this peer doubts its leader, unless it `has_asked` already.
-    pub(super) fn ask_if_doubted(&self, has_asked: bool, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn maybe_request_heartbeat(&self, has_asked: bool, run: &mut Run<'_, S::Reply>) {
         if !has_asked
             && self.raft.doubts_leader()
             && let Some(leader) = self.leader()
         {
-            self.tell(leader, HibernationMessage::Wake, run);
+            self.send_hibernation(leader, HibernationMessage::Wake, run);
         }
     }
 
@@ -99,27 +100,29 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns whether the stores' heartbeats have yet to list this leader's commit index, and notes
     /// that they will.
-    pub(crate) fn begin_listing(&mut self) -> bool {
-        let is_due = !self.is_listed
+    pub(crate) fn queue_commit_notice(&mut self) -> bool {
+        let is_due = !self.is_commit_queued
             && self
                 .raft
                 .unannounced_commit()
                 .is_some_and(|it| it.index > self.listed_commit);
-        self.is_listed |= is_due;
+        self.is_commit_queued |= is_due;
         is_due
     }
 
     /// Returns the commit to list in the next heartbeats, and the stores that need it.
-    pub(crate) fn take_listing(&mut self) -> Option<(EntryId, impl Iterator<Item = StoreId>)> {
-        self.is_listed = false;
+    pub(crate) fn take_commit_notice(
+        &mut self,
+    ) -> Option<(EntryId, impl Iterator<Item = StoreId>)> {
+        self.is_commit_queued = false;
         let commit = self.raft.unannounced_commit()?;
         self.listed_commit = commit.index;
-        Some((commit, self.others().map(|peer| peer.store)))
+        Some((commit, self.other_peers().map(|peer| peer.store)))
     }
 
     /// Handles a commit that the leader's store has listed in a heartbeat.
     pub(crate) fn on_commit_listed(&mut self, commit: EntryId) {
-        if matches!(self.life, Life::Active) {
+        if matches!(self.lifecycle, LifecycleState::Active) {
             self.raft.learn_commit(commit);
         }
     }

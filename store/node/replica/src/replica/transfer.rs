@@ -8,7 +8,9 @@ use tinykv_raft::{LeaderPriority, PeerId, Role, Term};
 
 use super::Replica;
 use crate::machine::StateMachine;
-use crate::outcome::{Answer, BusyReason, Doubt, MembershipRefusal, Outcome, Refusal, WaiterId};
+use crate::outcome::{
+    Answer, BusyReason, MembershipRefusal, Outcome, Refusal, UndeterminedReason, WaiterId,
+};
 use crate::region::PeerRole;
 use crate::run::{Run, busy};
 
@@ -22,13 +24,13 @@ pub(super) struct Transfer {
     waiter: Option<WaiterId>,
     /// Whether the transfer was passed to the core, after all entries of this term were applied and
     /// answered.
-    is_handed: bool,
+    is_started: bool,
 }
 
 impl<S: StateMachine> Replica<S> {
     /// Transfers leadership to the most up-to-date voter, if this peer leads and there is one.
-    pub(crate) fn evict(&mut self, deadline: Duration, run: &mut Run<'_, S::Reply>) {
-        if self.is_leader() && self.transfer.is_none() && !self.life.is_removing() {
+    pub(crate) fn evict_leader(&mut self, deadline: Duration, run: &mut Run<'_, S::Reply>) {
+        if self.is_leader() && self.transfer.is_none() && !self.lifecycle.is_removing() {
             self.begin_transfer(None, deadline, None, run);
         }
     }
@@ -39,7 +41,7 @@ impl<S: StateMachine> Replica<S> {
         leader_priority: LeaderPriority,
         run: &Run<'_, S::Reply>,
     ) {
-        if self.life.is_damaged() {
+        if self.lifecycle.is_damaged() {
             return;
         }
         self.raft.set_leader_priority(leader_priority);
@@ -80,7 +82,7 @@ impl<S: StateMachine> Replica<S> {
             term: self.raft.term(),
             deadline,
             waiter,
-            is_handed: false,
+            is_started: false,
         });
     }
 
@@ -90,17 +92,17 @@ impl<S: StateMachine> Replica<S> {
         let Some(transfer) = &mut self.transfer else {
             return;
         };
-        if transfer.is_handed || !drained || self.raft.role() != Role::Leader {
+        if transfer.is_started || !drained || self.raft.role() != Role::Leader {
             return;
         }
-        transfer.is_handed = true;
+        transfer.is_started = true;
         if self.raft.transfer_leader(transfer.to, run.now).is_err() {
             self.end_transfer(Outcome::DefinitelyNot(Refusal::TransferFailed), run);
         }
     }
 
     /// Detects the end of a transfer and answers its waiter.
-    pub(super) fn watch_transfer(&mut self, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn poll_transfer(&mut self, run: &mut Run<'_, S::Reply>) {
         let Some(transfer) = &self.transfer else {
             return;
         };
@@ -110,13 +112,13 @@ impl<S: StateMachine> Replica<S> {
                 return self.end_transfer(Outcome::Ok(Answer::Transferred(leader)), run);
             }
             if transfer.deadline <= run.now {
-                let doubt = Outcome::Undetermined(Doubt::DeadlineExceeded);
+                let doubt = Outcome::Undetermined(UndeterminedReason::DeadlineExceeded);
                 return self.end_transfer(doubt, run);
             }
             return;
         }
-        let given_up = transfer.is_handed && self.raft.transferring().is_none();
-        let too_late = !transfer.is_handed && transfer.deadline <= run.now;
+        let given_up = transfer.is_started && self.raft.transferring().is_none();
+        let too_late = !transfer.is_started && transfer.deadline <= run.now;
         if given_up || too_late {
             self.end_transfer(Outcome::DefinitelyNot(Refusal::TransferFailed), run);
         }

@@ -23,11 +23,11 @@ impl<S: StateMachine> Replica<S> {
     /// if no entry is being timed.
     pub(super) fn time_writes(&mut self, has_appended: bool, run: &mut Run<'_, S::Reply>) {
         if !self.is_leader() {
-            self.timed = None;
+            self.timed_entry = None;
             return;
         }
         let durable = self.raft.durable();
-        if let Some(timed) = &mut self.timed {
+        if let Some(timed) = &mut self.timed_entry {
             let own = run.now.saturating_sub(timed.appended_at);
             if self.raft.commit() >= timed.index {
                 timed.committed_after.get_or_insert(own);
@@ -40,11 +40,11 @@ impl<S: StateMachine> Replica<S> {
             }
             run.stall
                 .on_leader_write(WriteTimes { own, others }, run.now);
-            self.timed = None;
+            self.timed_entry = None;
         }
         let index = self.raft.last().index;
         if has_appended && durable < index {
-            self.timed = Some(TimedEntry {
+            self.timed_entry = Some(TimedEntry {
                 index,
                 appended_at: run.now,
                 committed_after: None,

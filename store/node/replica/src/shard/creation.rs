@@ -65,7 +65,7 @@ impl<S: StateMachine> Shard<S> {
         let Some(range) = &message.range else {
             return Err(DropReason::UnknownGroup);
         };
-        let may_have_lived = self.may_have_lived(message.to)?;
+        let may_have_lived = self.may_have_existed(message.to)?;
         let claim = self.range_owners.claim_first(message.group, range);
         claim.map_err(DropReason::Overlap)?;
         let birth = BirthRecord {
@@ -74,7 +74,7 @@ impl<S: StateMachine> Shard<S> {
             start: range.start.clone(),
             state: None,
             parent: None,
-            may_have_lived,
+            may_have_existed: may_have_lived,
         };
         let machine = (self.factory)(message.group);
         let replica = Replica::create_by_message(message.group, &birth, machine, run);
@@ -82,7 +82,7 @@ impl<S: StateMachine> Shard<S> {
         Ok(())
     }
 
-    fn may_have_lived(&self, peer: Peer) -> Result<bool, DropReason> {
+    fn may_have_existed(&self, peer: Peer) -> Result<bool, DropReason> {
         match self.new_peers_from {
             _ if !self.config.log_was_damaged => Ok(false),
             Some(first) => Ok(peer.id < first),

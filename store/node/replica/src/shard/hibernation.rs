@@ -9,26 +9,26 @@ use super::Shard;
 use crate::config::ShardConfig;
 use crate::machine::StateMachine;
 use crate::region::StoreId;
-use crate::replica::Pace;
+use crate::replica::TickRate;
 use crate::run::Run;
 
 /// The shard's hibernation index, updated for every group that a run touched.
 #[derive(Debug, Default)]
-pub(super) struct Sleepers {
+pub(super) struct HibernationIndex {
     hibernating: BTreeSet<GroupId>,
     /// The stores that each group watches.
     watched: BTreeMap<GroupId, BTreeSet<StoreId>>,
     /// The number of groups that watch each store.
     counts: BTreeMap<StoreId, usize>,
     /// Whether the set of watched stores changed since it was last reported to the shell.
-    is_news: bool,
+    has_changed: bool,
 }
 
-impl Sleepers {
-    pub(super) fn set_pace(&mut self, group: GroupId, before: Pace, pace: Pace) {
-        if pace == Pace::Hibernating {
+impl HibernationIndex {
+    pub(super) fn set_tick_rate(&mut self, group: GroupId, before: TickRate, pace: TickRate) {
+        if pace == TickRate::Hibernating {
             self.hibernating.insert(group);
-        } else if before == Pace::Hibernating {
+        } else if before == TickRate::Hibernating {
             self.hibernating.remove(&group);
         }
     }
@@ -51,30 +51,30 @@ impl Sleepers {
         for store in stores.difference(&before) {
             let count = self.counts.entry(*store).or_default();
             *count += 1;
-            self.is_news |= *count == 1;
+            self.has_changed |= *count == 1;
         }
         for store in before.difference(&stores) {
             if let Some(count) = self.counts.get_mut(store) {
                 *count -= 1;
                 if *count == 0 {
                     self.counts.remove(store);
-                    self.is_news = true;
+                    self.has_changed = true;
                 }
             }
         }
     }
 
     /// Returns the watched stores if the set changed since the last call.
-    pub(super) fn take_news(&mut self) -> Option<Vec<StoreId>> {
-        let is_news = std::mem::take(&mut self.is_news);
+    pub(super) fn take_if_changed(&mut self) -> Option<Vec<StoreId>> {
+        let is_news = std::mem::take(&mut self.has_changed);
         is_news.then(|| self.counts.keys().copied().collect())
     }
 }
 
 impl<S: StateMachine> Shard<S> {
     /// Returns the number of hibernating groups.
-    pub fn hibernating(&self) -> usize {
-        self.sleepers.hibernating.len()
+    pub fn hibernating_count(&self) -> usize {
+        self.hibernation.hibernating.len()
     }
 
     pub(super) fn on_store_lost(&mut self, store: StoreId, run: &mut Run<'_, S::Reply>) {
@@ -82,10 +82,10 @@ impl<S: StateMachine> Shard<S> {
         let led = self
             .replicas
             .iter()
-            .filter(|(_, it)| it.sleeps_under(store));
+            .filter(|(_, it)| it.hibernates_with_leader_on(store));
         let led: Vec<GroupId> = led.map(|(group, _)| group).collect();
-        self.stagger(&led, store, run);
-        let groups: Vec<GroupId> = self.sleepers.watched.keys().copied().collect();
+        self.stagger_campaigns(&led, store, run);
+        let groups: Vec<GroupId> = self.hibernation.watched.keys().copied().collect();
         for group in groups {
             if let Some(replica) = self.touch(group) {
                 replica.on_store_lost(store, run);
@@ -94,19 +94,21 @@ impl<S: StateMachine> Shard<S> {
     }
 
     pub(super) fn on_store_dead(&mut self, store: StoreId, run: &mut Run<'_, S::Reply>) {
-        run.effects.withdrawals.extend(run.supports.given(store));
+        run.effects
+            .withdrawals
+            .extend(run.supports.given_epoch(store));
         let leader_is_there = |replica: &crate::replica::Replica<S>| {
             let leader = replica.leader().filter(|_| !replica.is_leader());
             leader.is_some_and(|leader| leader.store == store)
         };
         let led = self.replicas.iter().filter(|(_, it)| leader_is_there(it));
         let led: Vec<GroupId> = led.map(|(group, _)| group).collect();
-        self.stagger(&led, store, run);
+        self.stagger_campaigns(&led, store, run);
     }
 
     /// Spreads out the campaigns of groups that lost their leaders together.
-    fn stagger(&mut self, led: &[GroupId], dead: StoreId, run: &mut Run<'_, S::Reply>) {
-        let between = between_campaigns(run.config, led.len());
+    fn stagger_campaigns(&mut self, led: &[GroupId], dead: StoreId, run: &mut Run<'_, S::Reply>) {
+        let between = campaign_interval(run.config, led.len());
         for (nth, group) in (0_u32..).zip(led) {
             if let Some(replica) = self.touch(*group) {
                 replica.on_leader_dead(between * nth, dead, run);
@@ -115,7 +117,7 @@ impl<S: StateMachine> Shard<S> {
     }
 }
 
-fn between_campaigns(config: &ShardConfig, count: usize) -> Duration {
+fn campaign_interval(config: &ShardConfig, count: usize) -> Duration {
     let count = u32::try_from(count).unwrap_or(u32::MAX).max(1);
     config
         .campaign_stagger

@@ -12,7 +12,7 @@
 //! 2. *Replicate to all peers.* The source's leader waits until all its peers, not just a majority,
 //!    have persisted the freeze. No peer therefore ever needs an entry from a destroyed source, and
 //!    the target's log need not carry any. The cost is that no merge can happen while a peer is
-//!    down. After [`ShardConfig::merge_patience_ticks`](crate::ShardConfig), the source asks its
+//!    down. After [`ShardConfig::merge_timeout_ticks`](crate::ShardConfig), the source asks its
 //!    target to decline.
 //! 3. *Commit*, in the target's log ([`AdminCommand::CommitMerge`](crate::AdminCommand)). The entry
 //!    is valid only if the target's whole epoch at that index is `e`.
@@ -24,7 +24,7 @@
 //! entry is either this commit or another change (a split, a membership change, its own freeze, a
 //! [`AdminCommand::DeclineMerge`](crate::AdminCommand)), after which no commit that names `e` can
 //! ever be valid. From the commit onwards, the target's state lists the source
-//! ([`Merges::absorbed`](crate::Merges)). The list survives restarts and is passed on to snapshots
+//! ([`MergeState::absorbed`](crate::MergeState)). The list survives restarts and is passed on to snapshots
 //! and to any region that absorbs the target. *Any* applied state of the target beyond `e`
 //! therefore determines the outcome, however that state was reached ([`MergeStatus`]).
 //!
@@ -71,7 +71,7 @@
 //! * A source that is asked to leave first queries its target, which may still need it. The request
 //!   comes from placement or from its group's tombstones: a message to a peer that a merge
 //!   destroyed is answered with the target and the target's first key
-//!   ([`MergeWord::Merged`](crate::MergeWord)).
+//!   ([`MergeMessage::Merged`](crate::MergeMessage)).
 //! * If the target has no local peer, the source leaves, unless a region older than the target
 //!   still holds that first key. The target may be a child of that region that is not yet split off
 //!   locally, and would reach the commit through its log.
@@ -101,13 +101,13 @@ use tinykv_raft::{GroupId, LogIndex};
 use super::Shard;
 use crate::effects::DropReason;
 use crate::event::{
-    LocalBody, LocalMessage, MergeWord, PeerBody, PeerMessage, ReceivedSnapshot, SourceStopped,
+    LocalBody, LocalMessage, MergeMessage, PeerBody, PeerMessage, ReceivedSnapshot, SourceStopped,
 };
 use crate::machine::StateMachine;
 use crate::merge::MergeStatus;
 use crate::record::TombstoneRecord;
 use crate::region::RegionEpoch;
-use crate::replica::Stopped;
+use crate::replica::StoppedSources;
 use crate::run::Run;
 use crate::tombstone::Tombstone;
 
@@ -123,7 +123,7 @@ impl<S: StateMachine> Shard<S> {
                 return self.on_destroy_source(to, recorded, run);
             }
             body if !self.replicas.contains(to) => {
-                return self.answer_for(from, to, body, run);
+                return self.reply_for_absent_group(from, to, body, run);
             }
             _ => {}
         }
@@ -142,8 +142,8 @@ impl<S: StateMachine> Shard<S> {
                 epoch,
                 status,
             } => {
-                let may_be_needed =
-                    status == MergeStatus::NotHere && replica.may_be_looked_for(&range_owners);
+                let may_be_needed = status == MergeStatus::NotHere
+                    && replica.may_target_still_appear(&range_owners);
                 if !may_be_needed {
                     replica.on_merge_status(target, epoch, status, run);
                 }
@@ -154,8 +154,8 @@ impl<S: StateMachine> Shard<S> {
             LocalBody::StopForSnapshot => replica.on_stop_for_snapshot(from, run),
             LocalBody::SourceStopped(answer) => {
                 replica.on_source_stopped(from, answer, run);
-                if let Some((received, stopped)) = replica.take_arrival() {
-                    self.take_snapshot(to, received, stopped, run);
+                if let Some((received, stopped)) = replica.take_pending_snapshot() {
+                    self.accept_snapshot(to, received, stopped, run);
                 }
             }
             LocalBody::Resume => replica.resume(),
@@ -165,7 +165,7 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Answers a local message on behalf of a group that has no peer here.
-    fn answer_for(
+    fn reply_for_absent_group(
         &mut self,
         asker: GroupId,
         absent: GroupId,
@@ -207,7 +207,7 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Answers a message for a peer that a merge destroyed by naming the merge target.
-    pub(super) fn tell_of_merge(&self, message: &PeerMessage, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn reply_merged(&self, message: &PeerMessage, run: &mut Run<'_, S::Reply>) {
         let tombstone = self.tombstones.get(&message.group);
         let is_it = |record: &&TombstoneRecord| record.peer.id == message.to.id;
         let record = tombstone.map(|tombstone| &tombstone.record).filter(is_it);
@@ -222,7 +222,7 @@ impl<S: StateMachine> Shard<S> {
             epoch: RegionEpoch::default(),
             keep_after: LogIndex(0),
             range: None,
-            body: PeerBody::Merge(MergeWord::Merged { into }),
+            body: PeerBody::Merge(MergeMessage::Merged { into }),
         });
     }
 
@@ -246,7 +246,7 @@ impl<S: StateMachine> Shard<S> {
             return self.destroy(group, run);
         };
         if let Some(replica) = self.remove(group) {
-            replica.end_unrecorded(run);
+            replica.destroy_without_logging(run);
             let mut tombstone = Tombstone::recording(*record);
             tombstone.on_recorded::<S>(group, run);
             self.insert_tombstone(group, tombstone);
@@ -260,12 +260,12 @@ impl<S: StateMachine> Shard<S> {
     ) {
         let group = received.message.group;
         let range_owners = Arc::clone(&self.range_owners);
-        let admitted = match self.addressee(&received.message, true, run) {
+        let admitted = match self.resolve_recipient(&received.message, true, run) {
             Ok(replica) => {
                 let absorbed = received.state.merges.absorbed.iter();
                 let sources = range_owners.holders(absorbed.map(|it| it.group));
                 if sources.is_empty() {
-                    return self.take_snapshot(group, received, Vec::new(), run);
+                    return self.accept_snapshot(group, received, Vec::new(), run);
                 }
                 let admitted = replica.admit_snapshot(run);
                 if admitted.is_ok() {
@@ -283,21 +283,21 @@ impl<S: StateMachine> Shard<S> {
 
     /// Claims a snapshot's range and offers the snapshot to the replica. It is dropped if a group
     /// other than `sources` holds some of the keys.
-    fn take_snapshot(
+    fn accept_snapshot(
         &mut self,
         group: GroupId,
         received: ReceivedSnapshot,
-        sources: Stopped,
+        sources: StoppedSources,
         run: &mut Run<'_, S::Reply>,
     ) {
         let range_owners = Arc::clone(&self.range_owners);
         let Some(replica) = self.touch(group) else {
             return;
         };
-        match replica.claim_for(&received.state.region, &sources, &range_owners) {
+        match replica.claim_snapshot_range(&received.state.region, &sources, &range_owners) {
             Ok(()) => {
                 replica.on_snapshot_received(received, sources, run);
-                replica.settle_claim(&range_owners);
+                replica.reset_claim(&range_owners);
             }
             Err(other) => {
                 replica.resume_sources(sources, run);

@@ -21,7 +21,7 @@ impl AppliedLogs {
     }
 
     /// Returns whether the parent is on this store and has yet to reapply the split.
-    pub(super) fn lacks(&self, split: &SplitPoint) -> bool {
+    pub(super) fn must_replay_split(&self, split: &SplitPoint) -> bool {
         let parent = self.peers.get(&split.group);
         parent.is_some_and(|(peer, applied)| *peer == split.peer && *applied < split.index)
     }
@@ -37,7 +37,7 @@ pub fn divide_recovered(
     tombstones: Vec<RecoveredTombstone>,
     shards: usize,
 ) -> Vec<RecoveredShard> {
-    let beside = recover_beside(&groups, &tombstones);
+    let beside = colocated_groups(&groups, &tombstones);
     let shard_of = |group| home_shard(*beside.get(&group).unwrap_or(&group), shards);
     let mut parts = vec![RecoveredShard::default(); shards];
     for found in groups {
@@ -53,7 +53,7 @@ pub fn divide_recovered(
 /// parent has yet to reapply the split and must find the child on its own shard. All other groups
 /// may be recovered on any shard. A record that cannot be decoded adds no constraint, and
 /// [`super::Shard::recover_in`] reports it.
-fn recover_beside(
+fn colocated_groups(
     groups: &[RecoveredReplica],
     tombstones: &[RecoveredTombstone],
 ) -> BTreeMap<GroupId, GroupId> {
@@ -72,7 +72,7 @@ fn recover_beside(
     }
     let parent_of = |group: &GroupId| {
         let split = parents.get(group)?.as_ref()?;
-        applied.lacks(split).then_some(split.group)
+        applied.must_replay_split(split).then_some(split.group)
     };
     let beside = parents.keys().filter_map(|group| {
         let parent = parent_of(group)?;
@@ -106,7 +106,7 @@ mod tests {
                 peer: PeerId(parent),
                 index: LogIndex(index),
             }),
-            may_have_lived: false,
+            may_have_existed: false,
         };
         RecoveredReplica {
             group: GroupId(group),
@@ -128,7 +128,7 @@ mod tests {
             found(4, Some((1, APPLIED))),
             found(5, Some((9, APPLIED + 1))),
         ];
-        let beside = recover_beside(&groups, &[]);
+        let beside = colocated_groups(&groups, &[]);
         let expected = [(GroupId(2), GroupId(1)), (GroupId(3), GroupId(1))];
         assert_eq!(beside, BTreeMap::from(expected));
     }
@@ -136,6 +136,6 @@ mod tests {
     #[test]
     fn cyclic_parent_records_do_not_hang_recovery() {
         let groups = [found(1, Some((2, 99))), found(2, Some((1, 99)))];
-        assert_eq!(recover_beside(&groups, &[]).len(), 2);
+        assert_eq!(colocated_groups(&groups, &[]).len(), 2);
     }
 }

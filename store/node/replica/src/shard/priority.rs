@@ -13,7 +13,7 @@ use crate::machine::StateMachine;
 use crate::run::Run;
 
 /// A record that needs a sync but has no effect, because no group has this id.
-const PROBE: Record = Record::ForgetTombstone {
+const PROBE_RECORD: Record = Record::ForgetTombstone {
     group: GroupId(u64::MAX),
 };
 
@@ -46,17 +46,17 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Applies the run's priority to every peer.
-    pub(super) fn spread_priority(&mut self, run: &Run<'_, S::Reply>) {
+    pub(super) fn apply_priority(&mut self, run: &Run<'_, S::Reply>) {
         self.replicas
             .touch_all(|replica| replica.set_leader_priority(run.config.leader_priority, run));
     }
 
     /// Passes the age of the oldest write in flight to the stall detector, and writes a probe if
     /// needed.
-    pub(super) fn watch_disk(&self, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn check_disk_stall(&self, run: &mut Run<'_, S::Reply>) {
         let age = self.unpersisted.front().map(|it| run.now - it.since);
         if run.stall.on_tick(age, run.now) {
-            run.record(PROBE);
+            run.record(PROBE_RECORD);
         }
     }
 }

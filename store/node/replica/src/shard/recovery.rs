@@ -129,11 +129,15 @@ impl<S: StateMachine> Shard<S> {
             let group = found.group;
             let record = TombstoneRecord::decode(&found.payload)
                 .map_err(|error| RecoverError { group, error })?;
-            let awaits_split = record.parent.is_some_and(|split| applied.lacks(&split));
+            let awaits_split = record
+                .parent
+                .is_some_and(|split| applied.must_replay_split(&split));
             let is_own = record.merged_into.is_none();
             let left = record.leftover.as_ref().filter(|_| is_own);
             let left = left.map(Region::range);
-            shard.range_owners.hold(left.map(|range| (group, range)));
+            shard
+                .range_owners
+                .set_ranges(left.map(|range| (group, range)));
             if awaits_split {
                 shard.tombstones_awaiting_split.insert(group);
             }
@@ -145,22 +149,22 @@ impl<S: StateMachine> Shard<S> {
         }
         let waiting = groups.iter().filter(|found| found.applied == LogIndex(0));
         let points = waiting.filter_map(|found| births.get(&found.group)?.parent);
-        let floors = split_floors(points.filter(|split| applied.lacks(split)));
+        let floors = split_floors(points.filter(|split| applied.must_replay_split(split)));
         for found in groups {
             let group = found.group;
             let Some(birth) = births.remove(&group) else {
                 continue;
             };
             let parent = birth.parent;
-            let waits_in_vain =
-                found.applied == LogIndex(0) && parent.is_some_and(|split| !applied.lacks(&split));
+            let waits_in_vain = found.applied == LogIndex(0)
+                && parent.is_some_and(|split| !applied.must_replay_split(&split));
             let floor = floors.get(&group).copied().unwrap_or_default();
             let machine = (shard.factory)(group);
             let mut replica = Replica::recover(found, birth, floor, machine, &mut run);
             if let Some(parent) = parent {
-                shard.adopt(parent.group, group);
+                shard.register_child(parent.group, group);
                 if waits_in_vain {
-                    replica.fail_waiting(parent.group, &mut run);
+                    replica.fail_waiting_child(parent.group, &mut run);
                 }
             }
             shard.replicas.insert(group, replica);

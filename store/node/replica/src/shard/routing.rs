@@ -10,12 +10,12 @@ use tinykv_wal::Record;
 
 use super::Shard;
 use crate::effects::{DropReason, PersistToken};
-use crate::event::{AdminRequest, Birth, Event, HibernationMessage, PeerBody, PeerMessage};
+use crate::event::{AdminRequest, BirthParams, Event, HibernationMessage, PeerBody, PeerMessage};
 use crate::machine::StateMachine;
-use crate::outcome::{Doubt, Refusal, WaiterId};
+use crate::outcome::{Refusal, UndeterminedReason, WaiterId};
 use crate::region::{Peer, RegionEpoch, StoreId};
 use crate::replica::Replica;
-use crate::run::{Durable, Run};
+use crate::run::{AwaitedRecord, Run};
 use crate::store_support::SupportChange;
 use crate::tombstone::{Stage, Tombstone};
 
@@ -25,12 +25,16 @@ impl<S: StateMachine> Shard<S> {
             Event::Tick => self.on_tick(run),
             Event::Message(message) => self.on_message(message, run),
             Event::Propose(proposal) => {
-                if let Some(replica) = self.serve(proposal.group, Some(proposal.waiter), run) {
+                if let Some(replica) =
+                    self.replica_or_refuse(proposal.group, Some(proposal.waiter), run)
+                {
                     replica.on_propose(proposal, run);
                 }
             }
             Event::Read(request) => {
-                if let Some(replica) = self.serve(request.group, Some(request.waiter), run) {
+                if let Some(replica) =
+                    self.replica_or_refuse(request.group, Some(request.waiter), run)
+                {
                     replica.on_read(&request, run);
                 }
             }
@@ -93,7 +97,7 @@ impl<S: StateMachine> Shard<S> {
             Event::Create(birth) => self.on_create(birth, run),
             Event::Destroy { group, peer } => {
                 if let Some(replica) = self.touch(group).filter(|r| r.peer().id == peer) {
-                    replica.leave();
+                    replica.on_destroy_request();
                 }
             }
             Event::ForgetTombstone { group, peer } => self.on_forget(group, peer, run),
@@ -113,7 +117,7 @@ impl<S: StateMachine> Shard<S> {
             }
             Event::EvictLeaders { deadline } => {
                 self.replicas
-                    .touch_all(|replica| replica.evict(deadline, run));
+                    .touch_all(|replica| replica.evict_leader(deadline, run));
             }
             Event::Shutdown => self.on_shutdown(run),
         }
@@ -125,7 +129,7 @@ impl<S: StateMachine> Shard<S> {
 
     /// Returns the replica for a request, or rejects the request if there is none or the shard is
     /// shut down.
-    fn serve(
+    fn replica_or_refuse(
         &mut self,
         group: GroupId,
         waiter: Option<WaiterId>,
@@ -143,7 +147,7 @@ impl<S: StateMachine> Shard<S> {
     }
 
     fn on_admin(&mut self, request: AdminRequest, run: &mut Run<'_, S::Reply>) {
-        if let Some(replica) = self.serve(request.group, request.waiter, run) {
+        if let Some(replica) = self.replica_or_refuse(request.group, request.waiter, run) {
             replica.on_admin(request, run);
         }
     }
@@ -152,11 +156,13 @@ impl<S: StateMachine> Shard<S> {
         if self.is_shut_down {
             return;
         }
-        self.watch_disk(run);
+        self.check_disk_stall(run);
         run.supports.on_tick();
         for group in self.unannounced.drain(..) {
-            if let Some((entry, stores)) =
-                self.replicas.get_mut(group).and_then(Replica::take_listing)
+            if let Some((entry, stores)) = self
+                .replicas
+                .get_mut(group)
+                .and_then(Replica::take_commit_notice)
             {
                 run.effects
                     .commits
@@ -166,7 +172,8 @@ impl<S: StateMachine> Shard<S> {
         self.timers.advance();
         while let Some(group) = self.timers.pop() {
             let replica = self.replicas.get_mut(group);
-            if let Some(ticks) = replica.and_then(|it| self.timers.fire(group, &mut it.timer))
+            if let Some(ticks) =
+                replica.and_then(|it| self.timers.take_elapsed_ticks(group, &mut it.timer))
                 && let Some(replica) = self.touch(group)
             {
                 replica.on_tick(ticks, run);
@@ -207,7 +214,7 @@ impl<S: StateMachine> Shard<S> {
         }
         while let Some((_, waiting)) = self.awaiting.pop_front_if(|it| it.0 <= token) {
             let (group, peer) = (waiting.group, waiting.peer);
-            if let Durable::Tombstone = waiting.what {
+            if let AwaitedRecord::Tombstone = waiting.record {
                 self.on_tombstone_durable(group, peer, run);
                 continue;
             }
@@ -215,17 +222,17 @@ impl<S: StateMachine> Shard<S> {
                 continue;
             };
             let parent = replica.parent().map(|parent| parent.group);
-            match waiting.what {
-                Durable::Birth => {
+            match waiting.record {
+                AwaitedRecord::Birth => {
                     replica.on_birth_durable(run);
                     // The parent can apply the split now.
                     if let Some(parent) = parent {
                         self.touch(parent);
                     }
                 }
-                Durable::Ready(number) => replica.on_ready_durable(number),
-                Durable::Installing(snapshot) => replica.on_installing_durable(snapshot, run),
-                Durable::Tombstone => {}
+                AwaitedRecord::Ready(number) => replica.on_ready_durable(number),
+                AwaitedRecord::Installing(snapshot) => replica.on_installing_durable(snapshot, run),
+                AwaitedRecord::Tombstone => {}
             }
         }
     }
@@ -235,7 +242,7 @@ impl<S: StateMachine> Shard<S> {
             return;
         };
         let parent = tombstone.record.parent;
-        let awaits_split = parent.is_some_and(|parent| self.is_split_ahead(parent));
+        let awaits_split = parent.is_some_and(|parent| self.is_split_pending(parent));
         if awaits_split {
             self.tombstones_awaiting_split.insert(group);
         }
@@ -269,18 +276,20 @@ impl<S: StateMachine> Shard<S> {
             .range
             .as_ref()
             .map(|_| Arc::clone(&self.range_owners));
-        match self.addressee(&message, creates, run) {
+        match self.resolve_recipient(&message, creates, run) {
             Ok(replica) => {
                 if let Some(range_owners) = range_owners {
-                    replica.hear_range(&message, &range_owners);
+                    replica.claim_announced_range(&message, &range_owners);
                 }
                 replica.on_message(message, run);
             }
             Err(reason) => {
                 match message.body {
-                    PeerBody::Hibernation(HibernationMessage::Wake) => self.disown(message, run),
+                    PeerBody::Hibernation(HibernationMessage::Wake) => {
+                        self.send_disown(message, run)
+                    }
                     PeerBody::Merge(_) => {}
-                    _ => self.tell_of_merge(&message, run),
+                    _ => self.reply_merged(&message, run),
                 }
                 run.drop_message(group, from, reason);
             }
@@ -288,7 +297,7 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Answers a `Wake` for an absent peer with `Disown`, so that the sender stops waiting for it.
-    fn disown(&self, message: PeerMessage, run: &mut Run<'_, S::Reply>) {
+    fn send_disown(&self, message: PeerMessage, run: &mut Run<'_, S::Reply>) {
         if message.to.store == self.config.store {
             run.effects.messages.push(PeerMessage {
                 from: message.to,
@@ -304,7 +313,7 @@ impl<S: StateMachine> Shard<S> {
 
     /// Returns the peer that a message is addressed to, creating it if `creates` allows. A message
     /// for a newer peer than the local one shows that the local one was removed.
-    pub(super) fn addressee(
+    pub(super) fn resolve_recipient(
         &mut self,
         message: &PeerMessage,
         creates: bool,
@@ -342,7 +351,7 @@ impl<S: StateMachine> Shard<S> {
         self.touch(group).ok_or(DropReason::UnknownGroup)
     }
 
-    fn on_create(&mut self, birth: Birth, run: &mut Run<'_, S::Reply>) {
+    fn on_create(&mut self, birth: BirthParams, run: &mut Run<'_, S::Reply>) {
         let group = birth.state.region.id;
         let Peer { id, store, .. } = birth.peer;
         let is_dead = self.tombstones.get(&group).is_some_and(|tombstone| {
@@ -362,7 +371,7 @@ impl<S: StateMachine> Shard<S> {
             return;
         }
         let machine = (self.factory)(group);
-        let replica = Replica::create_founder(birth, machine, run);
+        let replica = Replica::bootstrap(birth, machine, run);
         self.replicas.insert(group, replica);
     }
 
@@ -395,7 +404,11 @@ impl<S: StateMachine> Shard<S> {
     fn on_shutdown(&mut self, run: &mut Run<'_, S::Reply>) {
         self.is_shut_down = true;
         self.replicas.touch_all(|replica| {
-            replica.fail_all(Doubt::ShuttingDown, &Refusal::ShuttingDown, run);
+            replica.fail_all(
+                UndeterminedReason::ShuttingDown,
+                &Refusal::ShuttingDown,
+                run,
+            );
         });
     }
 }

@@ -53,12 +53,12 @@ use tinykv_raft::{GroupId, LogIndex};
 
 use super::Shard;
 use super::replicas::Handle;
-use crate::event::Birth;
+use crate::event::BirthParams;
 use crate::machine::StateMachine;
 use crate::outcome::{Outcome, Refusal};
 use crate::record::SplitPoint;
 use crate::region::{Region, RegionState};
-use crate::replica::{Life, Origin, Replica};
+use crate::replica::{LifecycleState, Origin, Replica};
 use crate::run::Run;
 use crate::tombstone::Stage;
 
@@ -76,17 +76,17 @@ impl<S: StateMachine> Shard<S> {
         let Some((point, children)) = parent.split_prepared() else {
             return false;
         };
-        parent.owe_children(point.index);
+        parent.raise_split_floor(point.index);
         let beside_leader = parent.is_leader();
         let mut all_born = true;
         for state in &children {
-            all_born &= self.see_to_birth(point, state, run);
+            all_born &= self.ensure_child_created(point, state, run);
         }
         if !all_born {
             return false;
         }
         for state in &children {
-            self.bring_up(point, state, beside_leader, run);
+            self.initialize_child(point, state, beside_leader, run);
         }
         if let Some(parent) = self.replicas.at(handle) {
             parent.proceed_with_split();
@@ -95,7 +95,7 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Creates the child if necessary. Returns whether its birth record is durable or not needed.
-    fn see_to_birth(
+    fn ensure_child_created(
         &mut self,
         point: SplitPoint,
         state: &Arc<RegionState>,
@@ -103,7 +103,7 @@ impl<S: StateMachine> Shard<S> {
     ) -> bool {
         let group = state.region.id;
         if let Some(child) = self.replicas.get(group) {
-            return !matches!(child.life(), Life::Creating(Origin::Split));
+            return !matches!(child.lifecycle(), LifecycleState::Creating(Origin::Split));
         }
         let Some(peer) = state.region.peer_on(self.config.store) else {
             return true;
@@ -111,18 +111,18 @@ impl<S: StateMachine> Shard<S> {
         if self.range_owners.is_destroyed(group, peer.id) && !planted(Mutant::SplitOverTombstone) {
             return true;
         }
-        let birth = Birth {
+        let birth = BirthParams {
             peer,
             state: state.as_ref().clone(),
         };
         let machine = (self.factory)(group);
         let child = Replica::create_by_split(birth, point, machine, run);
-        self.adopt(point.group, group);
+        self.register_child(point.group, group);
         self.replicas.insert(group, child);
         false
     }
 
-    fn bring_up(
+    fn initialize_child(
         &mut self,
         point: SplitPoint,
         state: &Arc<RegionState>,
@@ -131,13 +131,13 @@ impl<S: StateMachine> Shard<S> {
     ) {
         let group = state.region.id;
         match self.replicas.get_mut(group) {
-            Some(child) if child.life().awaits_split() && child.parent() == Some(point) => {
-                child.wake(beside_leader, run);
+            Some(child) if child.lifecycle().awaits_split() && child.parent() == Some(point) => {
+                child.activate_child(beside_leader, run);
                 let parent = self.parent_at(point).expect("it is applying the split");
                 for (key, value) in parent.first_pairs_of(&state.region) {
                     run.effects.apply.put(key, value);
                 }
-                self.newly_awake.insert(group);
+                self.activated_children.insert(group);
                 self.touch(group);
             }
             Some(_) => {}
@@ -152,9 +152,9 @@ impl<S: StateMachine> Shard<S> {
     /// Continues after the previous run's batch is written: activated children may apply entries,
     /// and deferred tombstones may drop their data.
     pub(super) fn after_splits(&mut self, run: &mut Run<'_, S::Reply>) {
-        for group in std::mem::take(&mut self.newly_awake) {
+        for group in std::mem::take(&mut self.activated_children) {
             if let Some(child) = self.replicas.get_mut(group) {
-                child.begin_to_read();
+                child.enable_apply();
                 self.touch(group);
             }
         }
@@ -167,7 +167,7 @@ impl<S: StateMachine> Shard<S> {
             if tombstone
                 .record
                 .parent
-                .is_some_and(|parent| self.is_split_ahead(parent))
+                .is_some_and(|parent| self.is_split_pending(parent))
             {
                 self.tombstones_awaiting_split.insert(group);
             } else if let Some(tombstone) = self.tombstones.get_mut(&group)
@@ -180,7 +180,7 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Returns whether the parent is on this shard, is undamaged and has yet to apply the split.
-    pub(super) fn is_split_ahead(&self, parent: SplitPoint) -> bool {
+    pub(super) fn is_split_pending(&self, parent: SplitPoint) -> bool {
         let replica = self.parent_at(parent);
         replica.is_some_and(|replica| replica.has_yet_to_apply(parent.index))
     }
@@ -197,7 +197,7 @@ impl<S: StateMachine> Shard<S> {
         replica.filter(|replica| replica.peer().id == parent.peer)
     }
 
-    pub(super) fn adopt(&mut self, parent: GroupId, child: GroupId) {
+    pub(super) fn register_child(&mut self, parent: GroupId, child: GroupId) {
         self.children.entry(parent).or_default().insert(child);
     }
 
@@ -207,17 +207,18 @@ impl<S: StateMachine> Shard<S> {
         let children = self.children.get(&parent).cloned().unwrap_or_default();
         for group in children {
             let is_waiting = |child: &&mut Replica<S>| {
-                child.life().awaits_split() && child.parent().is_some_and(|it| it.group == parent)
+                child.lifecycle().awaits_split()
+                    && child.parent().is_some_and(|it| it.group == parent)
             };
             if let Some(child) = self.replicas.get_mut(group).filter(is_waiting) {
-                child.fail_waiting(parent, run);
+                child.fail_waiting_child(parent, run);
                 self.touch(group);
             }
         }
     }
 
     /// Adds the region's descendants to every reply that rejects a stale epoch.
-    pub(super) fn complete_regions(&self, run: &mut Run<'_, S::Reply>) {
+    pub(super) fn add_descendants_to_replies(&self, run: &mut Run<'_, S::Reply>) {
         for (_, outcome) in &mut run.effects.replies {
             let Outcome::DefinitelyNot(Refusal::EpochNotMatch { regions }) = outcome else {
                 continue;
@@ -238,7 +239,7 @@ impl<S: StateMachine> Shard<S> {
                 }
                 open.push(*child);
                 let replica = self.replicas.get(*child);
-                let replica = replica.filter(|replica| !replica.life().awaits_split());
+                let replica = replica.filter(|replica| !replica.lifecycle().awaits_split());
                 if let Some(region) = replica.and_then(Replica::region) {
                     regions.push(Arc::clone(region));
                 }

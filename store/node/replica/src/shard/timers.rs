@@ -2,9 +2,9 @@
 
 use tinykv_raft::GroupId;
 
-use crate::replica::{Pace, Timer};
+use crate::replica::{TickRate, Timer};
 
-/// The ticks between two visits of a replica whose pace is [`Pace::Slow`].
+/// The ticks between two visits of a replica whose pace is [`TickRate::Slow`].
 const SLOW_TICKS: u64 = 20;
 
 /// Number of buckets, which cover the current tick and all that can be scheduled.
@@ -21,14 +21,14 @@ pub(super) struct TimerWheel {
 
 impl TimerWheel {
     /// Sets a replica's pace, and makes sure that it is visited in time.
-    pub(super) fn schedule(&mut self, group: GroupId, timer: &mut Timer, pace: Pace) {
-        if std::mem::replace(&mut timer.pace, pace) == Pace::Hibernating {
+    pub(super) fn schedule(&mut self, group: GroupId, timer: &mut Timer, pace: TickRate) {
+        if std::mem::replace(&mut timer.tick_rate, pace) == TickRate::Hibernating {
             timer.last = self.tick;
         }
         let due = match pace {
-            Pace::Fast => self.tick + 1,
-            Pace::Slow => (timer.last + SLOW_TICKS).max(self.tick + 1),
-            Pace::Hibernating => return,
+            TickRate::Fast => self.tick + 1,
+            TickRate::Slow => (timer.last + SLOW_TICKS).max(self.tick + 1),
+            TickRate::Hibernating => return,
         };
         if timer.due.is_none_or(|earlier| due < earlier) {
             timer.due = Some(due);
@@ -48,11 +48,13 @@ impl TimerWheel {
 
     /// Returns the number of ticks since the replica's last one, if it is due now. A replica that has
     /// slowed down since it was scheduled is scheduled again.
-    pub(super) fn fire(&mut self, group: GroupId, timer: &mut Timer) -> Option<u32> {
+    pub(super) fn take_elapsed_ticks(&mut self, group: GroupId, timer: &mut Timer) -> Option<u32> {
         timer.due.take_if(|due| *due == self.tick)?;
         let ticks = (self.tick - timer.last).min(SLOW_TICKS);
-        if timer.pace == Pace::Hibernating || (timer.pace == Pace::Slow && ticks < SLOW_TICKS) {
-            self.schedule(group, timer, timer.pace);
+        if timer.tick_rate == TickRate::Hibernating
+            || (timer.tick_rate == TickRate::Slow && ticks < SLOW_TICKS)
+        {
+            self.schedule(group, timer, timer.tick_rate);
             return None;
         }
         timer.last = self.tick;
@@ -75,14 +77,14 @@ mod tests {
 
     /// Returns the ticks at which a replica is visited, if each tick is preceded by a run that leaves
     /// it at the given pace.
-    fn visits(ticks: u64, pace: impl Fn(u64) -> Pace) -> Vec<u64> {
+    fn visits(ticks: u64, pace: impl Fn(u64) -> TickRate) -> Vec<u64> {
         let (mut wheel, mut timer) = (TimerWheel::default(), Timer::default());
         let mut visits = Vec::new();
         for tick in 1..=ticks {
             wheel.schedule(GroupId(1), &mut timer, pace(tick));
             wheel.advance();
             while let Some(group) = wheel.pop() {
-                visits.extend(wheel.fire(group, &mut timer).map(|_| tick));
+                visits.extend(wheel.take_elapsed_ticks(group, &mut timer).map(|_| tick));
             }
         }
         visits
@@ -90,20 +92,26 @@ mod tests {
 
     #[test]
     fn each_tick_rate_has_its_interval() {
-        assert_eq!(visits(3, |_| Pace::Fast), [1, 2, 3]);
-        assert_eq!(visits(65, |_| Pace::Slow), [20, 40, 60]);
-        assert!(visits(65, |_| Pace::Hibernating).is_empty());
+        assert_eq!(visits(3, |_| TickRate::Fast), [1, 2, 3]);
+        assert_eq!(visits(65, |_| TickRate::Slow), [20, 40, 60]);
+        assert!(visits(65, |_| TickRate::Hibernating).is_empty());
     }
 
     #[test]
     fn a_new_tick_rate_takes_effect_at_the_next_tick() {
-        let busy_once = |tick| if tick == 7 { Pace::Fast } else { Pace::Slow };
+        let busy_once = |tick| {
+            if tick == 7 {
+                TickRate::Fast
+            } else {
+                TickRate::Slow
+            }
+        };
         assert_eq!(visits(50, busy_once), [7, 27, 47]);
         let sleeps = |tick| {
             if (3..30).contains(&tick) {
-                Pace::Hibernating
+                TickRate::Hibernating
             } else {
-                Pace::Fast
+                TickRate::Fast
             }
         };
         assert_eq!(visits(31, sleeps), [1, 2, 30, 31]);

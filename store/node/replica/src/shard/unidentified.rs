@@ -22,7 +22,7 @@ use crate::merge::MergePhase;
 use crate::record::{BirthRecord, TombstoneRecord};
 use crate::region::{Peer, Region};
 use crate::replica::stored_state;
-use crate::run::{Awaiting, Durable, Run};
+use crate::run::{AwaitedRecord, PersistWaiter, Run};
 use crate::tombstone::Tombstone;
 
 impl<S: StateMachine> Shard<S> {
@@ -40,7 +40,7 @@ impl<S: StateMachine> Shard<S> {
             start: region.start,
             state: None,
             parent: None,
-            may_have_lived: true,
+            may_have_existed: true,
         })
     }
 
@@ -76,15 +76,16 @@ impl<S: StateMachine> Shard<S> {
         let is_own = record.merged_into.is_none();
         let left = record.leftover.as_ref().filter(|_| is_own);
         let left = left.map(Region::range);
-        self.range_owners.hold(left.map(|range| (group, range)));
+        self.range_owners
+            .set_ranges(left.map(|range| (group, range)));
         run.record(Record::Tombstone {
             group,
             payload: record.encode(),
         });
-        run.awaiting.push(Awaiting {
+        run.awaiting.push(PersistWaiter {
             group,
             peer: record.peer.id,
-            what: Durable::Tombstone,
+            record: AwaitedRecord::Tombstone,
         });
         self.insert_tombstone(group, Tombstone::recording(record));
     }

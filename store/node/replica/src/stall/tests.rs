@@ -60,9 +60,9 @@ fn a_stall_lasts_until_writes_have_been_quick_for_a_while() {
 #[test]
 fn an_idle_follower_notices_a_hang_and_probes_for_its_end() {
     let mut detector = StallDetector::default();
-    assert!(!detector.on_tick(None, HUNG_ALONE_AFTER));
-    let mut now = 2 * HUNG_ALONE_AFTER;
-    detector.on_tick(Some(HUNG_ALONE_AFTER), now);
+    assert!(!detector.on_tick(None, HUNG_WITHOUT_BASELINE_AFTER));
+    let mut now = 2 * HUNG_WITHOUT_BASELINE_AFTER;
+    detector.on_tick(Some(HUNG_WITHOUT_BASELINE_AFTER), now);
     assert_eq!(detector.stalled_since(), Some(now));
     for _ in 0..200 {
         now += 50 * MS;

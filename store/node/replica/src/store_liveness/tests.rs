@@ -35,7 +35,7 @@ impl Pair {
     fn need(&mut self, who: StoreId, stores: &[StoreId]) {
         let now = self.now;
         let who = self.stores.get_mut(&who).expect("one of the pair");
-        who.need(0, stores.iter().copied(), now);
+        who.set_watched(0, stores.iter().copied(), now);
     }
 
     fn poll(&mut self, who: StoreId) {

@@ -12,7 +12,7 @@ fn ms(count: u64) -> Duration {
 /// Returns a store that wants support, and its first request.
 fn requester(boot: u64, now: Duration) -> (StoreSupport, SupportRequest) {
     let mut store = StoreSupport::new(boot);
-    store.want(0, vec![FOLLOWERS]);
+    store.set_wanted(0, vec![FOLLOWERS]);
     let (_, request) = store.poll(now)[0];
     (store, request)
 }

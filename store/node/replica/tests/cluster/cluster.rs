@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_raft::{GroupId, PeerId, Role};
 use tinykv_replica::{
-    Answer, Birth, Event, Heartbeat, Outcome, Peer, PeerMessage, Refusal, Region, RegionEpoch,
-    RegionState, StoreId, WaiterId,
+    Answer, BirthParams, Event, Heartbeat, Outcome, Peer, PeerMessage, Refusal, Region,
+    RegionEpoch, RegionState, StoreId, WaiterId,
 };
 
 mod asking;
@@ -35,7 +35,7 @@ const KEYS_PER_GROUP: u64 = 5;
 
 /// Event counts, which reveal a run that tests nothing.
 #[derive(Debug, Default)]
-pub(crate) struct Figures {
+pub(crate) struct Stats {
     pub(crate) acked: usize,
     pub(crate) reads: usize,
     pub(crate) lease_reads: usize,
@@ -134,7 +134,7 @@ pub(crate) struct Cluster {
     frozen: BTreeSet<(GroupId, u64)>,
     /// The leader of each term (R1).
     leaders: BTreeMap<(GroupId, u64), PeerId>,
-    pub(crate) figures: Figures,
+    pub(crate) stats: Stats,
     /// A digest of everything that was delivered, to compare runs.
     pub(crate) trace: u64,
 }
@@ -216,7 +216,7 @@ impl Cluster {
             acked_children: BTreeSet::new(),
             frozen: BTreeSet::new(),
             leaders: BTreeMap::new(),
-            figures: Figures::default(),
+            stats: Stats::default(),
             trace: 0,
             random,
         }
@@ -267,7 +267,7 @@ impl Cluster {
             ..RegionState::default()
         };
         for peer in peers {
-            let birth = Birth {
+            let birth = BirthParams {
                 peer,
                 state: state.clone(),
             };
@@ -328,13 +328,13 @@ impl Cluster {
                 stores,
                 history,
                 random,
-                figures,
+                stats,
                 founded,
                 ..
             } = self;
             let mut probe = |store: &Store, clock: Duration| {
                 if random.chance(8) {
-                    asking::lease_read(store, clock, history, random, figures, *founded);
+                    asking::lease_read(store, clock, history, random, stats, *founded);
                 }
             };
             stores[index].turn(self.now, &mut out, &mut probe);
@@ -354,7 +354,7 @@ impl Cluster {
             self.transmit(from, to.0, packet);
         }
         for (message, state, data) in out.snapshots {
-            self.figures.snapshots += 1;
+            self.stats.snapshots += 1;
             let to = message.to.store.0;
             self.transmit(from, to, Packet::Snapshot(message, Box::new(state), data));
         }
@@ -368,25 +368,25 @@ impl Cluster {
 
     fn take_reply(&mut self, from: u64, open: &Open, outcome: Outcome<Vec<u32>>) {
         if let Outcome::DefinitelyNot(Refusal::Superseded { .. }) = &outcome {
-            self.figures.superseded += 1;
+            self.stats.superseded += 1;
         }
         let operation = match open {
             Open::Operation(operation) => *operation,
             Open::Split(child) => {
                 if let Outcome::Ok(Answer::Split(parts)) = &outcome {
                     assert!(parts.iter().any(|part| part.id == *child), "{parts:?}");
-                    self.figures.splits += 1;
+                    self.stats.splits += 1;
                     self.acked_children.insert(*child);
                 }
                 return;
             }
             Open::Admin { is_transfer } => {
                 if let Outcome::Ok(_) = &outcome {
-                    let figures = &mut self.figures;
+                    let stats = &mut self.stats;
                     let count = if *is_transfer {
-                        &mut figures.transfers
+                        &mut stats.transfers
                     } else {
-                        &mut figures.changes
+                        &mut stats.changes
                     };
                     *count += 1;
                 }
@@ -396,7 +396,7 @@ impl Cluster {
         let is_append = self.history.operations[operation].append.is_some();
         let ending = match outcome {
             Outcome::Ok(Answer::Applied { reply, .. }) => {
-                self.figures.acked += 1;
+                self.stats.acked += 1;
                 Ending::Saw(reply)
             }
             Outcome::Ok(Answer::Read(grant)) => {
@@ -410,7 +410,7 @@ impl Cluster {
                     let region = &state.region;
                     region.epoch.version == grant.region.epoch.version && region.contains(key)
                 });
-                self.figures.reads += usize::from(is_served);
+                self.stats.reads += usize::from(is_served);
                 if is_served {
                     Ending::Saw(seen)
                 } else {
@@ -423,14 +423,14 @@ impl Cluster {
                 if let Refusal::EpochNotMatch { regions } = refusal {
                     assert!(!regions.is_empty(), "an outdated request is told what is");
                     let helps = regions.iter().any(|region| region.contains(key));
-                    self.figures.outdated += usize::from(helps);
+                    self.stats.outdated += usize::from(helps);
                 }
-                self.figures.refused += 1;
+                self.stats.refused += 1;
                 Ending::DefinitelyNot
             }
             Outcome::Undetermined(_) => {
                 assert!(is_append, "reads are never undetermined");
-                self.figures.undetermined += 1;
+                self.stats.undetermined += 1;
                 Ending::Undetermined
             }
         };
@@ -438,7 +438,7 @@ impl Cluster {
     }
 
     fn transmit(&mut self, from: u64, to: u64, packet: Packet) {
-        self.figures.messages += usize::from(matches!(packet, Packet::Message(_)));
+        self.stats.messages += usize::from(matches!(packet, Packet::Message(_)));
         let copies = 1 + u64::from(self.random.chance(self.faults.duplicate));
         let is_cut = self.cut.contains_key(&(from, to)) || self.post.loses(&packet);
         let is_lost = self.random.chance(self.faults.loss) || is_cut;

@@ -107,7 +107,7 @@ fn founded() -> BirthRecord {
         start: state(&[HERE, OTHER]).region.start,
         state: Some(state(&[HERE, OTHER])),
         parent: None,
-        may_have_lived: false,
+        may_have_existed: false,
     }
 }
 
@@ -303,7 +303,7 @@ fn child_found() -> RecoveredReplica {
         start: child_state().region.start,
         state: Some(child_state()),
         parent: Some(SPLIT),
-        may_have_lived: false,
+        may_have_existed: false,
     };
     found(CHILD, &birth, 0)
 }

@@ -8,9 +8,9 @@ use tinykv_raft::{
     MembershipStep, MessageBody, Payload, PeerId, StepError, Term, VoteKind, VoteRequest,
 };
 use tinykv_replica::{
-    AdminAction, AdminRequest, Birth, Command, Doubt, DropReason, Effects, EntryFetch, Event,
+    AdminAction, AdminRequest, BirthParams, Command, DropReason, Effects, EntryFetch, Event,
     FIRST_ENTRY, Outcome, Peer, PeerBody, PeerChange, Proposal, ReadError, ReadRequest, Refusal,
-    RegionEpoch, StoreId, WaiterId,
+    RegionEpoch, StoreId, UndeterminedReason, WaiterId,
 };
 
 use tinykv_wal::Record;
@@ -51,7 +51,7 @@ pub(crate) fn read(waiter: u64) -> Event {
 /// A leader alone with two commands in its log that are not durable yet.
 fn with_open_proposals() -> Single {
     let mut single = Single::new();
-    single.run(Event::Create(Birth {
+    single.run(Event::Create(BirthParams {
         peer: HERE,
         state: state(&[HERE]),
     }));
@@ -87,13 +87,17 @@ fn damage() -> Event {
 fn pending_requests_are_answered_when_the_peer_stops() {
     let (group, peer) = (GROUP, HERE.id);
     let cases = [
-        (damage(), Doubt::Damaged, Refusal::Damaged),
+        (damage(), UndeterminedReason::Damaged, Refusal::Damaged),
         (
             Event::Destroy { group, peer },
-            Doubt::RegionGone,
+            UndeterminedReason::RegionGone,
             Refusal::RegionNotFound,
         ),
-        (Event::Shutdown, Doubt::ShuttingDown, Refusal::ShuttingDown),
+        (
+            Event::Shutdown,
+            UndeterminedReason::ShuttingDown,
+            Refusal::ShuttingDown,
+        ),
     ];
     for (event, doubt, refusal) in cases {
         let mut single = with_open_proposals();
@@ -124,7 +128,7 @@ fn requests_waiting_for_the_disk_are_answered_at_the_deadline() {
     single.now = Duration::from_secs(4);
     let mut inbox = vec![Event::Tick];
     let effects = single.shard.run_once(&mut inbox, single.now, &Empty);
-    let doubt = Outcome::Undetermined(Doubt::DeadlineExceeded);
+    let doubt = Outcome::Undetermined(UndeterminedReason::DeadlineExceeded);
     assert_eq!(endings(effects), [(WaiterId(2), doubt)]);
 }
 
@@ -160,7 +164,7 @@ pub(crate) fn said(from: Peer, term: u64, body: MessageBody) -> Event {
 #[test]
 fn invalid_messages_are_dropped_with_specific_reasons() {
     let mut single = Single::new();
-    single.run(Event::Create(Birth {
+    single.run(Event::Create(BirthParams {
         peer: HERE,
         state: state(&[HERE, OTHER]),
     }));
@@ -235,7 +239,7 @@ fn a_removed_peer_that_asks_a_follower_is_dismissed_by_the_leader() {
     });
     for asks in [PeerBody::Probe, raft(removed, 4, wants_vote)] {
         let mut follower = Single::new();
-        follower.run(Event::Create(Birth {
+        follower.run(Event::Create(BirthParams {
             peer: HERE,
             state: state(&[HERE, OTHER]),
         }));
@@ -250,7 +254,7 @@ fn a_removed_peer_that_asks_a_follower_is_dismissed_by_the_leader() {
         assert!(passed_on(&effects).is_empty(), "once is enough");
     }
     let mut leader = Single::new();
-    leader.run(Event::Create(Birth {
+    leader.run(Event::Create(BirthParams {
         peer: HERE,
         state: state(&[HERE]),
     }));
@@ -279,7 +283,7 @@ fn passed_on(effects: &Effects<Vec<u32>>) -> Vec<(PeerId, Peer)> {
 #[test]
 fn applying_a_membership_change_persists_its_commit_index() {
     let mut single = Single::new();
-    single.run(Event::Create(Birth {
+    single.run(Event::Create(BirthParams {
         peer: HERE,
         state: state(&[HERE]),
     }));

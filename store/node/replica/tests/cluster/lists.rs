@@ -88,11 +88,11 @@ impl StateMachine for Lists {
         }
     }
 
-    fn may_join(border: &[u8]) -> bool {
+    fn may_merge_at(border: &[u8]) -> bool {
         !border.ends_with(b"!")
     }
 
-    fn join(target: &Bytes, source: &Bytes) -> Bytes {
+    fn merge_data(target: &Bytes, source: &Bytes) -> Bytes {
         target.max(source).clone()
     }
 

@@ -16,24 +16,24 @@ mod store;
 
 use std::ops::Range;
 
-use cluster::{Cluster, Figures};
+use cluster::{Cluster, Stats};
 
 const SEEDS_DEFAULT: u64 = 150;
 const CHAOS_MS: u64 = 6_000;
 
 #[test]
 fn invariants_hold_in_randomized_cluster_runs() {
-    let mut total = Figures::default();
+    let mut total = Stats::default();
     let seeds = seeds();
     for seed in seeds.clone() {
-        let figures = std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| {
+        let stats = std::panic::catch_unwind(|| run(seed)).unwrap_or_else(|_| {
             panic!(
                 "seed {seed} failed; repeat it with: TINYKV_SEEDS={seed}..{} \
                  cargo test -p tinykv-replica --test cluster",
                 seed + 1
             )
         });
-        add(&mut total, &figures);
+        add(&mut total, &stats);
     }
     println!("{} seeds: {total:?}", seeds.end - seeds.start);
     if seeds.end - seeds.start >= SEEDS_DEFAULT {
@@ -87,13 +87,13 @@ fn a_leader_transfer_leaves_no_request_undetermined() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed);
         cluster.transfer_under_load(12);
-        assert_eq!(cluster.figures.undetermined, 0, "seed {seed}");
-        transfers += cluster.figures.transfers;
+        assert_eq!(cluster.stats.undetermined, 0, "seed {seed}");
+        transfers += cluster.stats.transfers;
     }
     assert!(transfers > 50, "only {transfers} transfers came about");
 }
 
-fn run(seed: u64) -> Figures {
+fn run(seed: u64) -> Stats {
     let mut cluster = Cluster::new(seed);
     cluster.run(CHAOS_MS);
     let finals = cluster.finals();
@@ -101,40 +101,40 @@ fn run(seed: u64) -> Figures {
         panic!("{problem}");
     }
     assert!(
-        cluster.figures.acked > 20,
+        cluster.stats.acked > 20,
         "hardly anything was acknowledged: {:?}",
-        cluster.figures
+        cluster.stats
     );
-    cluster.figures.slept = cluster.stores.iter().map(|it| it.slept).sum();
-    cluster.figures.children_waited = cluster.stores.iter().map(|it| it.children_waited).sum();
-    cluster.figures
+    cluster.stats.slept = cluster.stores.iter().map(|it| it.slept).sum();
+    cluster.stats.children_waited = cluster.stores.iter().map(|it| it.children_waited).sum();
+    cluster.stats
 }
 
-fn add(total: &mut Figures, figures: &Figures) {
-    total.acked += figures.acked;
-    total.reads += figures.reads;
-    total.lease_reads += figures.lease_reads;
-    total.undetermined += figures.undetermined;
-    total.refused += figures.refused;
-    total.crashes += figures.crashes;
-    total.changes += figures.changes;
-    total.transfers += figures.transfers;
-    total.snapshots += figures.snapshots;
-    total.superseded += figures.superseded;
-    total.gone += figures.gone;
-    total.splits += figures.splits;
-    total.split_under_fire += figures.split_under_fire;
-    total.children_waited += figures.children_waited;
-    total.outdated += figures.outdated;
-    total.messages += figures.messages;
-    total.slept += figures.slept;
-    total.compared += figures.compared;
-    total.joint += figures.joint;
-    total.joint_seen += figures.joint_seen;
-    total.frozen += figures.frozen;
-    total.merged += figures.merged;
-    total.thawed += figures.thawed;
-    total.overtaken += figures.overtaken;
+fn add(total: &mut Stats, stats: &Stats) {
+    total.acked += stats.acked;
+    total.reads += stats.reads;
+    total.lease_reads += stats.lease_reads;
+    total.undetermined += stats.undetermined;
+    total.refused += stats.refused;
+    total.crashes += stats.crashes;
+    total.changes += stats.changes;
+    total.transfers += stats.transfers;
+    total.snapshots += stats.snapshots;
+    total.superseded += stats.superseded;
+    total.gone += stats.gone;
+    total.splits += stats.splits;
+    total.split_under_fire += stats.split_under_fire;
+    total.children_waited += stats.children_waited;
+    total.outdated += stats.outdated;
+    total.messages += stats.messages;
+    total.slept += stats.slept;
+    total.compared += stats.compared;
+    total.joint += stats.joint;
+    total.joint_seen += stats.joint_seen;
+    total.frozen += stats.frozen;
+    total.merged += stats.merged;
+    total.thawed += stats.thawed;
+    total.overtaken += stats.overtaken;
 }
 
 fn seeds() -> Range<u64> {

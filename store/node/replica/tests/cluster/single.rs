@@ -8,9 +8,9 @@ use tinykv_raft::{
     MessageBody, PeerId, Seq, Snapshot, SnapshotMetadata, Term, VoteKind, VoteRequest,
 };
 use tinykv_replica::{
-    Birth, Command, DropReason, Effects, Event, FIRST_ENTRY, InstallError, KeyRange, Lookup, Peer,
-    PeerBody, PeerMessage, Proposal, ReadError, Reader, ReceivedSnapshot, Region, RegionEpoch,
-    RegionState, RoutingRange, Shard, ShardConfig, SnapshotHandle, StoreId, WaiterId,
+    BirthParams, Command, DropReason, Effects, Event, FIRST_ENTRY, InstallError, KeyRange, Lookup,
+    Peer, PeerBody, PeerMessage, Proposal, ReadError, Reader, ReceivedSnapshot, Region,
+    RegionEpoch, RegionState, RoutingRange, Shard, ShardConfig, SnapshotHandle, StoreId, WaiterId,
 };
 use tinykv_wal::Record;
 
@@ -114,7 +114,7 @@ pub(crate) fn raft(from: Peer, term: u64, body: MessageBody) -> PeerBody {
 /// A leader that counts a learner among its peers.
 fn leading(learner: Peer) -> Single {
     let mut single = Single::new();
-    single.run(Event::Create(Birth {
+    single.run(Event::Create(BirthParams {
         peer: HERE,
         state: state(&[HERE, learner]),
     }));
@@ -263,7 +263,7 @@ fn a_damaged_peer_is_destroyed_when_dismissed() {
 #[test]
 fn a_message_creates_no_child_before_the_split_is_applied() {
     let mut single = Single::new();
-    let parent = Event::Create(Birth {
+    let parent = Event::Create(BirthParams {
         peer: HERE,
         state: state(&[HERE]),
     });
@@ -333,7 +333,7 @@ fn a_learner_has_to_catch_up_because_it_may_have_been_promoted() {
         Peer::voter(PeerId(2), StoreId(2)),
     );
     let mut single = Single::new();
-    single.run(Event::Create(Birth {
+    single.run(Event::Create(BirthParams {
         peer,
         state: state(&[peer, leader]),
     }));
@@ -346,6 +346,6 @@ fn a_learner_has_to_catch_up_because_it_may_have_been_promoted() {
         });
         let body = raft(leader, FIRST_ENTRY.term.0 + 1, heartbeat);
         single.run(Event::Message(message(leader, RegionEpoch::FIRST, body)));
-        assert_eq!(single.shard.catch_up().behind, behind);
+        assert_eq!(single.shard.catch_up_counts().behind, behind);
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_raft::{GroupId, LogIndex, PeerId};
 use tinykv_replica::{
-    AdminAction, AdminCommand, AdminRequest, Answer, Birth, BusyReason, Command, Event, Outcome,
-    Peer, Proposal, ReadRequest, Refusal, Region, RegionEpoch, RegionState, SplitIds, SplitRefusal,
-    StoreId, WaiterId,
+    AdminAction, AdminCommand, AdminRequest, Answer, BirthParams, BusyReason, Command, Event,
+    Outcome, Peer, Proposal, ReadRequest, Refusal, Region, RegionEpoch, RegionState, SplitIds,
+    SplitRefusal, StoreId, WaiterId,
 };
 
 use crate::lists::encode_append;
@@ -58,7 +58,7 @@ impl Lone {
             epoch: RegionEpoch::FIRST,
             peers: vec![peer],
         };
-        lone.store.inbox.push(Event::Create(Birth {
+        lone.store.inbox.push(Event::Create(BirthParams {
             peer,
             state: RegionState {
                 region,

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_raft::{GroupId, LogIndex, PeerId};
 use tinykv_replica::{
-    BirthRecord, Check, Destroy, Effect, Effects, Event, Heartbeat, KeyRange, LeaseCell,
-    LivenessConfig, LocalBody, Outcome, PeerMessage, PersistToken, ReceivedSnapshot,
+    BirthRecord, ChecksumRequest, DestroyRequest, Effect, Effects, Event, Heartbeat, KeyRange,
+    LeaseCell, LivenessConfig, LocalBody, Outcome, PeerMessage, PersistToken, ReceivedSnapshot,
     RecoveredReplica, RegionChange, RegionState, Shard, ShardConfig, SnapshotHandle,
     SnapshotInstall, StateMachine, StoreId, StoreLiveness, ValueFetch, WaiterId,
 };
@@ -53,7 +53,7 @@ pub(crate) struct Habits {
 enum Job {
     Answer(Box<Event>),
     Install(SnapshotInstall),
-    Destroy(Destroy),
+    Destroy(DestroyRequest),
 }
 
 pub(crate) struct Store {
@@ -93,7 +93,7 @@ pub(crate) struct Store {
 
 /// A replica's state when it applied a check.
 pub(crate) struct Checked {
-    pub(crate) check: Check,
+    pub(crate) check: ChecksumRequest,
     pub(crate) data: Vec<(Bytes, Bytes)>,
 }
 
@@ -245,8 +245,8 @@ impl Store {
         let shard = self.shard.as_mut().expect("it is up");
         let effects = shard.run_once(&mut inbox, clock, &view);
         assert!(inbox.is_empty(), "all events are taken");
-        self.slept += shard.hibernating().saturating_sub(self.hibernating);
-        self.hibernating = shard.hibernating();
+        self.slept += shard.hibernating_count().saturating_sub(self.hibernating);
+        self.hibernating = shard.hibernating_count();
         self.execute(effects, now, out, probe);
     }
 
@@ -306,7 +306,7 @@ impl Store {
 
     fn execute_one(&mut self, effect: Effect<'_, Vec<u32>>, now: u64, out: &mut Outbox) {
         match effect {
-            Effect::VoidLease(group) => drop(self.leases.remove(&group)),
+            Effect::RevokeLease(group) => drop(self.leases.remove(&group)),
             Effect::WantSupport(_)
             | Effect::ListCommits(_)
             | Effect::Withdraw(_)
@@ -384,7 +384,7 @@ impl Store {
                 self.overtaken += usize::from(dies);
                 self.inbox.push(Event::Local(message));
             }
-            Effect::Watch(stores) => self.liveness.need(0, stores, self.clock(now)),
+            Effect::Watch(stores) => self.liveness.set_watched(0, stores, self.clock(now)),
         }
     }
 

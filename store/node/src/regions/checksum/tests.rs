@@ -5,14 +5,14 @@ use tinykv_replica::Region;
 
 use super::*;
 
-fn check(id: u64, version: u64) -> Check {
+fn check(id: u64, version: u64) -> ChecksumRequest {
     let mut region = Region::default();
     region.epoch.version = version;
     let range = |start: &'static str, end: &'static str| KeyRange {
         start: Bytes::from(start),
         end: Bytes::from(end),
     };
-    Check {
+    ChecksumRequest {
         group: GroupId(7),
         peer: PeerId(1),
         entry: EntryId {
@@ -38,20 +38,20 @@ fn tree(pairs: &[(&'static str, &'static str)]) -> (Lsm, tempfile::TempDir) {
 
 fn sum_in_turns(
     pairs: &[(&'static str, &'static str)],
-    check: &Check,
-    is_content: IsContent,
+    check: &ChecksumRequest,
+    is_content: ContentFilter,
     bytes_max: u64,
-) -> Sum {
+) -> ReplicaChecksum {
     let (lsm, _dir) = tree(pairs);
-    let mut summing = Summing::new(check, lsm.snapshot(), is_content);
+    let mut summing = ChecksumJob::new(check, lsm.snapshot(), is_content);
     loop {
-        if let Some(sum) = summing.turn_of(bytes_max).expect("readable") {
+        if let Some(sum) = summing.advance_by(bytes_max).expect("readable") {
             return sum;
         }
     }
 }
 
-fn sum(pairs: &[(&'static str, &'static str)]) -> Sum {
+fn sum(pairs: &[(&'static str, &'static str)]) -> ReplicaChecksum {
     sum_in_turns(pairs, &check(1, 1), |_, _, _| true, u64::MAX)
 }
 
@@ -91,7 +91,7 @@ fn the_checksum_ignores_turn_size_and_non_content_pairs() {
         let in_turns = sum_in_turns(&PAIRS, &check(1, 1), |_, _, _| true, bytes_max);
         assert_eq!(in_turns, sum(&PAIRS), "{bytes_max} bytes a turn");
     }
-    let is_content: IsContent = |_, _, value| value.as_ref() != b"two";
+    let is_content: ContentFilter = |_, _, value| value.as_ref() != b"two";
     let without = sum_in_turns(&PAIRS, &check(1, 1), is_content, 4);
     assert_eq!(without, sum(&[("b", "one"), ("n", "three")]));
 }
@@ -110,15 +110,15 @@ async fn results_reach_waiters_and_old_results_are_evicted() {
         assert!(sums.begin(&check(id, 1)));
     }
     assert!(!sums.begin(&check(99, 1)), "too many at once");
-    assert_eq!(sums.wait(GroupId(7), 99).await, Err(NotSummed::Busy));
+    assert_eq!(sums.wait(GroupId(7), 99).await, Err(ChecksumError::Busy));
     for id in 2..2 + RUNNING_MAX as u64 {
         sums.end(&check(id, 1), Ok(found));
     }
-    for id in 100..100 + KEPT_MAX as u64 {
+    for id in 100..100 + RESULTS_MAX as u64 {
         assert!(sums.begin(&check(id, 1)));
         sums.end(&check(id, 1), Ok(found));
     }
-    let board = sums.board.lock();
-    assert_eq!((board.running, board.sums.len()), (0, KEPT_MAX));
+    let board = sums.results.lock();
+    assert_eq!((board.running, board.sums.len()), (0, RESULTS_MAX));
     assert!(!board.sums.contains_key(&(GroupId(7), 1)));
 }

@@ -74,7 +74,7 @@ fn leader_and_region_changes_apply_in_either_order() {
     let entry = directory.find(b"a").expect("known now");
     assert!(entry.view().leads);
     assert_eq!(entry.view().term, Term(3));
-    assert_eq!(directory.leaders(), 1);
+    assert_eq!(directory.leader_count(), 1);
 }
 
 #[test]

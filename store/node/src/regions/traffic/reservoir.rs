@@ -18,7 +18,7 @@ pub struct Span {
 impl Span {
     /// Creates the span of a single key.
     pub fn key(key: &[u8]) -> Span {
-        let first = cut(key);
+        let first = truncate_key(key);
         Span {
             last: first.clone(),
             first,
@@ -28,14 +28,14 @@ impl Span {
     /// Creates the span of an inclusive key range.
     pub fn range(first: &[u8], last: &[u8]) -> Span {
         Span {
-            first: cut(first),
-            last: cut(last),
+            first: truncate_key(first),
+            last: truncate_key(last),
         }
     }
 }
 
 /// Returns a truncated copy of a key, so that a sample does not keep its request in memory.
-fn cut(key: &[u8]) -> Bytes {
+fn truncate_key(key: &[u8]) -> Bytes {
     Bytes::copy_from_slice(&key[..key.len().min(KEY_BYTES_MAX)])
 }
 

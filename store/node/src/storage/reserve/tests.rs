@@ -33,7 +33,7 @@ impl Scene {
         self.reserve.check(Usage {
             available,
             stored: self.stored,
-            found_none,
+            hit_no_space: found_none,
         })
     }
 
@@ -51,7 +51,7 @@ fn the_reserve_file_is_unlinked_and_grows_with_the_store() {
         assert!(!scene.look(false));
         assert_eq!(scene.file_bytes(), taken * MIB, "{stored} MiB stored");
     }
-    assert_eq!(scene.reserve.held, RESERVE);
+    assert_eq!(scene.reserve.file_bytes, RESERVE);
     assert_eq!(scene.env.list_dir(Path::new("data")).expect("list"), []);
 }
 
@@ -67,7 +67,7 @@ fn the_reserve_is_released_before_the_disk_is_full() {
     assert!(scene.look(false), "nothing was deleted");
     // Writes come in only when the reserve is there again.
     scene.env.set_capacity(Some(RESERVE + 60 * MIB));
-    scene.env.advance(WAIT);
+    scene.env.advance(BACKOFF_MIN);
     assert!(!scene.look(false));
     assert_eq!(scene.file_bytes(), RESERVE);
 }
@@ -82,7 +82,7 @@ fn a_full_quota_is_detected_from_a_failed_write() {
     assert!(scene.look_at(UNKNOWN_TO_STATVFS, true));
     assert_eq!(scene.file_bytes(), 0);
     for _ in 0..20 {
-        scene.env.advance(WAIT);
+        scene.env.advance(BACKOFF_MIN);
         assert!(scene.look_at(UNKNOWN_TO_STATVFS, false));
         assert_eq!(scene.file_bytes(), 0, "what found no space gets it");
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tinykv_raft::{
     Append, Entry, EntryId, GroupId, LogIndex, Message, MessageBody, Payload, PeerId, Term,
 };
-use tinykv_replica::testing::Map;
+use tinykv_replica::testing::MapMachine;
 use tinykv_replica::{Outcome, Peer, PeerBody, PersistToken, Refusal, RegionEpoch, StoreId};
 
 use super::*;
@@ -39,43 +39,43 @@ fn append(bytes: usize) -> PeerMessage {
     }
 }
 
-fn take(inbox: &Inbox<Map>) -> Vec<Item<Map>> {
+fn take(inbox: &Inbox<MapMachine>) -> Vec<Item<MapMachine>> {
     let mut items = Vec::new();
     inbox.take(&mut items);
     items
 }
 
-fn request(inbox: &Inbox<Map>, waiter: u64) -> Result<(), Refused> {
+fn request(inbox: &Inbox<MapMachine>, waiter: u64) -> Result<(), InboxError> {
     let (reply, _) = oneshot::channel();
     inbox.push_request(Event::Tick, WaiterId(waiter), reply)
 }
 
 #[test]
 fn messages_over_the_limit_are_dropped_and_notices_are_not() {
-    let inbox = Inbox::<Map>::new(|| ());
+    let inbox = Inbox::<MapMachine>::new(|| ());
     inbox.push_messages((0..10).map(|_| append(MESSAGE_BYTES_MAX / 8)));
-    assert_eq!(inbox.dropped(), 3);
+    assert_eq!(inbox.dropped_count(), 3);
     inbox.push_notice(Event::Persisted(PersistToken(1)));
     assert_eq!(take(&inbox).len(), 8);
     inbox.push_messages([append(1)]);
-    assert_eq!(inbox.dropped(), 3);
+    assert_eq!(inbox.dropped_count(), 3);
     assert_eq!(take(&inbox).len(), 1);
 }
 
 #[test]
 fn requests_over_the_limit_are_refused() {
-    let inbox = Inbox::<Map>::new(|| ());
+    let inbox = Inbox::<MapMachine>::new(|| ());
     for waiter in 0..REQUESTS_MAX as u64 {
         assert_eq!(request(&inbox, waiter), Ok(()));
     }
-    assert_eq!(request(&inbox, u64::MAX), Err(Refused::Full));
+    assert_eq!(request(&inbox, u64::MAX), Err(InboxError::Full));
     assert_eq!(take(&inbox).len(), REQUESTS_MAX);
     assert_eq!(request(&inbox, u64::MAX), Ok(()));
 }
 
 #[test]
 fn closing_returns_queued_items_and_refuses_new_items() {
-    let inbox = Inbox::<Map>::new(|| ());
+    let inbox = Inbox::<MapMachine>::new(|| ());
     let (reply, mut outcome) = oneshot::channel();
     let pushed = inbox.push_request(Event::Tick, WaiterId(1), reply);
     assert_eq!(pushed, Ok(()));
@@ -86,7 +86,7 @@ fn closing_returns_queued_items_and_refuses_new_items() {
     }
     let refused = Outcome::DefinitelyNot(Refusal::ShuttingDown);
     assert_eq!(outcome.try_recv(), Ok(refused));
-    assert_eq!(request(&inbox, 2), Err(Refused::Closed));
+    assert_eq!(request(&inbox, 2), Err(InboxError::Closed));
     inbox.push_notice(Event::Tick);
     assert!(take(&inbox).is_empty());
     assert!(inbox.query(|_| ()).try_recv().is_err());
@@ -94,7 +94,7 @@ fn closing_returns_queued_items_and_refuses_new_items() {
 
 #[test]
 fn only_proposals_are_held_back_during_a_sync() {
-    let inbox = Inbox::<Map>::new(|| ());
+    let inbox = Inbox::<MapMachine>::new(|| ());
     let propose = || {
         let waiter = WaiterId(1);
         let proposal = tinykv_replica::Proposal {
@@ -106,7 +106,7 @@ fn only_proposals_are_held_back_during_a_sync() {
             answer_by: Duration::MAX,
             waiter,
         };
-        inbox.gather();
+        inbox.defer_proposals();
         assert_eq!(
             inbox.push_request(Event::Propose(proposal), waiter, oneshot::channel().0),
             Ok(())
@@ -119,7 +119,7 @@ fn only_proposals_are_held_back_during_a_sync() {
     inbox.push_notice(Event::Persisted(PersistToken(1)));
     assert_eq!(take(&inbox).len(), 2);
     propose();
-    inbox.release();
+    inbox.release_proposals();
     assert_eq!(take(&inbox).len(), 1);
     propose();
     assert_eq!(inbox.close().len(), 1);
@@ -129,7 +129,7 @@ fn only_proposals_are_held_back_during_a_sync() {
 fn the_thread_is_woken_once_and_only_for_a_run_that_it_needs() {
     let wakes = std::sync::Arc::new(AtomicU64::new(0));
     let counted = std::sync::Arc::clone(&wakes);
-    let inbox = Inbox::<Map>::new(move || {
+    let inbox = Inbox::<MapMachine>::new(move || {
         counted.fetch_add(1, Ordering::Relaxed);
     });
     let wakes_in_sleep = |awaits_log, event: Event| {

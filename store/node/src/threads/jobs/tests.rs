@@ -6,11 +6,11 @@ use tinykv_engine::EngineOptions;
 use tinykv_env::{Call, Fault, SimEnv, SystemError};
 use tinykv_lsm::{Changes, SstWriter, WriteBatch};
 use tinykv_process::identity::{DataDir, Role};
-use tinykv_process::spawn::{Fatal, Tasks, Threads};
+use tinykv_process::spawn::{FatalHandler, Tasks, Threads};
 use tinykv_raft::{
     Entry, EntryId, Fetch, FetchPurpose, HardState, LogIndex, Payload, PeerId, Term,
 };
-use tinykv_replica::testing::Map;
+use tinykv_replica::testing::MapMachine;
 use tinykv_replica::{BirthRecord, InstallRecord, Peer, Region, RegionEpoch, RegionState, StoreId};
 use tinykv_wal::{Batch, Record, Wal};
 use tokio::runtime::Handle;
@@ -41,17 +41,17 @@ impl Resolver for Alone {
 
 impl Sink for Alone {
     fn deliver(&self, _messages: std::vec::Drain<'_, tinykv_replica::PeerMessage>) {}
-    fn listen(&self, _lane: u8, _incoming: crate::transport::Incoming) {}
-    fn unreachable(&self, _store: StoreId) {}
-    fn dead(&self, _store: StoreId) {}
-    fn fresh(&self, _store: StoreId) {}
-    fn lost(&self, _store: StoreId) {}
+    fn listen(&self, _lane: u8, _incoming: crate::transport::IncomingConnection) {}
+    fn on_store_unreachable(&self, _store: StoreId) {}
+    fn on_store_dead(&self, _store: StoreId) {}
+    fn on_store_fresh(&self, _store: StoreId) {}
+    fn on_store_lost(&self, _store: StoreId) {}
 }
 
 /// A shard's jobs on a simulated disk, done by one thread.
 struct Bench {
     env: SimEnv,
-    jobs: Jobs<Map>,
+    jobs: Jobs<MapMachine>,
     threads: Threads,
     _dir: DataDir,
     wal: Wal,
@@ -71,7 +71,7 @@ impl Bench {
         batch.put("another", "unflushed");
         engine.lsm().write(&batch).expect("written");
 
-        let fatal = Fatal::new(|failure| panic!("{failure}"));
+        let fatal = FatalHandler::new(|failure| panic!("{failure}"));
         let threads = Threads::new(fatal.clone());
         let pool = Pool::start(&threads, 1, Changes::default()).expect("a thread");
         let transport = Transport::new(
@@ -185,7 +185,7 @@ fn begin_installation(dir: &DataDir, wal: &mut Wal) {
         epoch: RegionEpoch::FIRST,
         start: Bytes::new(),
         parent: None,
-        may_have_lived: false,
+        may_have_existed: false,
     };
     let record = InstallRecord {
         handle: HANDLE,
@@ -216,7 +216,7 @@ fn installation() -> SnapshotInstall {
         peer: learner(),
         snapshot: SNAPSHOT,
         state: state().into(),
-        drop: Map::ranges(&state().region),
+        drop: MapMachine::ranges(&state().region),
         handle: HANDLE,
     }
 }
@@ -247,16 +247,16 @@ async fn a_snapshot_waits_for_space_wherever_it_ran_out() {
         let at_once = outcome(&bench.heard().await);
         if at_once.is_none() {
             waits += 1;
-            bench.jobs.pool.again();
+            bench.jobs.pool.resume_all();
             assert_eq!(outcome(&bench.heard().await), None, "still no space");
             bench.env.set_capacity(None);
-            bench.jobs.pool.again();
+            bench.jobs.pool.resume_all();
             assert_eq!(outcome(&bench.heard().await), Some(Ok(())), "{space}");
         }
         assert_eq!(bench.value(b"r1").as_deref(), Some(&b"one"[..]));
         assert_eq!(bench.value(b"another").as_deref(), Some(&b"unflushed"[..]));
         assert_eq!(bench.jobs.engine.applied(GROUP), SNAPSHOT.index);
-        bench.jobs.pool.again();
+        bench.jobs.pool.resume_all();
         assert_eq!(outcome(&bench.heard().await), None, "it is over");
         bench.end().await;
         if let Some(at_once) = at_once {
@@ -273,15 +273,15 @@ async fn data_of_a_removed_replica_waits_for_space_to_be_dropped() {
     bench.jobs.install(installation());
     assert_eq!(outcome(&bench.heard().await), Some(Ok(())));
     bench.leave_space(0);
-    bench.jobs.destroy(Destroy {
+    bench.jobs.destroy(DestroyRequest {
         group: GROUP,
         peer: PEER,
         region: None,
-        drop: Map::ranges(&state().region),
+        drop: MapMachine::ranges(&state().region),
     });
     assert!(bench.heard().await.is_empty(), "there is no space");
     bench.env.set_capacity(None);
-    bench.jobs.pool.again();
+    bench.jobs.pool.resume_all();
     let heard = bench.heard().await;
     assert!(
         matches!(
@@ -302,9 +302,9 @@ async fn an_unreadable_snapshot_is_eventually_abandoned() {
     let bench = Bench::new();
     bench.jobs.files.discard(HANDLE).expect("removed");
     bench.jobs.install(installation());
-    for _ in 1..TURNS_MAX {
+    for _ in 1..ATTEMPTS_MAX {
         assert_eq!(outcome(&bench.heard().await), None);
-        bench.jobs.pool.again();
+        bench.jobs.pool.resume_all();
     }
     let outcome = outcome(&bench.heard().await);
     assert!(
@@ -316,10 +316,10 @@ async fn an_unreadable_snapshot_is_eventually_abandoned() {
 
 /// Longer than any other error is put up with.
 async fn wait_in_vain(bench: &Bench) {
-    for _ in 0..2 * TURNS_MAX {
+    for _ in 0..2 * ATTEMPTS_MAX {
         let heard = bench.heard().await;
         assert!(heard.is_empty(), "{heard:?}");
-        bench.jobs.pool.again();
+        bench.jobs.pool.resume_all();
     }
 }
 
@@ -366,7 +366,7 @@ async fn a_read_waits_out_a_resource_shortage_without_damage() {
         });
         wait_in_vain(&bench).await;
         bench.env.clear_faults();
-        bench.jobs.pool.again();
+        bench.jobs.pool.resume_all();
         let heard = bench.heard().await;
         let is_good = |event: &Event| match event {
             Event::EntriesFetched { entries, .. } => *entries == Ok(vec![entry.clone()]),
@@ -386,7 +386,7 @@ async fn a_snapshot_waits_for_descriptors_as_long_as_it_takes() {
     bench.jobs.install(installation());
     wait_in_vain(&bench).await;
     bench.env.clear_faults();
-    bench.jobs.pool.again();
+    bench.jobs.pool.resume_all();
     assert_eq!(outcome(&bench.heard().await), Some(Ok(())));
     bench.end().await;
 }
@@ -397,9 +397,9 @@ fn a_long_shortage_uses_up_no_attempts() {
         let source = std::io::Error::from_raw_os_error(code).into();
         EngineError::from(LsmError::Io { source })
     };
-    let mut patience = Patience::default();
-    for _ in 0..2 * TURNS_MAX {
-        assert!(patience.lasts(GROUP, &error(libc::ENOSPC)));
+    let mut patience = RetryState::default();
+    for _ in 0..2 * ATTEMPTS_MAX {
+        assert!(patience.should_retry(GROUP, &error(libc::ENOSPC)));
     }
-    assert!(patience.lasts(GROUP, &error(libc::ENOENT)));
+    assert!(patience.should_retry(GROUP, &error(libc::ENOENT)));
 }

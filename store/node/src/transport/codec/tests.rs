@@ -173,17 +173,17 @@ fn message(random: &mut Prng) -> PeerMessage {
     }
 }
 
-fn merge_word(random: &mut Prng) -> MergeWord {
+fn merge_word(random: &mut Prng) -> MergeMessage {
     match random.below(5) {
         0 => {
             let prepared = id(random);
-            return MergeWord::Declined { prepared };
+            return MergeMessage::Declined { prepared };
         }
         1 => {
             let start = random.chance(2).then(|| blob(random));
             let group = GroupId(random.below(9));
             let into = MergeTarget { group, start };
-            return MergeWord::Merged { into };
+            return MergeMessage::Merged { into };
         }
         _ => {}
     }
@@ -195,7 +195,7 @@ fn merge_word(random: &mut Prng) -> MergeWord {
     };
     let mut state = RegionState::default();
     state.merges.phase = MergePhase::Frozen(freeze);
-    MergeWord::MergeRequest {
+    MergeMessage::MergeRequest {
         epoch: RegionEpoch::FIRST,
         source: GroupId(random.below(9)),
         request: match random.below(3) {

@@ -54,25 +54,25 @@ fn only_the_right_store_of_the_right_cluster_is_admitted() {
         Hello { from: 1, ..hello() },
     ];
     for hello in wrong {
-        let refused = Roster::default().admit(&HERE, &hello, None);
+        let refused = StoreRegistry::default().admit(&HERE, &hello, None);
         assert!(refused.is_err(), "{hello:?} was let in");
     }
-    let admitted = Roster::default().admit(&HERE, &hello(), Some(&registered(0xb, 5)));
-    assert!(matches!(admitted, Ok(Admitted::Known(_))));
+    let admitted = StoreRegistry::default().admit(&HERE, &hello(), Some(&registered(0xb, 5)));
+    assert!(matches!(admitted, Ok(HelloOutcome::Known(_))));
 }
 
 #[test]
 fn another_incarnation_or_an_older_start_than_registered_is_refused() {
     for registered in [registered(0xc, 5), registered(0xb, 6)] {
-        let refused = Roster::default().admit(&HERE, &hello(), Some(&registered));
+        let refused = StoreRegistry::default().admit(&HERE, &hello(), Some(&registered));
         assert!(refused.is_err(), "{registered:?}");
     }
 }
 
 #[test]
 fn a_restart_supersedes_the_streams_of_the_previous_process() {
-    let roster = Roster::default();
-    let Ok(Admitted::Known(old)) = roster.admit(&HERE, &hello(), None) else {
+    let roster = StoreRegistry::default();
+    let Ok(HelloOutcome::Known(old)) = roster.admit(&HERE, &hello(), None) else {
         panic!("the first is let in");
     };
     assert!(old.is_current());
@@ -80,7 +80,7 @@ fn a_restart_supersedes_the_streams_of_the_previous_process() {
         from_start_number: 6,
         ..hello()
     };
-    let Ok(Admitted::Restarted(new)) = roster.admit(&HERE, &newer, None) else {
+    let Ok(HelloOutcome::Restarted(new)) = roster.admit(&HERE, &newer, None) else {
         panic!("a restart is let in and noticed");
     };
     assert!(new.is_current());
@@ -123,7 +123,7 @@ fn an_announced_address_is_used_unless_already_known() {
 fn hello_of(starts: &[(u64, u64)]) -> Hello {
     let starts = starts.iter();
     let starts = starts.map(|&(number, process)| Start { number, process });
-    let starts: Starts = starts.collect();
+    let starts: StartHistory = starts.collect();
     Hello {
         from_start_number: starts.last().number,
         from_starts: starts.to_proto(),
@@ -140,21 +140,24 @@ fn known(start_number: u64, process: u64) -> Destination {
 
 #[test]
 fn a_copy_of_the_registered_directory_is_refused() {
-    let (roster, known) = (Roster::default(), known(6, 60));
+    let (roster, known) = (StoreRegistry::default(), known(6, 60));
     let admit = |starts: &[(u64, u64)]| roster.admit(&HERE, &hello_of(starts), Some(&known));
-    assert!(matches!(admit(&[(5, 50), (6, 60)]), Ok(Admitted::Known(_))));
+    assert!(matches!(
+        admit(&[(5, 50), (6, 60)]),
+        Ok(HelloOutcome::Known(_))
+    ));
     for copy in [&[(5, 50), (6, 61)][..], &[(5, 50), (6, 61), (7, 71)]] {
         assert!(admit(copy).is_err(), "{copy:?}");
     }
     let next = admit(&[(6, 60), (7, 70)]);
-    assert!(matches!(next, Ok(Admitted::Restarted(_))));
+    assert!(matches!(next, Ok(HelloOutcome::Restarted(_))));
 }
 
 #[test]
 fn the_registered_store_supersedes_a_copy_admitted_earlier() {
-    let roster = Roster::default();
+    let roster = StoreRegistry::default();
     let copy = hello_of(&[(5, 50), (6, 61), (7, 71), (8, 81)]);
-    let Ok(Admitted::Known(copied)) = roster.admit(&HERE, &copy, None) else {
+    let Ok(HelloOutcome::Known(copied)) = roster.admit(&HERE, &copy, None) else {
         panic!("nobody could tell while placement was away");
     };
     let rightful = hello_of(&[(5, 50), (6, 60)]);
@@ -163,6 +166,6 @@ fn the_registered_store_supersedes_a_copy_admitted_earlier() {
         assert!(roster.admit(&HERE, refused, None).is_err(), "{refused:?}");
     }
     let admitted = roster.admit(&HERE, &rightful, Some(&known(6, 60)));
-    assert!(matches!(admitted, Ok(Admitted::Restarted(_))));
+    assert!(matches!(admitted, Ok(HelloOutcome::Restarted(_))));
     assert!(!copied.is_current());
 }

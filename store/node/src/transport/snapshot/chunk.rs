@@ -38,9 +38,9 @@ impl Totals {
     /// Decodes the totals. Returns `None` if the payload is malformed.
     pub(super) fn decode(payload: &[u8]) -> Option<Totals> {
         let (format, rest) = payload.split_first()?;
-        let (chunks, rest) = number(rest)?;
-        let (pairs, rest) = number(rest)?;
-        let (bytes, rest) = number(rest)?;
+        let (chunks, rest) = split_number(rest)?;
+        let (pairs, rest) = split_number(rest)?;
+        let (bytes, rest) = split_number(rest)?;
         let crc32c = u32::from_le_bytes(rest.try_into().ok()?);
         (*format == FORMAT).then_some(Totals {
             chunks,
@@ -80,17 +80,17 @@ impl ChunkBuilder {
 /// Splits the next pair off a chunk and returns the key, the value and the rest. Returns `None` if
 /// the chunk is malformed.
 pub(super) fn split_pair(chunk: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
-    let (key, rest) = part(chunk)?;
-    let (value, rest) = part(rest)?;
+    let (key, rest) = split_bytes(chunk)?;
+    let (value, rest) = split_bytes(rest)?;
     Some((key, value, rest))
 }
 
-fn part(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_bytes(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = bytes.split_first_chunk::<4>()?;
     rest.split_at_checked(u32::from_le_bytes(*len) as usize)
 }
 
-fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+fn split_number(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (number, rest) = bytes.split_first_chunk::<8>()?;
     Some((u64::from_le_bytes(*number), rest))
 }

@@ -38,7 +38,7 @@ impl SnapshotFiles {
         if let Some(parent) = files.dir.parent() {
             files.env.sync_dir(parent)?;
         }
-        let keep: BTreeSet<String> = keep.iter().map(|handle| folder(*handle)).collect();
+        let keep: BTreeSet<String> = keep.iter().map(|handle| directory_name(*handle)).collect();
         for entry in files.env.list_dir(&files.dir)? {
             if !keep.contains(&entry.name) {
                 files.remove(&files.dir.join(entry.name))?;
@@ -50,7 +50,7 @@ impl SnapshotFiles {
     /// Creates the directory for a new snapshot and returns its writer.
     pub(super) fn begin(&self, ranges: Vec<KeyRange>) -> io::Result<SnapshotWriter> {
         let handle = SnapshotHandle(self.env.random_u64());
-        let dir = self.dir.join(folder(handle));
+        let dir = self.dir.join(directory_name(handle));
         self.env.create_dir_all(&dir)?;
         self.env.sync_dir(&self.dir)?;
         Ok(SnapshotWriter {
@@ -75,7 +75,7 @@ impl SnapshotFiles {
         key: &[u8],
         value: &[u8],
     ) -> Result<Vec<PathBuf>, LsmError> {
-        let dir = self.dir.join(folder(handle));
+        let dir = self.dir.join(directory_name(handle));
         let state = dir.join(STATE_TABLE);
         if self.env.exists(&state)? {
             self.env.remove_file(&state)?;
@@ -89,7 +89,7 @@ impl SnapshotFiles {
 
     /// Removes a snapshot, if it is still there.
     pub(crate) fn discard(&self, handle: SnapshotHandle) -> io::Result<()> {
-        let dir = self.dir.join(folder(handle));
+        let dir = self.dir.join(directory_name(handle));
         match self.env.exists(&dir)? {
             true => self.remove(&dir),
             false => Ok(()),
@@ -185,7 +185,7 @@ impl SnapshotWriter {
     }
 }
 
-fn folder(handle: SnapshotHandle) -> String {
+fn directory_name(handle: SnapshotHandle) -> String {
     format!("{:016x}", handle.0)
 }
 

@@ -14,12 +14,12 @@ use super::files::{SnapshotFiles, SnapshotWriter};
 use crate::pool::Pool;
 use crate::transport::Shared;
 use crate::transport::codec::{SnapshotHeader, decode_snapshot_header};
-use crate::transport::refusal::Refused;
-use crate::transport::roster::Guest;
-use crate::transport::service::{check, may_speak};
+use crate::transport::refusal::Rejection;
+use crate::transport::roster::AdmittedStore;
+use crate::transport::service::{check, check_endpoints};
 
 /// Maximum number of snapshots received concurrently. Further ones are rejected and resent later.
-const RECEIVE_MAX: usize = 4;
+const CONCURRENT_RECEIVES_MAX: usize = 4;
 
 /// Receives snapshots. Cheap to clone.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ impl SnapshotReceiver {
                 store,
                 files,
                 pool,
-                slots: Semaphore::new(RECEIVE_MAX),
+                slots: Semaphore::new(CONCURRENT_RECEIVES_MAX),
                 ranges,
                 has_space: Box::new(has_space),
                 done: Box::new(done),
@@ -66,7 +66,7 @@ impl SnapshotReceiver {
     pub(in crate::transport) async fn receive(
         &self,
         shared: &Shared,
-        guest: &Guest,
+        guest: &AdmittedStore,
         mut stream: Streaming<SnapshotRequest>,
     ) -> Result<(), Status> {
         let inner = &self.inner;
@@ -80,10 +80,10 @@ impl SnapshotReceiver {
         let header = self.read_header(shared, guest, &mut stream).await?;
         let ranges = (inner.ranges)(&header.state.region);
         let files = inner.files.clone();
-        let writer = self.on_disk(move || files.begin(ranges)).await?;
+        let writer = self.run_blocking(move || files.begin(ranges)).await?;
         let writer = writer.map_err(|error| Status::internal(error.to_string()))?;
         let handle = writer.handle();
-        let mut unfinished = Unfinished {
+        let mut unfinished = CleanupGuard {
             receiver: self,
             handle: Some(handle),
         };
@@ -117,15 +117,15 @@ impl SnapshotReceiver {
     async fn read_header(
         &self,
         shared: &Shared,
-        guest: &Guest,
+        guest: &AdmittedStore,
         stream: &mut Streaming<SnapshotRequest>,
     ) -> Result<SnapshotHeader, Status> {
         let Some(Kind::Header(frame)) = shared.next(stream).await?.and_then(|request| request.kind)
         else {
             let expected = "a header";
-            return Err(shared.refuse(Refused::OutOfOrder { expected }));
+            return Err(shared.refuse(Rejection::OutOfOrder { expected }));
         };
-        let refuse = |refused: Refused| shared.refuse(refused);
+        let refuse = |refused: Rejection| shared.refuse(refused);
         check(guest, &frame).map_err(refuse)?;
         let header =
             decode_snapshot_header(&frame.payload).map_err(|malformed| refuse(malformed.into()))?;
@@ -137,16 +137,16 @@ impl SnapshotReceiver {
         let group = message.group;
         if !is_snapshot || group != header.state.region.id {
             let expected = "the header of a snapshot of one group";
-            return Err(refuse(Refused::OutOfOrder { expected }));
+            return Err(refuse(Rejection::OutOfOrder { expected }));
         }
-        may_speak(self.inner.store, guest, message).map_err(refuse)?;
+        check_endpoints(self.inner.store, guest, message).map_err(refuse)?;
         Ok(header)
     }
 
     async fn read_chunks(
         &self,
         shared: &Shared,
-        guest: &Guest,
+        guest: &AdmittedStore,
         stream: &mut Streaming<SnapshotRequest>,
         mut writer: SnapshotWriter,
     ) -> Result<(), Status> {
@@ -164,7 +164,7 @@ impl SnapshotReceiver {
                     check(guest, &frame).map_err(|refused| shared.refuse(refused))?;
                     let expected = Totals::decode(&frame.payload)
                         .ok_or_else(|| Status::invalid_argument("a malformed end"))?;
-                    let finished = self.on_disk(move || writer.finish(expected)).await?;
+                    let finished = self.run_blocking(move || writer.finish(expected)).await?;
                     return finished.map(|_| ()).map_err(Status::data_loss);
                 }
                 _ => return Err(Status::aborted("the stream ended prematurely")),
@@ -177,7 +177,7 @@ impl SnapshotReceiver {
         mut writer: SnapshotWriter,
         frame: Frame,
     ) -> Result<SnapshotWriter, Status> {
-        let added = self.on_disk(move || writer.add(&frame.payload).map(|()| writer));
+        let added = self.run_blocking(move || writer.add(&frame.payload).map(|()| writer));
         added.await?.map_err(Status::data_loss)
     }
 
@@ -190,7 +190,7 @@ impl SnapshotReceiver {
         }));
     }
 
-    async fn on_disk<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
@@ -201,12 +201,12 @@ impl SnapshotReceiver {
 
 /// A guard that removes a partly received snapshot's files. It covers both a failed receive and a
 /// future that is dropped because the connection closed.
-struct Unfinished<'a> {
+struct CleanupGuard<'a> {
     receiver: &'a SnapshotReceiver,
     handle: Option<SnapshotHandle>,
 }
 
-impl Drop for Unfinished<'_> {
+impl Drop for CleanupGuard<'_> {
     fn drop(&mut self) {
         if let Some(handle) = self.handle.take() {
             self.receiver.discard(handle);

@@ -16,12 +16,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::chunk::{ChunkBuilder, Totals};
 use crate::pool::Pool;
 use crate::transport::codec::{SnapshotHeader, encode_snapshot_header};
-use crate::transport::connection::{client, open, seal};
+use crate::transport::connection::{client, frame_payload, open};
 use crate::transport::{Shared, Transport};
 
 /// Maximum number of snapshots sent concurrently. Further ones wait and hold only a view of the
 /// tree.
-const SEND_MAX: usize = 4;
+const CONCURRENT_SENDS_MAX: usize = 4;
 /// Size at which a chunk is closed, in bytes.
 const CHUNK_BYTES: usize = 512 << 10;
 /// Maximum number of chunks buffered between the disk and the socket.
@@ -31,7 +31,7 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 const FAILURE_PAUSE: Duration = Duration::from_millis(500);
 /// A transfer is aborted if it sends less than `PROGRESS_BYTES_MIN` in this time. At the lowest
 /// `move_kib_per_s`, a receiver with four snapshots needs 64 s to empty one's flow-control window.
-const STALL_MAX: Duration = Duration::from_secs(80);
+const STALL_TIMEOUT: Duration = Duration::from_secs(80);
 /// More than the pings of that time.
 const PROGRESS_BYTES_MIN: u64 = 4 << 10;
 
@@ -53,7 +53,7 @@ impl SnapshotSender {
             inner: Arc::new(Inner {
                 shared: Arc::clone(&transport.shared),
                 pool,
-                slots: Semaphore::new(SEND_MAX),
+                slots: Semaphore::new(CONCURRENT_SENDS_MAX),
             }),
         }
     }
@@ -104,11 +104,11 @@ impl Inner {
         let (requests, receiver) = mpsc::channel(CHUNKS_IN_FLIGHT);
         let feed = async {
             put(&requests, Kind::Hello(hello)).await;
-            put(&requests, Kind::Header(seal(header))).await;
+            put(&requests, Kind::Header(frame_payload(header))).await;
             let totals = self
                 .feed_chunks(&requests, Cursor::new(view, send.ranges))
                 .await?;
-            put(&requests, Kind::End(seal(totals.encode()))).await;
+            put(&requests, Kind::End(frame_payload(totals.encode()))).await;
             drop(requests);
             Ok::<Totals, String>(totals)
         };
@@ -130,7 +130,7 @@ impl Inner {
         };
         tokio::select! {
             outcome = transfer => outcome,
-            () = stalled(channel.traffic()) => Err(format!("no progress for {STALL_MAX:?}")),
+            () = wait_for_stall(channel.traffic()) => Err(format!("no progress for {STALL_TIMEOUT:?}")),
         }
     }
 
@@ -154,7 +154,7 @@ impl Inner {
                 .snapshots_out
                 .wait(chunk.len(), self.shared.env.now())
                 .await;
-            put(requests, Kind::Chunk(seal(chunk))).await;
+            put(requests, Kind::Chunk(frame_payload(chunk))).await;
         }
     }
 }
@@ -171,10 +171,10 @@ async fn put(requests: &mpsc::Sender<SnapshotRequest>, kind: Kind) {
 }
 
 /// Resolves when a transfer has stopped making progress.
-async fn stalled(traffic: &Traffic) {
+async fn wait_for_stall(traffic: &Traffic) {
     loop {
         let before = traffic.sent();
-        tokio::time::sleep(STALL_MAX).await;
+        tokio::time::sleep(STALL_TIMEOUT).await;
         if traffic.sent() < before + PROGRESS_BYTES_MIN {
             return;
         }

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use super::*;
-use connection::seal;
+use connection::frame_payload;
 
 /// The store that is spoken to; the speaker says that it is store 2.
 struct Listener {
@@ -52,7 +52,12 @@ impl Listener {
     }
 
     fn refused(&self, reason: &'static str) -> u64 {
-        self.end.transport.shared.metrics.refused(reason).get()
+        self.end
+            .transport
+            .shared
+            .metrics
+            .rejection_counter(reason)
+            .get()
     }
 
     /// Asserts that the input is rejected and counted once under `reason`, and that the next stream
@@ -91,7 +96,7 @@ fn said(hello: Hello) -> Kind {
 }
 
 fn framed(messages: &[PeerMessage]) -> Kind {
-    Kind::Frame(seal(codec::encode_messages(messages)))
+    Kind::Frame(frame_payload(codec::encode_messages(messages)))
 }
 
 fn raft(body: MessageBody) -> PeerMessage {
@@ -199,7 +204,7 @@ async fn malformed_frames_close_only_their_stream() {
         Bytes::new(),
     ];
     for payload in malformed {
-        let elements = vec![said(hello()), Kind::Frame(seal(payload))];
+        let elements = vec![said(hello()), Kind::Frame(frame_payload(payload))];
         one.refuses("malformed", elements, Code::InvalidArgument)
             .await;
     }
@@ -209,7 +214,7 @@ async fn malformed_frames_close_only_their_stream() {
     };
     let elements = vec![said(hello()), Kind::Frame(broken)];
     one.refuses("checksum", elements, Code::DataLoss).await;
-    let huge = seal(Bytes::from(vec![0; GRPC_BYTES_MAX + 1]));
+    let huge = frame_payload(Bytes::from(vec![0; GRPC_BYTES_MAX + 1]));
     let elements = vec![said(hello()), Kind::Frame(huge)];
     one.refuses("too_large", elements, Code::OutOfRange).await;
     one.end.end().await;
@@ -240,7 +245,7 @@ async fn misplaced_messages_are_dropped_without_closing_the_stream() {
 async fn a_snapshot_stream_must_begin_with_a_valid_hello_and_header() {
     let one = Listener::start().await;
     let hello = || SnapshotKind::Hello(hello());
-    let nonsense = || seal(Bytes::from_static(b"nonsense"));
+    let nonsense = || frame_payload(Bytes::from_static(b"nonsense"));
     let cases = [
         ("out_of_order", vec![SnapshotKind::Chunk(nonsense())]),
         (

@@ -64,7 +64,7 @@ async fn both_protocols_keep_order_when_the_socket_buffer_fills() {
         two.heard
             .until("the first message", |it| it.groups == [0])
             .await;
-        one.transport.need(0, vec![StoreId(2)]);
+        one.transport.set_watched(0, vec![StoreId(2)]);
         one.heard
             .until("a heartbeat", |it| !it.fresh.is_empty())
             .await;
@@ -81,7 +81,11 @@ async fn both_protocols_keep_order_when_the_socket_buffer_fills() {
             .until("all messages", |it| it.groups.iter().copied().eq(0..=60))
             .await;
         assert_eq!(
-            one.transport.shared.metrics.connections(protocol).get(),
+            one.transport
+                .shared
+                .metrics
+                .connection_counter(protocol)
+                .get(),
             2,
             "a lane and the control lane by {protocol}"
         );
@@ -136,7 +140,7 @@ async fn a_bad_hello_or_frame_ends_the_connection_with_its_reason() {
         (good.clone(), good, "out_of_order"),
     ];
     for (first, then, reason) in cases {
-        let counter = two.transport.shared.metrics.refused(reason);
+        let counter = two.transport.shared.metrics.rejection_counter(reason);
         let before = counter.get();
         let mut stream = TcpStream::connect(address).await.expect("connects");
         stream

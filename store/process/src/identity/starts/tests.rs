@@ -5,7 +5,7 @@ use super::*;
 /// A data directory, and what its latest process drew.
 #[derive(Clone, Default)]
 struct Directory {
-    starts: Starts,
+    starts: StartHistory,
     number: u64,
 }
 
@@ -99,7 +99,7 @@ fn a_start_is_admitted_if_the_record_in_placement_is_outdated() {
     directory.starts.forget_earlier();
     directory.start(3);
     assert!(directory.starts.follows(before));
-    assert!(Starts::default().follows(before), "an old release");
+    assert!(StartHistory::default().follows(before), "an old release");
     assert!(directory.starts.follows(Start::default()));
 }
 
@@ -108,7 +108,7 @@ fn the_start_history_round_trips_through_protobuf() {
     let (_, mut directory) = founded();
     directory.start(2);
     let told = directory.starts.to_proto();
-    assert_eq!(Starts::from_proto(&told), directory.starts);
+    assert_eq!(StartHistory::from_proto(&told), directory.starts);
     let many = vec![told[0]; 3 * STARTS_MAX];
-    assert_eq!(Starts::from_proto(&many).iter().count(), STARTS_MAX);
+    assert_eq!(StartHistory::from_proto(&many).iter().count(), STARTS_MAX);
 }

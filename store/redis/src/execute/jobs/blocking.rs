@@ -157,7 +157,9 @@ impl Runner<'_> {
             let (has_changed, ..) = select_all(waits).await;
             if let Err(denial) = access::check_command(command, &self.caller) {
                 let name = crate::plan::name(&command.words);
-                return Err(access::denial_reply(&self.caller.refused(name, denial)));
+                return Err(access::denial_reply(
+                    &self.caller.record_denial(name, denial),
+                ));
             }
             if has_changed {
                 return Ok(());

@@ -19,7 +19,7 @@ fn the_overlay_never_modifies_the_disk() {
     );
     fs::write(&old, b"as it was").expect("written");
     fs::write(&gone, b"here").expect("written");
-    let env = Overlay::shared();
+    let env = Overlay::new_shared();
     env.open(&old)
         .expect("open")
         .write_at(b"is", 3)
@@ -61,7 +61,7 @@ fn the_overlay_never_modifies_the_disk() {
 #[test]
 fn a_directory_in_use_is_not_locked_again() {
     let dir = tempfile::tempdir().expect("a directory");
-    let env = Overlay::shared();
+    let env = Overlay::new_shared();
     drop(env.lock_dir(dir.path()).expect("never used"));
     let lock = OsEnv::shared().lock_dir(dir.path()).expect("free");
     let refused = env.lock_dir(dir.path()).expect_err("in use");
@@ -95,7 +95,7 @@ proptest! {
         let path = dir.path().join("file");
         let mut expected = vec![7; base];
         fs::write(&path, &expected).expect("written");
-        let env = Overlay::shared();
+        let env = Overlay::new_shared();
         let file = env.open(&path).expect("open");
         for change in changes {
             match change {

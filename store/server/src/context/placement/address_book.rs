@@ -16,13 +16,13 @@ use tinykv_replica::StoreId;
 
 use super::Addresses;
 
-const BOOK: &str = "STORES";
-const BOOK_NEW: &str = "STORES.new";
+const FILE_NAME: &str = "STORES";
+const TEMP_FILE_NAME: &str = "STORES.new";
 const FORMAT: u32 = 1;
 
 /// Maximum size of the file. Real books are far smaller; a longer file is read only in part and so
 /// counts as damaged.
-const BOOK_BYTES_MAX: u64 = 4 << 20;
+const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// The address book file in a data directory.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(super) struct AddressBook {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Pages {
+struct AddressFile {
     format: u32,
     stores: BTreeMap<u64, String>,
 }
@@ -64,19 +64,19 @@ impl AddressBook {
     }
 
     fn try_read(&self) -> io::Result<Addresses> {
-        let path = self.dir.join(BOOK);
+        let path = self.dir.join(FILE_NAME);
         if !self.env.exists(&path)? {
             return Ok(Addresses::new());
         }
         let file = self.env.open(&path)?;
-        let len = usize::try_from(file.len()?.min(BOOK_BYTES_MAX)).unwrap_or(0);
+        let len = usize::try_from(file.len()?.min(FILE_BYTES_MAX)).unwrap_or(0);
         let mut bytes = vec![0; len];
         file.read_exact_at(&mut bytes, 0)?;
         let damaged = |problem: String| {
             let sentence = format!("{} is damaged: {problem}", path.display());
             io::Error::new(io::ErrorKind::InvalidData, sentence)
         };
-        let pages: Pages =
+        let pages: AddressFile =
             serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
         if pages.format != FORMAT {
             return Err(damaged(format!("format {} is unknown", pages.format)));
@@ -92,18 +92,18 @@ impl AddressBook {
             return Ok(());
         }
         let stores = addresses.iter();
-        let pages = Pages {
+        let pages = AddressFile {
             format: FORMAT,
             stores: stores.map(|(id, at)| (id.0, at.clone())).collect(),
         };
-        let (env, new) = (self.env.as_ref(), self.dir.join(BOOK_NEW));
+        let (env, new) = (self.env.as_ref(), self.dir.join(TEMP_FILE_NAME));
         if env.exists(&new)? {
             env.remove_file(&new)?;
         }
         let file = env.create(&new)?;
         file.write_at(&serde_json::to_vec_pretty(&pages)?, 0)?;
         file.sync_data()?;
-        env.rename(&new, &self.dir.join(BOOK))?;
+        env.rename(&new, &self.dir.join(FILE_NAME))?;
         env.sync_dir(&self.dir)?;
         *written = Some(addresses.clone());
         Ok(())
@@ -143,7 +143,7 @@ mod tests {
         let temp = tempfile::tempdir().expect("temp dir");
         let book = || AddressBook::new(OsEnv::shared(), temp.path());
         for damaged in ["", "{", r#"{"format":2,"stores":{}}"#, r#"{"format":1}"#] {
-            std::fs::write(temp.path().join(BOOK), damaged).expect("write");
+            std::fs::write(temp.path().join(FILE_NAME), damaged).expect("write");
             let open = book();
             assert_eq!(open.read(), Addresses::new(), "{damaged:?}");
             let known = addresses(&[(3, "c:3")]);

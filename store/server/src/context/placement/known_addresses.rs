@@ -24,7 +24,7 @@ pub struct KnownAddresses {
 
 impl KnownAddresses {
     /// Creates the addresses from a list of placement's, or from the copy in the data directory.
-    pub fn listed(addresses: Addresses) -> KnownAddresses {
+    pub fn from_list(addresses: Addresses) -> KnownAddresses {
         KnownAddresses {
             listed: addresses.len(),
             addresses,
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn announcements_correct_listed_addresses_and_are_limited() {
-        let mut known = KnownAddresses::listed([(StoreId(0), "listed:1".to_owned())].into());
+        let mut known = KnownAddresses::from_list([(StoreId(0), "listed:1".to_owned())].into());
         for id in 1..=2 * UNLISTED_MAX {
             let is_kept = known.on_announced(StoreId(id as u64), format!("announced:{id}"));
             assert_eq!(is_kept, id <= UNLISTED_MAX);

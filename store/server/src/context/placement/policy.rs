@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tinykv_access::Policy;
 use tinykv_process::process::Stop;
-use tinykv_process::security::{FOLLOW_INTERVAL, Guard};
+use tinykv_process::security::{Guard, POLICY_POLL_INTERVAL};
 use tinykv_proto::security::GetPolicyRequest;
 use tinykv_tls::Credentials;
 
@@ -31,7 +31,7 @@ impl Placement {
         {
             return Ok(true);
         }
-        let fetched = self.insist(stop, || self.fetch_policy(guard)).await;
+        let fetched = self.retry(stop, || self.fetch_policy(guard)).await;
         Ok(fetched.transpose()?.is_some())
     }
 
@@ -39,7 +39,7 @@ impl Placement {
     pub(crate) async fn follow_policy(self: Arc<Placement>, guard: Arc<Guard>, stop: Stop) {
         let follow = async {
             while guard.has_tls() {
-                tokio::time::sleep(FOLLOW_INTERVAL).await;
+                tokio::time::sleep(POLICY_POLL_INTERVAL).await;
                 if let Err(error) = self.fetch_policy(&guard).await {
                     tracing::debug!("cannot look for a newer policy: {error}");
                 }
@@ -59,13 +59,13 @@ impl Placement {
         let policy = match self.link.call(request).await {
             Ok(answer) if answer.policy.is_empty() => return Ok(()),
             Ok(answer) => Policy::decode(&answer.policy).ok_or_else(|| CallError::NoAnswer {
-                cause: "its policy is of a later release".to_owned(),
+                cause: "its policy is from a newer release".to_owned(),
             })?,
             // An older release has no users.
             Err(CallError::Unsupported) => Policy::default(),
             Err(error) => return Err(error),
         };
-        guard.adopt(Arc::new(policy)).await;
+        guard.adopt_policy(Arc::new(policy)).await;
         Ok(())
     }
 }

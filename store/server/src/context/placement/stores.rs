@@ -18,7 +18,7 @@ use super::address_book::AddressBook;
 use super::{Addresses, CALL_TIME_MAX, KnownAddresses, Placement};
 
 /// Timeout for an address lookup at placement, if there is a cached address to use instead.
-const ASK_TIME_MAX: Duration = Duration::from_millis(900);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// The addresses of the cluster's stores. They are looked up for each connection and cached, also
 /// across restarts, for when placement does not respond.
@@ -44,7 +44,7 @@ impl Stores {
         let stores = Stores {
             placement,
             own_address,
-            known: Mutex::new(KnownAddresses::listed(book.read())),
+            known: Mutex::new(KnownAddresses::from_list(book.read())),
             saved: Mutex::default(),
             book: Arc::new(book),
         };
@@ -63,15 +63,15 @@ impl Stores {
     async fn find(&self, store: StoreId) -> Option<Destination> {
         let mut start = None;
         let patience = self
-            .remembered(store)
-            .map_or(CALL_TIME_MAX, |_| ASK_TIME_MAX);
+            .cached_address(store)
+            .map_or(CALL_TIME_MAX, |_| LOOKUP_TIMEOUT);
         match tokio::time::timeout(patience, self.placement.stores()).await {
             Ok(Ok(stores)) => {
                 let found = stores.iter().find(|found| found.id == store.0);
                 start = found
                     .and_then(|found| found.start.as_ref())
                     .map(Start::from);
-                self.learn(addresses(&stores)).await;
+                self.update_addresses(addresses(&stores)).await;
             }
             Ok(Err(error)) => {
                 tracing::debug!(%store, "cannot look up the address of a store: {error}")
@@ -79,7 +79,7 @@ impl Stores {
             Err(_) => tracing::debug!(%store, "the look-up of a store's address timed out"),
         }
         Some(Destination {
-            address: self.remembered(store)?,
+            address: self.cached_address(store)?,
             incarnation: None,
             start_number: start.map(|start| start.number),
             process: start.map_or(0, |start| start.process),
@@ -93,19 +93,20 @@ impl Stores {
 
     /// Returns the addresses of all stores, from the cache if placement does not respond.
     pub(crate) async fn all(&self) -> Addresses {
-        if let Ok(Ok(stores)) = tokio::time::timeout(ASK_TIME_MAX, self.placement.stores()).await {
-            self.learn(addresses(&stores)).await;
+        if let Ok(Ok(stores)) = tokio::time::timeout(LOOKUP_TIMEOUT, self.placement.stores()).await
+        {
+            self.update_addresses(addresses(&stores)).await;
         }
         self.known.lock().all().clone()
     }
 
     /// Returns a store's last known address.
-    pub fn remembered(&self, store: StoreId) -> Option<String> {
+    pub fn cached_address(&self, store: StoreId) -> Option<String> {
         self.known.lock().all().get(&store).cloned()
     }
 
-    async fn learn(&self, addresses: Addresses) {
-        *self.known.lock() = KnownAddresses::listed(addresses.clone());
+    async fn update_addresses(&self, addresses: Addresses) {
+        *self.known.lock() = KnownAddresses::from_list(addresses.clone());
         self.list_relays();
         // Unchanged addresses need no thread, and do not wait for a disk that hangs.
         if self.saved.lock().replace(addresses.clone()).as_ref() == Some(&addresses) {
@@ -135,7 +136,7 @@ impl Resolver for Stores {
         self.own_address.clone()
     }
 
-    fn introduced(&self, store: StoreId, destination: Destination) {
+    fn on_address_announced(&self, store: StoreId, destination: Destination) {
         if !self.known.lock().on_announced(store, destination.address) {
             tracing::warn!(%store, "ignoring an address: too many unknown stores have connected");
         }
@@ -173,7 +174,7 @@ mod tests {
         let temp = tempfile::tempdir().expect("temp dir");
         let stores = without_placement(temp.path());
         let listed = Addresses::from([(StoreId(1), "listed:1".to_owned())]);
-        stores.learn(listed.clone()).await;
+        stores.update_addresses(listed.clone()).await;
         for id in 1..=2 {
             let destination = Destination {
                 address: format!("announced:{id}"),
@@ -181,14 +182,14 @@ mod tests {
                 start_number: None,
                 process: 0,
             };
-            stores.introduced(StoreId(id), destination);
+            stores.on_address_announced(StoreId(id), destination);
         }
         let all = stores.all().await;
         for (id, address) in [(StoreId(1), "announced:1"), (StoreId(2), "announced:2")] {
             assert_eq!(stores.find(id).await.expect("known").address, address);
             assert_eq!(all[&id], address);
         }
-        stores.learn(listed.clone()).await;
+        stores.update_addresses(listed.clone()).await;
         assert_eq!(stores.all().await, listed);
     }
 
@@ -207,7 +208,7 @@ mod tests {
             peer_address: "peers:1".to_owned(),
             ..metapb::Store::default()
         };
-        first.learn(addresses(&[known])).await;
+        first.update_addresses(addresses(&[known])).await;
         let again = stores();
         let found = again.find(StoreId(2)).await.map(|found| found.address);
         assert_eq!(found.as_deref(), Some("peers:1"));

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use tinykv_backup::Place;
+use tinykv_backup::Location;
 use tinykv_client::LeaderCalls;
 use tinykv_command::Reply;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
 use tinykv_machine::apply::StoreMachine;
-use tinykv_node::handle::{NodeFigures, NodeHandle, Target};
+use tinykv_node::handle::{NodeHandle, NodeStats, RequestTarget};
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
 use tinykv_node::readiness::Readiness;
@@ -25,13 +25,16 @@ use tinykv_proto::store::{
 };
 use tinykv_proto::{metapb, pdpb, placement};
 use tinykv_raft::{GroupId, PeerId};
-use tinykv_replica::{AdminAction, Command, GroupStatus, Outcome, Presence, RegionEpoch, StoreId};
+use tinykv_replica::{
+    AdminAction, Command, GroupStatus, Outcome, PeerDigest, RegionEpoch, StoreId,
+};
 use tinykv_transaction::Timestamp;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
-    Called, ClusterCalls, LocalNode, Orders, PlatformFuture, RegionAnswer, RegionCall, Runtime,
+    ClusterCalls, LocalNode, Orders, PlacementFuture, PlatformFuture, RegionAnswer, RegionCall,
+    Runtime,
 };
 use crate::context::placement::Placement;
 
@@ -47,8 +50,8 @@ pub(crate) struct NodePlatform {
 }
 
 impl Runtime for NodePlatform {
-    fn backup_place(&self, url: &str) -> Result<Place, tinykv_backup::Error> {
-        Place::open(url)
+    fn backup_place(&self, url: &str) -> Result<Location, tinykv_backup::Error> {
+        Location::open(url)
     }
 
     fn processors(&self) -> usize {
@@ -91,12 +94,20 @@ impl LocalNode for NodePlatform {
         Box::pin(self.node.statuses_of(groups))
     }
 
-    fn propose(&self, target: Target, command: Command) -> PlatformFuture<'static, Outcome<Reply>> {
+    fn propose(
+        &self,
+        target: RequestTarget,
+        command: Command,
+    ) -> PlatformFuture<'static, Outcome<Reply>> {
         let node = self.node.clone();
         Box::pin(async move { node.propose(target, command).await })
     }
 
-    fn read(&self, target: Target, epoch: RegionEpoch) -> PlatformFuture<'_, Outcome<Reply>> {
+    fn read(
+        &self,
+        target: RequestTarget,
+        epoch: RegionEpoch,
+    ) -> PlatformFuture<'_, Outcome<Reply>> {
         Box::pin(self.node.read(target, Some(epoch)))
     }
 
@@ -125,8 +136,8 @@ impl LocalNode for NodePlatform {
         self.node.forget_tombstone(group, peer);
     }
 
-    fn presence(&self) -> PlatformFuture<'_, Option<Presence>> {
-        Box::pin(self.node.presence())
+    fn peer_digest(&self) -> PlatformFuture<'_, Option<PeerDigest>> {
+        Box::pin(self.node.peer_digest())
     }
 
     fn latencies(&self) -> &Latencies {
@@ -137,8 +148,8 @@ impl LocalNode for NodePlatform {
         self.node.new_peers_from(first);
     }
 
-    fn unreachable(&self) -> Vec<Unreachable> {
-        self.node.unreachable()
+    fn unreachable_stores(&self) -> Vec<Unreachable> {
+        self.node.unreachable_stores()
     }
 
     fn is_connected(&self, store: StoreId) -> bool {
@@ -149,12 +160,12 @@ impl LocalNode for NodePlatform {
         self.node.disk_is_low()
     }
 
-    fn shortage_lasts(&self) -> bool {
-        self.node.shortage_lasts()
+    fn is_shortage_lasting(&self) -> bool {
+        self.node.is_shortage_lasting()
     }
 
-    fn figures(&self) -> NodeFigures {
-        self.node.figures()
+    fn stats(&self) -> NodeStats {
+        self.node.stats()
     }
 
     fn network(&self) -> Option<pdpb::NetworkStats> {
@@ -169,7 +180,7 @@ impl LocalNode for NodePlatform {
         Some(pdpb::NetworkStats {
             links: links.collect(),
             relayed: self.placement.credentials().relayed(),
-            elections: self.node.figures().elections,
+            elections: self.node.stats().elections,
             not_ready: match self.node.readiness() {
                 Readiness::Ready => String::new(),
                 unready => unready.to_string(),
@@ -195,36 +206,36 @@ impl LocalNode for NodePlatform {
 }
 
 impl ClusterCalls for NodePlatform {
-    fn put_store(&self, store: metapb::Store) -> Called<'_, ()> {
+    fn put_store(&self, store: metapb::Store) -> PlacementFuture<'_, ()> {
         Box::pin(self.placement.put_store(store))
     }
 
-    fn allocate(&self, count: u32) -> Called<'_, RangeInclusive<u64>> {
+    fn allocate(&self, count: u32) -> PlacementFuture<'_, RangeInclusive<u64>> {
         Box::pin(self.placement.allocate(count))
     }
 
-    fn timestamp(&self) -> Called<'_, Timestamp> {
+    fn timestamp(&self) -> PlacementFuture<'_, Timestamp> {
         Box::pin(self.placement.timestamp())
     }
 
     fn store_heartbeat(
         &self,
         heartbeat: pdpb::StoreHeartbeatRequest,
-    ) -> Called<'_, pdpb::StoreHeartbeatResponse> {
+    ) -> PlacementFuture<'_, pdpb::StoreHeartbeatResponse> {
         Box::pin(self.placement.store_heartbeat(heartbeat))
     }
 
     fn report_lock_waits(
         &self,
         report: placement::ReportLockWaitsRequest,
-    ) -> Called<'_, Vec<placement::Deadlock>> {
+    ) -> PlacementFuture<'_, Vec<placement::Deadlock>> {
         Box::pin(self.placement.report_lock_waits(report))
     }
 
     fn region_heartbeats(
         &self,
         heartbeats: mpsc::Receiver<pdpb::RegionHeartbeatRequest>,
-    ) -> Called<'_, Orders> {
+    ) -> PlacementFuture<'_, Orders> {
         let placement = Arc::clone(&self.placement);
         let heartbeats = ReceiverStream::new(heartbeats).map(move |mut heartbeat| {
             heartbeat.header = Some(placement.header());
@@ -233,11 +244,11 @@ impl ClusterCalls for NodePlatform {
         Box::pin(async move { Ok(self.placement.region_heartbeats(heartbeats).await?.boxed()) })
     }
 
-    fn region(&self, region: GroupId) -> Called<'_, Option<metapb::Region>> {
+    fn region(&self, region: GroupId) -> PlacementFuture<'_, Option<metapb::Region>> {
         Box::pin(self.placement.region(region.0))
     }
 
-    fn region_at<'a>(&'a self, key: &'a [u8]) -> Called<'a, Option<metapb::Region>> {
+    fn region_at<'a>(&'a self, key: &'a [u8]) -> PlacementFuture<'a, Option<metapb::Region>> {
         Box::pin(self.placement.region_at(key))
     }
 
@@ -246,11 +257,11 @@ impl ClusterCalls for NodePlatform {
         region: metapb::Region,
         keys: &'a [Bytes],
         reason: pdpb::SplitReason,
-    ) -> Called<'a, (Vec<pdpb::SplitId>, Vec<Bytes>)> {
+    ) -> PlacementFuture<'a, (Vec<pdpb::SplitId>, Vec<Bytes>)> {
         Box::pin(self.placement.ask_batch_split(region, keys, reason))
     }
 
-    fn report_batch_split(&self, regions: Vec<metapb::Region>) -> Called<'_, ()> {
+    fn report_batch_split(&self, regions: Vec<metapb::Region>) -> PlacementFuture<'_, ()> {
         Box::pin(self.placement.report_batch_split(regions))
     }
 

@@ -87,7 +87,7 @@ fn a_read_gets_a_new_cursor_before_other_keys_fill_the_journal() {
 }
 
 #[test]
-fn an_ended_or_dropped_read_leaves_nothing_behind() {
+fn a_finished_or_dropped_read_leaves_no_waiter() {
     let tail = Tail::new(&page(1).cursor);
     assert_eq!(
         tail.wait(&mut page(1), Box::pin(ready(()))).now_or_never(),
@@ -104,17 +104,17 @@ fn an_ended_or_dropped_read_leaves_nothing_behind() {
 fn a_tail_misses_no_signal() {
     let tail = Tail::new(&page(1).cursor);
     assert_eq!(
-        tail.signalled().now_or_never(),
+        tail.wait_for_signal().now_or_never(),
         Some(Some(mark(1))),
         "it reads once at its start"
     );
     tail.changed.notify_one();
     assert_eq!(
-        tail.signalled().now_or_never(),
+        tail.wait_for_signal().now_or_never(),
         Some(Some(mark(1))),
         "a signal during a read counts"
     );
-    assert_eq!(tail.signalled().now_or_never(), None);
+    assert_eq!(tail.wait_for_signal().now_or_never(), None);
 }
 
 #[test]

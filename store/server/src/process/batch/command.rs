@@ -64,7 +64,7 @@ impl Services {
                 let test_id = request.test_id;
                 Some(Answer::Empty(pb::BatchCommandsEmptyResponse { test_id }))
             }),
-            other => ready(unserved(&other)).boxed(),
+            other => ready(unsupported_response(&other)).boxed(),
         }
     }
 
@@ -109,12 +109,12 @@ fn error_fields(status: &Status) -> ErrorFields {
 
 /// The error text for an unsupported call. It is not sent as a region error, because clients retry
 /// on region errors they do not recognize.
-const UNSERVED: &str = "this store serves raw calls and transactions; this call is not served";
+const UNSUPPORTED: &str = "this store serves raw calls and transactions; this call is not served";
 
 /// Builds the error response for an unsupported call, of the same type as the request.
-fn unserved(asked: &Asked) -> Option<Answer> {
+fn unsupported_response(asked: &Asked) -> Option<Answer> {
     let told = || kvrpcpb::KeyError {
-        abort: UNSERVED.to_owned(),
+        abort: UNSUPPORTED.to_owned(),
         ..kvrpcpb::KeyError::default()
     };
     let error = pb::UnservedResponse {
@@ -128,13 +128,13 @@ fn unserved(asked: &Asked) -> Option<Answer> {
         }],
     };
     let text = || pb::UnservedTextResponse {
-        error: UNSERVED.to_owned(),
+        error: UNSUPPORTED.to_owned(),
     };
     Some(match asked {
         Asked::Import(_) => Answer::Import(text()),
         Asked::Gc(_) => Answer::Gc(error),
         Asked::Coprocessor(_) => Answer::Coprocessor(pb::UnservedCoprocessorResponse {
-            other_error: UNSERVED.to_owned(),
+            other_error: UNSUPPORTED.to_owned(),
         }),
         Asked::RawCoprocessor(_) => Answer::RawCoprocessor(text()),
         Asked::FlashbackToVersion(_) => Answer::FlashbackToVersion(text()),
@@ -143,7 +143,7 @@ fn unserved(asked: &Asked) -> Option<Answer> {
         Asked::BufferBatchGet(_) => Answer::BufferBatchGet(pairs()),
         Asked::GetHealthFeedback(_) => Answer::GetHealthFeedback(pb::UnservedResponse {
             region_error: Some(errorpb::Error {
-                message: UNSERVED.to_owned(),
+                message: UNSUPPORTED.to_owned(),
                 ..errorpb::Error::default()
             }),
             error: None,

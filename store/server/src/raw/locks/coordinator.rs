@@ -8,12 +8,12 @@ use tinykv_command::locking::{
 };
 use tinykv_command::steps::{StepList, StepsOutcome};
 use tinykv_command::value::PlacementTime;
-use tinykv_machine::apply::{take_steps, wrong_type};
-use tinykv_machine::limits::{ANSWER_BYTES_MAX, Refused};
+use tinykv_machine::apply::{execute_steps, find_wrong_type};
+use tinykv_machine::limits::{ANSWER_BYTES_MAX, RequestError};
 use tokio::sync::oneshot;
 
-use super::{FINISH_TIME_MAX, Participants, UNANSWERED, fitting_locks};
-use crate::serve::Failed;
+use super::{FINISH_TIME_MAX, NO_RESPONSE, Participants, fitting_locks};
+use crate::serve::ServeError;
 use crate::serve::routing::RegionError;
 
 pub(crate) const IN_DOUBT: RegionError = RegionError::Undetermined {
@@ -37,7 +37,7 @@ pub(crate) async fn run(
     participants: Participants,
     transaction: StepList,
     now: PlacementTime,
-    tell: oneshot::Sender<Result<StepsOutcome, Failed>>,
+    tell: oneshot::Sender<Result<StepsOutcome, ServeError>>,
 ) {
     let mut coordinator = Coordinator {
         participants,
@@ -55,7 +55,7 @@ impl Coordinator {
         &mut self,
         transaction: StepList,
         mut now: PlacementTime,
-    ) -> Result<StepsOutcome, Failed> {
+    ) -> Result<StepsOutcome, ServeError> {
         let (mut values, mut bytes) = (BTreeMap::new(), 0);
         while !self.claims.is_empty() {
             let claims = self.claims.clone();
@@ -74,7 +74,7 @@ impl Coordinator {
                     found
                 }
                 Answer::TooLong => return Ok(StepsOutcome::TooLong),
-                _ => return Err(UNANSWERED.into()),
+                _ => return Err(NO_RESPONSE.into()),
             };
             let mut locks = Vec::with_capacity(found.len());
             for (Claim { key, .. }, (serial, value)) in self.claims.drain(..found.len()).zip(found)
@@ -92,10 +92,10 @@ impl Coordinator {
                 return Ok(StepsOutcome::TooLong);
             }
         }
-        if let Some(kind) = wrong_type(&transaction, &values) {
-            return Err(Refused::WrongType(kind).into());
+        if let Some(kind) = find_wrong_type(&transaction, &values) {
+            return Err(RequestError::WrongType(kind).into());
         }
-        let (transacted, writes) = take_steps(transaction, values, now);
+        let (transacted, writes) = execute_steps(transaction, values, now);
         if let StepsOutcome::Done(_) = transacted {
             self.commit(&writes).await?;
         }
@@ -111,7 +111,9 @@ impl Coordinator {
             }
         }
         let prepare = |locks: &[Preparation]| Locking::Prepare(fitting_locks(locks));
-        self.participants.serve(&self.locks, prepare).await?;
+        self.participants
+            .process_groups(&self.locks, prepare)
+            .await?;
         if let Some(owner) = self.owner.as_ref().filter(|_| !writes.is_empty()) {
             // A missing record also leaves the outcome unknown: an earlier attempt may have
             // committed the transaction, and the sweeper may have finished it.

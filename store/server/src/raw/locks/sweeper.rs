@@ -19,27 +19,27 @@ use tinykv_machine::space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::Region;
 
-use super::{Coordinated, FINISH_TIME_MAX, Participants};
+use super::{ActiveTransactions, FINISH_TIME_MAX, Participants};
 use crate::context::StoreContext;
-use crate::context::background::{look, propose, published};
+use crate::context::background::{propose, published_state, read_region};
 use crate::context::platform::Platform;
 use crate::serve::routing::RegionError;
 
 /// Number of sweeps per lock lifetime.
-const SWEEPS_PER_LIFE: u32 = 4;
+const SWEEPS_PER_TTL: u32 = 4;
 
 /// Additional lifetime of an open transaction per key, since each key may be in a different region.
-const LIFE_PER_KEY: Duration = Duration::from_millis(5);
+const TTL_PER_KEY: Duration = Duration::from_millis(5);
 
 /// Maximum number of records, and of locks, that one sweep examines per region.
-const FOUND_MAX: usize = 16 << 10;
+const SCANNED_RECORDS_MAX: usize = 16 << 10;
 
 /// Maximum number of transactions being ended concurrently.
-const ENDING_MAX: usize = 256;
+const TRANSACTIONS_AT_ONCE: usize = 256;
 
 /// A transaction's record and locks in the regions that this store leads.
 #[derive(Default)]
-struct Remains {
+struct TransactionLocks {
     /// The transaction's record, if it is here.
     record: Option<Record>,
     /// The locked keys, grouped by region.
@@ -47,11 +47,11 @@ struct Remains {
 }
 
 /// Sweeps periodically until the store stops.
-pub(crate) async fn run(context: StoreContext, coordinated: Coordinated) {
-    let (platform, life) = (&context.platform, context.intervals.raw_lock_life);
+pub(crate) async fn run(context: StoreContext, coordinated: ActiveTransactions) {
+    let (platform, life) = (&context.platform, context.intervals.raw_lock_ttl);
     let mut first_seen = BTreeMap::<Owner, Duration>::new();
     let (mut tasks, mut ending) = (FuturesUnordered::new(), BTreeSet::new());
-    let mut pause = platform.sleep(life / SWEEPS_PER_LIFE);
+    let mut pause = platform.sleep(life / SWEEPS_PER_TTL);
     loop {
         tokio::select! {
             biased;
@@ -60,7 +60,7 @@ pub(crate) async fn run(context: StoreContext, coordinated: Coordinated) {
                 ending.remove(&owner);
                 continue;
             }
-            () = &mut pause => pause = platform.sleep(life / SWEEPS_PER_LIFE),
+            () = &mut pause => pause = platform.sleep(life / SWEEPS_PER_TTL),
         }
         let found = sweep(&context).await;
         let now = platform.now();
@@ -68,9 +68,9 @@ pub(crate) async fn run(context: StoreContext, coordinated: Coordinated) {
         for (owner, remains) in found {
             let since = *first_seen.entry(owner.clone()).or_insert(now);
             let open = remains.record.as_ref().filter(|it| !it.is_committed);
-            let life = life + LIFE_PER_KEY * open.map_or(0, |it| it.keys.len() as u32);
+            let life = life + TTL_PER_KEY * open.map_or(0, |it| it.keys.len() as u32);
             let is_old = now >= since + life && !coordinated.lock().contains(&owner);
-            if is_old && ending.len() < ENDING_MAX && ending.insert(owner.clone()) {
+            if is_old && ending.len() < TRANSACTIONS_AT_ONCE && ending.insert(owner.clone()) {
                 tasks.push(end(Arc::clone(platform), owner, remains));
             }
         }
@@ -78,13 +78,13 @@ pub(crate) async fn run(context: StoreContext, coordinated: Coordinated) {
 }
 
 /// Collects the records and locks in all regions that this store leads and that may have locks.
-async fn sweep(context: &StoreContext) -> BTreeMap<Owner, Remains> {
+async fn sweep(context: &StoreContext) -> BTreeMap<Owner, TransactionLocks> {
     let platform = &context.platform;
-    let mut all = BTreeMap::<Owner, Remains>::new();
+    let mut all = BTreeMap::<Owner, TransactionLocks>::new();
     for entry in platform.directory().all() {
         // Read the epoch, then the serial, then take the snapshot, so that a `Clear` command is
         // valid for the data that was scanned.
-        let (view, machine) = (entry.view(), published(&entry));
+        let (view, machine) = (entry.view(), published_state(&entry));
         let Some(state) = view
             .state
             .as_ref()
@@ -92,7 +92,7 @@ async fn sweep(context: &StoreContext) -> BTreeMap<Owner, Remains> {
         else {
             continue;
         };
-        let Some(found) = look(platform, &state.region, find).await else {
+        let Some(found) = read_region(platform, &state.region, find).await else {
             continue;
         };
         // A peer that lost its data during the scan was removed from the directory first.
@@ -109,16 +109,16 @@ async fn sweep(context: &StoreContext) -> BTreeMap<Owner, Remains> {
     all
 }
 
-fn find(lsm: &Lsm, region: &Region) -> Result<BTreeMap<Owner, Remains>, LsmError> {
+fn find(lsm: &Lsm, region: &Region) -> Result<BTreeMap<Owner, TransactionLocks>, LsmError> {
     let snapshot = lsm.snapshot();
-    let mut found = BTreeMap::<Owner, Remains>::new();
+    let mut found = BTreeMap::<Owner, TransactionLocks>::new();
     for kind in [Kind::RawRecord, Kind::RawLock] {
         let Some(range) = engine::region_range(kind, &space::bounds(region)) else {
             continue;
         };
         let mut iter = snapshot.iter(&range.start, &range.end)?;
         let mut count = 0;
-        while count < FOUND_MAX && iter.next()? {
+        while count < SCANNED_RECORDS_MAX && iter.next()? {
             count += 1;
             let key = Bytes::copy_from_slice(&iter.key()[1..]);
             if kind == Kind::RawRecord {
@@ -150,7 +150,7 @@ fn clear(context: &StoreContext, region: Region, upto: Serial) {
 
 /// Ends a transaction if this store has its record. Otherwise finishes the local locks according to
 /// the record's status.
-async fn end(platform: Arc<dyn Platform>, owner: Owner, remains: Remains) -> Owner {
+async fn end(platform: Arc<dyn Platform>, owner: Owner, remains: TransactionLocks) -> Owner {
     let participants = Participants {
         deadline: platform.now() + FINISH_TIME_MAX,
         own: None,
@@ -163,9 +163,9 @@ async fn end(platform: Arc<dyn Platform>, owner: Owner, remains: Remains) -> Own
 async fn resolve(
     participants: &Participants,
     owner: &Owner,
-    remains: Remains,
+    remains: TransactionLocks,
 ) -> Result<(), RegionError> {
-    let Remains { record, mut locked } = remains;
+    let TransactionLocks { record, mut locked } = remains;
     let Some(record) = record else {
         let status = participants.decide(owner, Decision::Ask).await?;
         return participants.finish(owner, status, &locked).await;

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use tinykv_node::regions::checksum::Sum;
+use tinykv_node::regions::checksum::ReplicaChecksum;
 
 use super::ReplicaReport;
 
 /// The result of comparing the replicas' checksums.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Compared {
+pub struct Comparison {
     /// Each replica's report, ordered by peer id, and whether it differs from the majority of
     /// reported checksums. If there is no majority, every reported checksum counts as different.
     pub replicas: Vec<(ReplicaReport, bool)>,
 }
 
 /// Compares the checksums that the replicas reported.
-pub fn compare(mut told: Vec<ReplicaReport>) -> Compared {
+pub fn compare(mut told: Vec<ReplicaReport>) -> Comparison {
     told.sort_by_key(|told| told.peer.id);
-    let identity = |sum: &Sum| {
-        let Sum {
+    let identity = |sum: &ReplicaChecksum| {
+        let ReplicaChecksum {
             entry,
             crc32c,
             pairs,
@@ -44,12 +44,12 @@ pub fn compare(mut told: Vec<ReplicaReport>) -> Compared {
         let is_odd = is_odd(&told);
         (told, is_odd)
     });
-    Compared {
+    Comparison {
         replicas: replicas.collect(),
     }
 }
 
-impl Compared {
+impl Comparison {
     /// Returns whether any replica differs from the others.
     pub fn differs(&self) -> bool {
         self.replicas.iter().any(|(_, is_odd)| *is_odd)
@@ -70,7 +70,7 @@ impl Compared {
     }
 
     /// Returns a human-readable description of the differences.
-    pub fn sentence(&self) -> String {
+    pub fn describe(&self) -> String {
         let odd = self.replicas.iter().filter(|(_, is_odd)| *is_odd);
         let odd =
             odd.map(|(told, _)| format!("peer {} on store {}", told.peer.id, told.peer.store));
@@ -95,12 +95,12 @@ mod tests {
     use super::*;
 
     /// Compares peers given as (id, CRC) pairs. A CRC of 0 means that the peer reported none.
-    fn compared(crcs: &[(u64, u32)]) -> Compared {
+    fn compared(crcs: &[(u64, u32)]) -> Comparison {
         let told = crcs.iter().map(|(id, crc32c)| ReplicaReport {
             peer: Peer::voter(PeerId(*id), StoreId(id * 10)),
             sum: match crc32c {
                 0 => Err("its store is down".to_owned()),
-                crc32c => Ok(Sum {
+                crc32c => Ok(ReplicaChecksum {
                     entry: EntryId {
                         index: LogIndex(8),
                         term: Term(2),
@@ -127,7 +127,7 @@ mod tests {
         assert_eq!(odd(&[(1, 5), (2, 5), (3, 6), (4, 7), (5, 5)]), [3, 4]);
         let compared = compared(&[(3, 5), (1, 5), (2, 6)]);
         assert!(compared.differs() && compared.is_complete());
-        let sentence = compared.sentence();
+        let sentence = compared.describe();
         assert_eq!(
             sentence,
             "at index 8, unlike the majority: peer 2 on store 20"
@@ -138,7 +138,7 @@ mod tests {
     fn without_a_majority_all_replicas_are_suspect() {
         assert_eq!(odd(&[(1, 5), (2, 6)]), [1, 2]);
         assert_eq!(odd(&[(1, 5), (2, 6), (3, 7)]), [1, 2, 3]);
-        let sentence = compared(&[(1, 5), (2, 6)]).sentence();
+        let sentence = compared(&[(1, 5), (2, 6)]).describe();
         assert!(sentence.contains("no majority agrees"), "{sentence}");
     }
 

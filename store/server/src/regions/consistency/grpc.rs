@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use tinykv_node::regions::checksum::Sum;
+use tinykv_node::regions::checksum::ReplicaChecksum;
 use tinykv_proto::check as pb;
 use tinykv_proto::check::check_server::{Check, CheckServer};
 use tinykv_raft::GroupId;
 use tonic::{Request, Response, Status};
 
-use super::{Checker, NotChecked};
-use crate::serve::deadline::patience;
+use super::{CheckError, Checker};
+use crate::serve::deadline::request_timeout;
 
 /// Wraps a checker in its gRPC service.
 pub(crate) fn server(checker: Checker) -> CheckServer<Checker> {
@@ -22,15 +22,15 @@ impl Check for Checker {
         &self,
         request: Request<pb::CheckRegionRequest>,
     ) -> Result<Response<pb::CheckRegionResponse>, Status> {
-        let time = patience(request.metadata(), 0);
+        let time = request_timeout(request.metadata(), 0);
         let group = GroupId(request.into_inner().region_id);
         let (region, compared) = match self.check(group, time).await {
             Ok(checked) => checked,
-            Err(refused) => return Ok(Response::new(told(&refused))),
+            Err(refused) => return Ok(Response::new(error_response(&refused))),
         };
         let index = compared.index();
         let replicas = compared.replicas.into_iter().map(|(told, is_odd)| {
-            let (sum, error) = parts(told.sum);
+            let (sum, error) = checksum_to_proto(told.sum);
             pb::Replica {
                 peer_id: told.peer.id.0,
                 store_id: told.peer.store.0,
@@ -51,17 +51,17 @@ impl Check for Checker {
         &self,
         request: Request<pb::ReplicaSumRequest>,
     ) -> Result<Response<pb::ReplicaSumResponse>, Status> {
-        let time: Duration = patience(request.metadata(), 0);
+        let time: Duration = request_timeout(request.metadata(), 0);
         let request = request.into_inner();
-        let sum = self.sum_here(GroupId(request.region_id), request.check_id);
+        let sum = self.local_checksum(GroupId(request.region_id), request.check_id);
         let late = |_| Err("it has not computed its checksum yet".to_owned());
         let sum = tokio::time::timeout(time, sum).await.unwrap_or_else(late);
-        let (sum, error) = parts(sum);
+        let (sum, error) = checksum_to_proto(sum);
         Ok(Response::new(pb::ReplicaSumResponse { sum, error }))
     }
 }
 
-fn parts(sum: Result<Sum, String>) -> (Option<pb::Sum>, String) {
+fn checksum_to_proto(sum: Result<ReplicaChecksum, String>) -> (Option<pb::Sum>, String) {
     match sum {
         Err(error) => (None, error),
         Ok(sum) => {
@@ -77,12 +77,12 @@ fn parts(sum: Result<Sum, String>) -> (Option<pb::Sum>, String) {
     }
 }
 
-fn told(refused: &NotChecked) -> pb::CheckRegionResponse {
+fn error_response(refused: &CheckError) -> pb::CheckRegionResponse {
     let refusal = match refused {
-        NotChecked::NotLeader(_) => pb::Refusal::NotLeader,
-        NotChecked::InProgress(_) | NotChecked::Busy => pb::Refusal::Busy,
-        NotChecked::UnknownRegion(_) => pb::Refusal::UnknownRegion,
-        NotChecked::NotTaken { .. } => pb::Refusal::NotTaken,
+        CheckError::NotLeader(_) => pb::Refusal::NotLeader,
+        CheckError::InProgress(_) | CheckError::Busy => pb::Refusal::Busy,
+        CheckError::UnknownRegion(_) => pb::Refusal::UnknownRegion,
+        CheckError::ProposalRefused { .. } => pb::Refusal::NotTaken,
     };
     pb::CheckRegionResponse {
         refusal: refusal.into(),

@@ -7,18 +7,18 @@ use prometheus_client::registry::Registry;
 
 /// Counters of consistency checks by outcome.
 #[derive(Debug, Default)]
-pub(super) struct Figures {
+pub(super) struct Metrics {
     checks: Family<Labels, Counter>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Labels {
-    outcome: Ended,
+    outcome: CheckOutcome,
 }
 
 /// The outcome of a consistency check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
-pub(super) enum Ended {
+pub(super) enum CheckOutcome {
     /// All replicas hold the same data.
     Same,
     /// Some replicas differ.
@@ -29,13 +29,13 @@ pub(super) enum Ended {
     Refused,
 }
 
-impl Figures {
+impl Metrics {
     pub(super) fn register(&self, registry: &mut Registry) {
         let help = "Checks of regions led here, by how they ended";
         registry.register("tinykv_store_checks", help, self.checks.clone());
     }
 
-    pub(super) fn count(&self, outcome: Ended) {
+    pub(super) fn count(&self, outcome: CheckOutcome) {
         self.checks.get_or_create(&Labels { outcome }).inc();
     }
 }

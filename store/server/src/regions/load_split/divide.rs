@@ -19,7 +19,7 @@ const NEWER_SHARE_MAX: f64 = 0.85;
 
 /// The reason a load cannot be divided.
 #[derive(Clone, Copy, Debug, PartialEq, thiserror::Error)]
-pub enum NotDivided {
+pub enum DivideError {
     /// Too few requests were sampled.
     #[error("{0} requests were sampled; {SAMPLES_MIN} are needed to find a boundary")]
     TooFewSamples(usize),
@@ -37,7 +37,7 @@ pub enum NotDivided {
     },
     /// The hot range moves through the key space.
     #[error("the hot range is moving; a split would not divide it")]
-    Moves,
+    MovingHotspot,
 }
 
 /// The sampled requests, sorted for counting.
@@ -91,14 +91,14 @@ impl Load {
 
 impl Division {
     /// Returns the number of requests that the busier part would serve.
-    fn busier(&self) -> usize {
+    fn busier_count(&self) -> usize {
         self.below.max(self.above) + self.across
     }
 
     /// Returns the busier part's share of all requests.
-    fn share(&self) -> f64 {
+    fn larger_share(&self) -> f64 {
         let all = self.below + self.above + self.across;
-        self.busier() as f64 / all.max(1) as f64
+        self.busier_count() as f64 / all.max(1) as f64
     }
 }
 
@@ -106,9 +106,9 @@ impl Division {
 ///
 /// # Errors
 /// Fails if no boundary divides the load.
-pub fn choose(bounds: &Bounds<'_>, samples: &[Sample]) -> Result<RoutingKey, NotDivided> {
+pub fn choose(bounds: &Bounds<'_>, samples: &[Sample]) -> Result<RoutingKey, DivideError> {
     if samples.len() < SAMPLES_MIN {
-        return Err(NotDivided::TooFewSamples(samples.len()));
+        return Err(DivideError::TooFewSamples(samples.len()));
     }
     let load = Load::new(samples.iter());
     let mut candidates = load.firsts.clone();
@@ -117,31 +117,31 @@ pub fn choose(bounds: &Bounds<'_>, samples: &[Sample]) -> Result<RoutingKey, Not
     let best = candidates
         .filter(|boundary| bounds.can_split_at(boundary))
         .map(|boundary| (load.divided_at(boundary.as_bytes()), boundary))
-        .min_by_key(|(division, _)| division.busier());
+        .min_by_key(|(division, _)| division.busier_count());
     let Some((division, boundary)) = best else {
-        return Err(not_divided(samples, 1.0));
+        return Err(diagnose(samples, 1.0));
     };
-    if division.share() > SHARE_MAX {
-        return Err(not_divided(samples, division.share()));
+    if division.larger_share() > SHARE_MAX {
+        return Err(diagnose(samples, division.larger_share()));
     }
     let mut positions: Vec<u64> = samples.iter().map(|sample| sample.position).collect();
     positions.sort_unstable();
     let middle = positions[positions.len() / 2];
     let newer = Load::new(samples.iter().filter(|sample| sample.position >= middle));
-    match newer.divided_at(boundary.as_bytes()).share() <= NEWER_SHARE_MAX {
+    match newer.divided_at(boundary.as_bytes()).larger_share() <= NEWER_SHARE_MAX {
         true => Ok(boundary),
-        false => Err(NotDivided::Moves),
+        false => Err(DivideError::MovingHotspot),
     }
 }
 
 /// Diagnoses why even the best boundary leaves `share` of the load in one part.
-fn not_divided(samples: &[Sample], share: f64) -> NotDivided {
+fn diagnose(samples: &[Sample], share: f64) -> DivideError {
     let percent = (share * 100.0).round() as u32;
     let is_scan = |sample: &&Sample| sample.span.first != sample.span.last;
     let scans = samples.iter().filter(is_scan).count();
     match 2 * scans > samples.len() {
-        true => NotDivided::ScansSpan { percent },
-        false => NotDivided::OneKey { percent },
+        true => DivideError::ScansSpan { percent },
+        false => DivideError::OneKey { percent },
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Time for which a region must stay busy before it is split. It is sampled during this time.
-pub const BUSY_FOR: Duration = Duration::from_secs(5);
+pub const BUSY_TIME_MIN: Duration = Duration::from_secs(5);
 /// Time for which a region is ignored after it was split or found to be indivisible.
 pub const COOLDOWN: Duration = Duration::from_secs(20);
 
@@ -52,14 +52,14 @@ pub enum Step {
 pub struct Watch {
     busy_since: Option<Duration>,
     /// The end of the cooldown.
-    rests_until: Duration,
+    cooldown_until: Duration,
 }
 
 impl Watch {
     /// Records whether the region is over a threshold, and returns the next action. A split that is
     /// due is deferred while `may_split` is false.
     pub fn observe(&mut self, is_over: bool, may_split: bool, now: Duration) -> Step {
-        if now < self.rests_until {
+        if now < self.cooldown_until {
             return Step::Nothing;
         }
         match self.busy_since {
@@ -72,9 +72,9 @@ impl Watch {
                 self.busy_since = None;
                 Step::End
             }
-            Some(since) if now.saturating_sub(since) >= BUSY_FOR && may_split => {
+            Some(since) if now.saturating_sub(since) >= BUSY_TIME_MIN && may_split => {
                 self.busy_since = None;
-                self.rests_until = now + COOLDOWN;
+                self.cooldown_until = now + COOLDOWN;
                 Step::Choose
             }
             Some(_) => Step::Nothing,
@@ -82,8 +82,8 @@ impl Watch {
     }
 
     /// Returns whether the region is neither busy nor in its cooldown, so the watch can be dropped.
-    pub fn is_over(&self, now: Duration) -> bool {
-        self.busy_since.is_none() && now >= self.rests_until
+    pub fn is_idle(&self, now: Duration) -> bool {
+        self.busy_since.is_none() && now >= self.cooldown_until
     }
 }
 
@@ -122,10 +122,10 @@ mod tests {
         let at = Duration::from_secs;
         assert_eq!(watch.observe(true, true, at(1)), Step::Begin);
         assert_eq!(watch.observe(true, false, at(9)), Step::Nothing);
-        assert!(!watch.is_over(at(9)));
+        assert!(!watch.is_idle(at(9)));
         assert_eq!(watch.observe(true, true, at(10)), Step::Choose);
-        assert!(!watch.is_over(at(29)));
-        assert!(watch.is_over(at(30)));
+        assert!(!watch.is_idle(at(29)));
+        assert!(watch.is_idle(at(30)));
     }
 
     #[test]

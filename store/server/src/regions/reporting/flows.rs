@@ -1,6 +1,6 @@
 //! Read and write traffic for heartbeats, per region and for the whole store.
 //!
-//! Each region counts its own traffic ([`tinykv_node::regions::traffic`]). Once a second, [`Flows::look`]
+//! Each region counts its own traffic ([`tinykv_node::regions::traffic`]). Once a second, [`Flows::poll`]
 //! polls all regions, adds their new traffic to the store's total, and finds those that have become
 //! busy enough to be reported sooner than idle ones. A region without requests costs one comparison
 //! per poll, causes no wakeup and is not reported early.
@@ -21,7 +21,7 @@ use tinykv_proto::pdpb;
 use tinykv_raft::GroupId;
 
 /// The shortest interval that is reported.
-const TOLD_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// A region is busy if it reaches this many bytes or requests per second.
 const BUSY_BYTES_PER_S: u64 = 64 << 10;
 const BUSY_REQUESTS_PER_S: u64 = 50;
@@ -75,15 +75,15 @@ pub struct FlowBaseline {
 impl FlowBaseline {
     /// Returns the traffic since the last report, or `None` if there was no report or it is too
     /// recent.
-    pub fn tell(&self, flow: Flow, now: Duration) -> Option<Interval> {
+    pub fn unreported(&self, flow: Flow, now: Duration) -> Option<Interval> {
         let (before, at) = self.reported?;
         let time = now.saturating_sub(at);
         let flow = flow.since(&before);
-        (time >= TOLD_INTERVAL_MIN).then_some(Interval { flow, time })
+        (time >= REPORT_INTERVAL_MIN).then_some(Interval { flow, time })
     }
 
     /// Records that all traffic up to `now` was reported.
-    pub fn note(&mut self, flow: Flow, now: Duration) {
+    pub fn mark_reported(&mut self, flow: Flow, now: Duration) {
         self.reported = Some((flow, now));
     }
 
@@ -95,7 +95,7 @@ impl FlowBaseline {
 
 /// A region's traffic at the last poll.
 #[derive(Clone, Copy, Debug, Default)]
-struct Looked {
+struct RegionFlow {
     flow: Flow,
     is_busy: bool,
 }
@@ -103,19 +103,19 @@ struct Looked {
 /// The traffic of all regions of this store.
 #[derive(Debug, Default)]
 pub struct Flows {
-    looked: Mutex<Looks>,
+    last_poll: Mutex<PollState>,
 }
 
 #[derive(Debug, Default)]
-struct Looks {
+struct PollState {
     at: Duration,
-    regions: BTreeMap<GroupId, Looked>,
+    regions: BTreeMap<GroupId, RegionFlow>,
     total: Flow,
 }
 
 /// The result of polling one region.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct FlowUpdate {
     /// The region.
     pub entry: Arc<RegionEntry>,
     /// The traffic since the previous poll.
@@ -127,8 +127,8 @@ pub struct Found {
 impl Flows {
     /// Polls all regions, and returns those that have new traffic or were busy at the previous
     /// poll.
-    pub fn look(&self, entries: Vec<Arc<RegionEntry>>, now: Duration) -> Vec<Found> {
-        let looks = &mut *self.looked.lock();
+    pub fn poll(&self, entries: Vec<Arc<RegionEntry>>, now: Duration) -> Vec<FlowUpdate> {
+        let looks = &mut *self.last_poll.lock();
         let time = now.saturating_sub(looks.at);
         looks.at = now;
         let mut found = Vec::new();
@@ -142,9 +142,9 @@ impl Flows {
             }
             let added = Interval { flow: added, time };
             let is_busy = added.is_busy();
-            *last = Looked { flow, is_busy };
+            *last = RegionFlow { flow, is_busy };
             looks.total = looks.total.plus(&added.flow);
-            found.push(Found {
+            found.push(FlowUpdate {
                 entry: Arc::clone(entry),
                 added,
                 has_become_busy: is_busy && !was_busy,
@@ -159,14 +159,14 @@ impl Flows {
 
     /// Returns whether a region was busy at the last poll.
     pub fn is_busy(&self, group: GroupId) -> bool {
-        let looks = self.looked.lock();
+        let looks = self.last_poll.lock();
         looks.regions.get(&group).is_some_and(|known| known.is_busy)
     }
 
     /// Returns the cumulative traffic of all regions as of the last poll, including regions that
     /// have since left.
     pub fn total(&self) -> Flow {
-        self.looked.lock().total
+        self.last_poll.lock().total
     }
 }
 
@@ -204,8 +204,8 @@ mod tests {
         let flows = Flows::default();
         let group = |id| directory.group(GroupId(id)).expect("is there");
         let look = |seconds: u32| {
-            let found = flows.look(directory.all(), SECOND * seconds);
-            let told = |found: &Found| (found.entry.group().0, found.has_become_busy);
+            let found = flows.poll(directory.all(), SECOND * seconds);
+            let told = |found: &FlowUpdate| (found.entry.group().0, found.has_become_busy);
             found.iter().map(told).collect::<Vec<_>>()
         };
         assert_eq!(look(1), []);
@@ -221,7 +221,7 @@ mod tests {
         assert_eq!(total.bytes_written, 3 * BUSY_BYTES_PER_S);
         assert_eq!((total.bytes_read, total.requests), (10, 3));
         group(3).traffic().on_read(7, 7, 0);
-        flows.look(vec![group(3)], SECOND * 7);
+        flows.poll(vec![group(3)], SECOND * 7);
         assert_eq!(flows.total().requests, 10, "what is gone still counts");
     }
 
@@ -232,10 +232,16 @@ mod tests {
             ..Flow::default()
         };
         let mut baseline = FlowBaseline::default();
-        assert_eq!(baseline.tell(flow(5), SECOND), None, "since when?");
-        baseline.note(flow(5), SECOND);
-        assert_eq!(baseline.tell(flow(8), SECOND * 3 / 2), None, "too soon");
-        let told = baseline.tell(flow(25), SECOND * 3).expect("time enough");
+        assert_eq!(baseline.unreported(flow(5), SECOND), None, "since when?");
+        baseline.mark_reported(flow(5), SECOND);
+        assert_eq!(
+            baseline.unreported(flow(8), SECOND * 3 / 2),
+            None,
+            "too soon"
+        );
+        let told = baseline
+            .unreported(flow(25), SECOND * 3)
+            .expect("time enough");
         assert_eq!(told.flow, flow(20));
         assert_eq!((told.time, told.requests_per_s()), (SECOND * 2, 10));
         let proto = told.to_proto(Duration::from_millis(100_900));

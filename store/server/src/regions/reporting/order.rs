@@ -5,8 +5,8 @@ use tinykv_proto::{metapb, pdpb};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, Peer, PeerChange, PeerRole, Region, RegionEpoch, StoreId};
 
-use crate::context::convert::epoch;
-use crate::regions::splitting::Places;
+use crate::context::convert::epoch_from_proto;
+use crate::regions::splitting::SplitPoints;
 
 /// An order for one region.
 #[derive(Clone, Debug)]
@@ -27,13 +27,13 @@ pub(super) enum Task {
         /// The epoch that the order is for. Both of its components must match.
         epoch: RegionEpoch,
         /// The split points.
-        places: Places,
+        places: SplitPoints,
     },
 }
 
 /// The reason an order is not executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NotExecuted {
+pub(super) enum OrderError {
     /// Placement did not accept the region's heartbeat.
     #[error("the heartbeat was refused: {0}")]
     HeartbeatRefused(String),
@@ -47,17 +47,17 @@ pub(super) enum NotExecuted {
 
 /// Extracts the order from a heartbeat response, if it has one. `region` is the store's view of the
 /// region, and `neighbour` looks up other local regions.
-pub(super) fn order(
+pub(super) fn parse_order(
     response: &pdpb::RegionHeartbeatResponse,
     region: Option<&Region>,
     neighbour: impl Fn(GroupId) -> Option<Region>,
-) -> Result<Option<Order>, NotExecuted> {
+) -> Result<Option<Order>, OrderError> {
     if let Some(error) = response
         .header
         .as_ref()
         .and_then(|header| header.error.as_ref())
     {
-        return Err(NotExecuted::HeartbeatRefused(error.message.clone()));
+        return Err(OrderError::HeartbeatRefused(error.message.clone()));
     }
     let changes = match (&response.change_peer, &response.change_peer_v2) {
         (Some(one), _) => std::slice::from_ref(one),
@@ -86,10 +86,10 @@ fn change_peers(
     changes: &[pdpb::ChangePeer],
     for_epoch: Option<metapb::RegionEpoch>,
     region: Option<&Region>,
-) -> Result<AdminAction, NotExecuted> {
+) -> Result<AdminAction, OrderError> {
     let changes = changes.iter().map(|change| change_peer(change, region));
     Ok(AdminAction::ChangePeers {
-        epoch: epoch(for_epoch),
+        epoch: epoch_from_proto(for_epoch),
         changes: changes.collect::<Result<_, _>>()?,
     })
 }
@@ -97,8 +97,8 @@ fn change_peers(
 fn change_peer(
     change: &pdpb::ChangePeer,
     region: Option<&Region>,
-) -> Result<PeerChange, NotExecuted> {
-    let peer = change.peer.as_ref().ok_or(NotExecuted::NoPeer)?;
+) -> Result<PeerChange, OrderError> {
+    let peer = change.peer.as_ref().ok_or(OrderError::NoPeer)?;
     let id = PeerId(peer.id);
     let known = region.and_then(|region| region.peer(id));
     let role = known.map(|peer| peer.role);
@@ -114,9 +114,9 @@ fn change_peer(
     })
 }
 
-fn transfer_leader(transfer: &pdpb::TransferLeader) -> Result<AdminAction, NotExecuted> {
+fn transfer_leader(transfer: &pdpb::TransferLeader) -> Result<AdminAction, OrderError> {
     let to = transfer.peer.as_ref().or(transfer.peers.first());
-    let to = to.ok_or(NotExecuted::NoPeer)?;
+    let to = to.ok_or(OrderError::NoPeer)?;
     Ok(AdminAction::TransferLeader {
         to: Some(PeerId(to.id)),
     })
@@ -128,14 +128,14 @@ fn merge_into(
     merge: &pdpb::Merge,
     for_epoch: Option<metapb::RegionEpoch>,
     neighbour: impl Fn(GroupId) -> Option<Region>,
-) -> Result<AdminAction, NotExecuted> {
+) -> Result<AdminAction, OrderError> {
     let ordered = merge.target.as_ref();
     let id = GroupId(ordered.map_or(0, |target| target.id));
-    let ordered = ordered.map(|target| epoch(target.region_epoch));
+    let ordered = ordered.map(|target| epoch_from_proto(target.region_epoch));
     let target = neighbour(id).filter(|here| Some(here.epoch) == ordered);
     Ok(AdminAction::Merge {
-        epoch: epoch(for_epoch),
-        target: target.ok_or(NotExecuted::NoTarget(id))?,
+        epoch: epoch_from_proto(for_epoch),
+        target: target.ok_or(OrderError::NoTarget(id))?,
     })
 }
 
@@ -143,11 +143,11 @@ fn merge_into(
 /// middle itself.
 fn split_region(split: &pdpb::SplitRegion, for_epoch: Option<metapb::RegionEpoch>) -> Task {
     let places = match split.keys.as_slice() {
-        [] if split.policy() != pdpb::CheckPolicy::Usekey => Places::Middle,
-        keys => Places::At(keys.to_vec()),
+        [] if split.policy() != pdpb::CheckPolicy::Usekey => SplitPoints::Middle,
+        keys => SplitPoints::At(keys.to_vec()),
     };
     Task::Split {
-        epoch: epoch(for_epoch),
+        epoch: epoch_from_proto(for_epoch),
         places,
     }
 }
@@ -193,7 +193,7 @@ mod tests {
     }
 
     fn ordered(response: &pdpb::RegionHeartbeatResponse) -> PeerChange {
-        let order = order(response, Some(&region()), nobody)
+        let order = parse_order(response, Some(&region()), nobody)
             .expect("an order")
             .expect("an order");
         assert_eq!(order.group, GroupId(7));
@@ -243,7 +243,7 @@ mod tests {
                 }),
                 ..pdpb::RegionHeartbeatResponse::default()
             };
-            order(&response, Some(&region()), nobody).map(|order| {
+            parse_order(&response, Some(&region()), nobody).map(|order| {
                 match order.map(|order| order.task) {
                     Some(Task::Admin(AdminAction::ChangePeers { changes, .. })) => changes,
                     other => panic!("{other:?}"),
@@ -267,7 +267,7 @@ mod tests {
         );
         let no_peer = pdpb::ChangePeer::default();
         let refused = ordered(&[promote, no_peer]);
-        assert_eq!(refused, Err(NotExecuted::NoPeer), "all or nothing");
+        assert_eq!(refused, Err(OrderError::NoPeer), "all or nothing");
     }
 
     #[test]
@@ -287,7 +287,7 @@ mod tests {
                 split_region: Some(split),
                 ..pdpb::RegionHeartbeatResponse::default()
             };
-            let order = order(&response, Some(&region()), nobody)
+            let order = parse_order(&response, Some(&region()), nobody)
                 .expect("an order")
                 .expect("an order");
             match order.task {
@@ -298,21 +298,24 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         };
-        let keys = Places::At(vec![Bytes::from_static(b"k")]);
+        let keys = SplitPoints::At(vec![Bytes::from_static(b"k")]);
         assert_eq!(places(pdpb::CheckPolicy::Usekey, &[b"k"]), keys);
-        assert_eq!(places(pdpb::CheckPolicy::Approximate, &[]), Places::Middle);
-        assert_eq!(places(pdpb::CheckPolicy::Scan, &[]), Places::Middle);
+        assert_eq!(
+            places(pdpb::CheckPolicy::Approximate, &[]),
+            SplitPoints::Middle
+        );
+        assert_eq!(places(pdpb::CheckPolicy::Scan, &[]), SplitPoints::Middle);
         // The splitter refuses this with an explanation.
         assert_eq!(
             places(pdpb::CheckPolicy::Usekey, &[]),
-            Places::At(Vec::new())
+            SplitPoints::At(Vec::new())
         );
     }
 
     #[test]
     fn an_empty_response_has_no_order_and_invalid_responses_are_errors() {
         let silent = pdpb::RegionHeartbeatResponse::default();
-        assert!(order(&silent, None, nobody).expect("fine").is_none());
+        assert!(parse_order(&silent, None, nobody).expect("fine").is_none());
         let refused = pdpb::RegionHeartbeatResponse {
             header: Some(pdpb::ResponseHeader {
                 cluster_id: 1,
@@ -324,16 +327,16 @@ mod tests {
             ..pdpb::RegionHeartbeatResponse::default()
         };
         assert_eq!(
-            order(&refused, None, nobody).expect_err("refused"),
-            NotExecuted::HeartbeatRefused("stale term".to_owned())
+            parse_order(&refused, None, nobody).expect_err("refused"),
+            OrderError::HeartbeatRefused("stale term".to_owned())
         );
         let to_nobody = pdpb::RegionHeartbeatResponse {
             transfer_leader: Some(pdpb::TransferLeader::default()),
             ..pdpb::RegionHeartbeatResponse::default()
         };
         assert_eq!(
-            order(&to_nobody, None, nobody).expect_err("nobody"),
-            NotExecuted::NoPeer
+            parse_order(&to_nobody, None, nobody).expect_err("nobody"),
+            OrderError::NoPeer
         );
     }
 
@@ -370,7 +373,7 @@ mod tests {
             ..Region::default()
         };
         let neighbour = |group| (group == here.id).then(|| here.clone());
-        let order_for = |version| order(&merge_into(version), Some(&region()), neighbour);
+        let order_for = |version| parse_order(&merge_into(version), Some(&region()), neighbour);
         match order_for(5).expect("an order").expect("an order").task {
             Task::Admin(AdminAction::Merge { epoch, target }) => {
                 assert_eq!((epoch.conf_ver, epoch.version), (3, 1));
@@ -378,9 +381,9 @@ mod tests {
             }
             other => panic!("{other:?}"),
         }
-        let moved = Err(NotExecuted::NoTarget(GroupId(8)));
+        let moved = Err(OrderError::NoTarget(GroupId(8)));
         assert_eq!(order_for(4).map(|order| order.is_some()), moved);
-        let gone = order(&merge_into(5), Some(&region()), nobody);
+        let gone = parse_order(&merge_into(5), Some(&region()), nobody);
         assert_eq!(gone.map(|order| order.is_some()), moved);
     }
 }

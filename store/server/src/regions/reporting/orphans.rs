@@ -31,18 +31,18 @@ pub(crate) async fn run(context: RegionsContext) {
             () = context.platform.sleep(context.intervals.orphan_search) => {}
         }
         let now = context.platform.now();
-        for (group, peer) in long_leaderless(&context, &mut leaderless, now) {
-            ask(&context, group, |status| status.peer.id == peer).await;
+        for (group, peer) in find_leaderless_peers(&context, &mut leaderless, now) {
+            destroy_if_orphan(&context, group, |status| status.peer.id == peer).await;
         }
         for group in context.changed_regions.damaged() {
-            ask(&context, GroupId(group), |status| status.damaged).await;
+            destroy_if_orphan(&context, GroupId(group), |status| status.damaged).await;
         }
     }
 }
 
 /// Returns the peers that have had no leader for a long time. `since` tracks when each was first
 /// seen without one.
-fn long_leaderless(
+fn find_leaderless_peers(
     context: &RegionsContext,
     since: &mut BTreeMap<(GroupId, PeerId), Duration>,
     now: Duration,
@@ -68,7 +68,11 @@ fn long_leaderless(
 
 /// Checks a group's local peer with placement, and destroys it if it matches `is_meant` and is an
 /// orphan.
-async fn ask(context: &RegionsContext, group: GroupId, is_meant: impl Fn(&GroupStatus) -> bool) {
+async fn destroy_if_orphan(
+    context: &RegionsContext,
+    group: GroupId,
+    is_meant: impl Fn(&GroupStatus) -> bool,
+) {
     let known = match look_up(context, group).await {
         Ok(Some(known)) => known,
         Ok(None) => return,
@@ -123,15 +127,15 @@ pub fn is_orphan(
     let successor = GroupId(known.id);
     status.raft.leader.is_none()
         && match successor == group {
-            true => went_on_without(status.peer.id, status.epoch.conf_ver, known),
-            false => has_taken_over(status.epoch.version, known, version_here(successor)),
+            true => was_removed(status.peer.id, status.epoch.conf_ver, known),
+            false => was_merged(status.epoch.version, known, version_here(successor)),
         }
 }
 
 /// Returns whether a region last seen at version `seen` was merged away: `known`, which holds its
 /// first key, has a higher version. A local peer of `known`, at version `here`, must also have
 /// reached that version.
-fn has_taken_over(seen: u64, known: &metapb::Region, here: Option<u64>) -> bool {
+fn was_merged(seen: u64, known: &metapb::Region, here: Option<u64>) -> bool {
     let version = known.region_epoch.map_or(0, |epoch| epoch.version);
     version > seen && here.is_none_or(|here| here >= version)
 }
@@ -139,7 +143,7 @@ fn has_taken_over(seen: u64, known: &metapb::Region, here: Option<u64>) -> bool 
 /// Returns whether placement shows that the peer was removed by a membership change after `seen`, a
 /// configuration version at which it was certainly a member. The version matters because
 /// placement's view may predate the peer's addition.
-fn went_on_without(peer: PeerId, seen: u64, known: &metapb::Region) -> bool {
+fn was_removed(peer: PeerId, seen: u64, known: &metapb::Region) -> bool {
     let newer = known
         .region_epoch
         .is_some_and(|epoch| epoch.conf_ver > seen);
@@ -170,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_peer_is_an_orphan_only_if_a_later_membership_excludes_it() {
-        let went_on = |known| went_on_without(PeerId(1), 5, &known);
+        let went_on = |known| was_removed(PeerId(1), 5, &known);
         assert!(went_on(known(6, &[2, 3])));
         assert!(!went_on(known(6, &[1, 2, 3])), "a member");
         assert!(!went_on(known(5, &[2, 3])), "nothing newer");
@@ -186,10 +190,10 @@ mod tests {
             }
             region
         };
-        assert!(has_taken_over(5, &at(6), None));
-        assert!(!has_taken_over(5, &at(5), None), "a sibling of a split");
-        assert!(!has_taken_over(5, &at(4), None), "placement is behind");
-        assert!(!has_taken_over(5, &at(7), Some(6)), "it may need the peer");
-        assert!(has_taken_over(5, &at(7), Some(7)));
+        assert!(was_merged(5, &at(6), None));
+        assert!(!was_merged(5, &at(5), None), "a sibling of a split");
+        assert!(!was_merged(5, &at(4), None), "placement is behind");
+        assert!(!was_merged(5, &at(7), Some(6)), "it may need the peer");
+        assert!(was_merged(5, &at(7), Some(7)));
     }
 }

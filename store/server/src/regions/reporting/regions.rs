@@ -15,27 +15,27 @@ use tinykv_replica::{
 use tokio::sync::mpsc;
 
 use super::flows::FlowBaseline;
-use super::order::{NotExecuted, Order, Task, order};
-use super::rhythm::Rhythm;
+use super::order::{Order, OrderError, Task, parse_order};
+use super::schedule::ActivityLevel;
 use crate::context::convert::region_to_proto;
 use crate::context::platform::Orders;
 use crate::regions::RegionsContext;
 use crate::regions::splitting::sizes::measure;
-use crate::regions::splitting::{Places, SplitReason};
+use crate::regions::splitting::{SplitPoints, SplitReason};
 
 /// Maximum number of queued heartbeats. Further ones are sent later.
 const QUEUE_MAX: usize = 1024;
 /// Minimum interval between two checks for due heartbeats.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of regions in one status query to the shards.
-const ASKED_AT_ONCE: usize = 128;
+const REGIONS_AT_ONCE: usize = 128;
 
 /// Reports regions until the store stops. A broken stream is reopened to the current placement
 /// leader.
 pub(crate) async fn run(context: RegionsContext) {
     let mut reporter = Reporter {
         due: BTreeMap::new(),
-        ordered: BTreeMap::new(),
+        last_order_at: BTreeMap::new(),
         reported: BTreeMap::new(),
         context,
     };
@@ -43,7 +43,7 @@ pub(crate) async fn run(context: RegionsContext) {
         let (heartbeats, stream) = mpsc::channel(QUEUE_MAX);
         // Queue the first heartbeats before opening the stream, because a server may wait for one
         // before it responds.
-        reporter.note_all();
+        reporter.mark_all_due();
         reporter.send_due(&heartbeats).await;
         let platform = Arc::clone(&reporter.context.platform);
         let opened = tokio::select! {
@@ -59,7 +59,7 @@ pub(crate) async fn run(context: RegionsContext) {
         tokio::select! {
             biased;
             () = reporter.context.stop.requested() => {}
-            () = platform.sleep(LOOK_INTERVAL) => {}
+            () = platform.sleep(POLL_INTERVAL) => {}
         }
     }
 }
@@ -69,7 +69,7 @@ struct Reporter {
     /// The time of the next heartbeat of each region led here.
     due: BTreeMap<GroupId, Duration>,
     /// The time at which each region last received an order.
-    ordered: BTreeMap<GroupId, Duration>,
+    last_order_at: BTreeMap<GroupId, Duration>,
     /// The last reported traffic of each region led here.
     reported: BTreeMap<GroupId, FlowBaseline>,
 }
@@ -77,9 +77,9 @@ struct Reporter {
 type Heartbeats = mpsc::Sender<pdpb::RegionHeartbeatRequest>;
 
 /// The result of trying to send a heartbeat.
-enum Sent {
+enum SendOutcome {
     /// The heartbeat was queued, and the next one is due at this time.
-    Again(Duration),
+    Queued(Duration),
     /// No heartbeat was sent, because this store does not lead the region.
     NotLedHere,
     /// The stream is full or broken.
@@ -87,7 +87,7 @@ enum Sent {
 }
 
 impl Reporter {
-    fn note_all(&mut self) {
+    fn mark_all_due(&mut self) {
         for entry in self.context.platform.directory().all() {
             self.due.insert(entry.group(), Duration::ZERO);
         }
@@ -102,14 +102,14 @@ impl Reporter {
                 biased;
                 () = self.context.stop.requested() => return,
                 order = orders.next() => match order {
-                    Some(Ok(response)) => self.obey(&response),
+                    Some(Ok(response)) => self.on_response(&response),
                     None => return,
                     Some(Err(status)) => {
                         tracing::debug!("the stream of heartbeats broke: {}", status.message());
                         return;
                     }
                 },
-                () = self.context.changed_regions.arrived() => {
+                () = self.context.changed_regions.wait_for_change() => {
                     for group in self.context.changed_regions.take() {
                         self.due.insert(group, Duration::ZERO);
                     }
@@ -128,22 +128,22 @@ impl Reporter {
         let now = self.context.platform.now();
         let next = self.due.values().min();
         let wait = next.map_or(Duration::MAX, |at| at.saturating_sub(now));
-        wait.max(LOOK_INTERVAL)
+        wait.max(POLL_INTERVAL)
     }
 
     async fn send_due(&mut self, heartbeats: &Heartbeats) {
         let now = self.context.platform.now();
         let due = self.due.iter().filter(|(_, at)| **at <= now);
         let due: Vec<GroupId> = due.map(|(group, _)| *group).collect();
-        for groups in due.chunks(ASKED_AT_ONCE) {
+        for groups in due.chunks(REGIONS_AT_ONCE) {
             let mut statuses = self.context.platform.statuses_of(groups).await;
             for group in groups {
                 let status = statuses.remove(group);
                 match self.send(*group, status, now, heartbeats) {
-                    Sent::Again(at) => self.due.insert(*group, at),
-                    Sent::NotLedHere => self.due.remove(group),
+                    SendOutcome::Queued(at) => self.due.insert(*group, at),
+                    SendOutcome::NotLedHere => self.due.remove(group),
                     // The heartbeat remains due.
-                    Sent::NoRoom => return,
+                    SendOutcome::NoRoom => return,
                 };
             }
         }
@@ -155,35 +155,35 @@ impl Reporter {
         status: Option<GroupStatus>,
         now: Duration,
         heartbeats: &Heartbeats,
-    ) -> Sent {
+    ) -> SendOutcome {
         let Some(status) = status.filter(|status| status.raft.role == Role::Leader) else {
-            self.ordered.remove(&group);
+            self.last_order_at.remove(&group);
             self.reported.remove(&group);
-            return Sent::NotLedHere;
+            return SendOutcome::NotLedHere;
         };
         let Some(mut heartbeat) = self.heartbeat(&status) else {
-            return Sent::NotLedHere;
+            return SendOutcome::NotLedHere;
         };
-        let baseline = self.tell_flow(group, now, &mut heartbeat);
+        let baseline = self.report_flow(group, now, &mut heartbeat);
         if heartbeats.try_send(heartbeat).is_err() {
-            return Sent::NoRoom;
+            return SendOutcome::NoRoom;
         }
         self.reported.insert(group, baseline);
         self.open_if_complete(&status);
         let after_order = self.context.intervals.order_time_max / 2;
-        let ordered = self.ordered.get(&group);
+        let ordered = self.last_order_at.get(&group);
         let is_ordered = ordered.is_some_and(|at| now < *at + after_order);
         let rhythm = match is_ordered || is_in_progress(&status) {
-            true => Rhythm::InProgress,
-            false if self.context.flows.is_busy(group) => Rhythm::Busy,
-            false => Rhythm::AtRest,
+            true => ActivityLevel::InProgress,
+            false if self.context.flows.is_busy(group) => ActivityLevel::Busy,
+            false => ActivityLevel::Idle,
         };
-        Sent::Again(rhythm.next(group, now, &self.context.intervals))
+        SendOutcome::Queued(rhythm.next_heartbeat(group, now, &self.context.intervals))
     }
 
     fn heartbeat(&self, status: &GroupStatus) -> Option<pdpb::RegionHeartbeatRequest> {
         let region = &status.state.as_ref()?.region;
-        let known = self.context.sizes.of(region);
+        let known = self.context.sizes.get_current(region);
         let contents = known.unwrap_or_else(|| measure(self.context.platform.lsm(), region));
         let mut heartbeat = heartbeat(status, region, self.context.intervals.down_after)?;
         heartbeat.approximate_size = contents.bytes;
@@ -197,7 +197,7 @@ impl Reporter {
 
     /// Adds the region's traffic to a heartbeat. Returns the state to record once the heartbeat is
     /// sent.
-    fn tell_flow(
+    fn report_flow(
         &self,
         group: GroupId,
         now: Duration,
@@ -208,7 +208,7 @@ impl Reporter {
             return baseline;
         };
         let flow = entry.traffic().flow();
-        let told = baseline.tell(flow, now);
+        let told = baseline.unreported(flow, now);
         if let Some(told) = told {
             heartbeat.bytes_written = told.flow.bytes_written;
             heartbeat.keys_written = told.flow.keys_written;
@@ -217,12 +217,12 @@ impl Reporter {
             heartbeat.interval = Some(told.to_proto(self.context.platform.env().wall_clock()));
         }
         if told.is_some() || baseline.is_new() {
-            baseline.note(flow, now);
+            baseline.mark_reported(flow, now);
         }
         baseline
     }
 
-    fn obey(&mut self, response: &pdpb::RegionHeartbeatResponse) {
+    fn on_response(&mut self, response: &pdpb::RegionHeartbeatResponse) {
         let group = GroupId(response.region_id);
         let entry = self.context.platform.directory().group(group);
         let view = entry.as_ref().map(|entry| entry.view());
@@ -231,14 +231,14 @@ impl Reporter {
             let view = self.context.platform.directory().group(group)?.view();
             Some(view.state.as_deref()?.region.clone())
         };
-        match order(response, state.map(|state| &state.region), neighbour) {
+        match parse_order(response, state.map(|state| &state.region), neighbour) {
             Ok(None) => {}
             Ok(Some(order)) => {
                 let now = self.context.platform.now();
-                self.ordered.insert(group, now);
+                self.last_order_at.insert(group, now);
                 self.execute(order);
             }
-            Err(NotExecuted::HeartbeatRefused(reason)) => {
+            Err(OrderError::HeartbeatRefused(reason)) => {
                 tracing::debug!(%group, "placement refused a heartbeat: {reason}");
             }
             Err(reason) => tracing::warn!(%group, "an order cannot be carried out: {reason}"),
@@ -248,24 +248,24 @@ impl Reporter {
     fn execute(&self, order: Order) {
         let Order { group, task } = order;
         match task {
-            Task::Admin(action) => self.administer(group, action),
+            Task::Admin(action) => self.run_admin_action(group, action),
             Task::Split { epoch, places } => self.split(group, epoch, places),
         }
     }
 
-    fn split(&self, group: GroupId, epoch: RegionEpoch, places: Places) {
+    fn split(&self, group: GroupId, epoch: RegionEpoch, places: SplitPoints) {
         let splitter = Arc::clone(&self.context.splitter);
         let split = async move {
             let split = splitter.split(group, Some(epoch), places, SplitReason::Admin);
             if let Err(problem) = split.await {
-                splitter.complain(group, &problem);
+                splitter.log_failure(group, &problem);
                 splitter.refuse_order(group, &problem);
             }
         };
         self.context.platform.spawn("split", Box::pin(split));
     }
 
-    fn administer(&self, group: GroupId, action: AdminAction) {
+    fn run_admin_action(&self, group: GroupId, action: AdminAction) {
         let (platform, changed_regions) = (&self.context.platform, &self.context.changed_regions);
         let deadline = platform.now() + self.context.intervals.order_time_max;
         let (node, changed_regions) = (Arc::clone(platform), Arc::clone(changed_regions));
@@ -280,7 +280,7 @@ impl Reporter {
                     tracing::info!(%group, ?doubt, "{what}: may or may not have happened");
                 }
             }
-            changed_regions.note(group);
+            changed_regions.mark_changed(group);
         };
         platform.spawn("order", Box::pin(order));
     }
@@ -301,7 +301,7 @@ impl Reporter {
             epoch: state.region.epoch,
             command: AdminCommand::Open,
         };
-        self.administer(state.region.id, action);
+        self.run_admin_action(state.region.id, action);
     }
 }
 

@@ -15,7 +15,7 @@ impl RegionsContext {
     pub async fn register(&self, card: &metapb::Store) -> Result<bool, Failure> {
         let platform = self.platform.as_ref();
         let put = || platform.put_store(card.clone());
-        match platform.insist(&self.stop, put).await {
+        match platform.retry(&self.stop, put).await {
             None => Ok(false),
             Some(registered) => {
                 registered.map_err(|error| directory_failure(error, &self.data_dir))?;
@@ -32,7 +32,7 @@ impl RegionsContext {
     /// Fails if placement refuses the allocation.
     pub async fn announce_new_peers(&self) -> Result<(), Failure> {
         let platform = self.platform.as_ref();
-        if let Some(ids) = platform.insist(&self.stop, || platform.allocate(1)).await {
+        if let Some(ids) = platform.retry(&self.stop, || platform.allocate(1)).await {
             let first = PeerId(*ids.map_err(call_failure)?.start());
             tracing::info!(
                 "log damage found earlier: peers with ids below {first} are treated as lost"

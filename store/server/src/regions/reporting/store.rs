@@ -10,7 +10,7 @@ use tinykv_proto::pdpb::{self, ErrorType};
 use tinykv_raft::{GroupId, PeerId};
 
 use super::flows::{FlowBaseline, Interval};
-use super::tombstones::{self, Turn};
+use super::tombstones::{self, TombstoneCursor};
 use super::version;
 use crate::context::placement::{CallError, directory_failure};
 use crate::regions::RegionsContext;
@@ -34,24 +34,24 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
     let mut interval = INTERVAL.min(context.intervals.store_heartbeat_max);
     let mut baseline = FlowBaseline::default();
     let mut slowness = Slowness::default();
-    let mut turn = Turn::default();
+    let mut turn = TombstoneCursor::default();
     let mut wants_presence = false;
     loop {
         let (flow, now) = (context.flows.total(), platform.now());
-        let told = baseline.tell(flow, now);
+        let told = baseline.unreported(flow, now);
         let mut stats = stats(&context, started, told);
-        stats.slow_score = slowness.look(platform.latencies(), now);
-        let removed = platform.tombstones(turn.above(), tombstones::TOLD_MAX);
+        stats.slow_score = slowness.update(platform.latencies(), now);
+        let removed = platform.tombstones(turn.last_reported(), tombstones::REPORTED_MAX);
         let removed = removed.await;
-        turn.pass(&removed);
+        turn.advance(&removed);
         let presence = match wants_presence {
-            true => platform.presence().await.map(|presence| presence.0),
+            true => platform.peer_digest().await.map(|presence| presence.0),
             false => None,
         };
         let heartbeat = pdpb::StoreHeartbeatRequest {
             header: None,
             stats: Some(stats),
-            unreachable_stores: unreachable(platform.unreachable()),
+            unreachable_stores: unreachable_to_proto(platform.unreachable_stores()),
             region_split_size: split_size,
             region_split_qps: by_load.requests_per_s,
             region_split_flow: by_load.bytes_per_s,
@@ -62,28 +62,28 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             tombstones: tombstones::to_proto(&removed),
             presence,
             cluster_version_max: CLUSTER_VERSION_MAX,
-            cluster_version_required: context.cluster.record().versions().required,
+            cluster_version_required: context.cluster.persisted_metadata().versions().required,
             time_ms: context.clock.at(now).0,
-            cleared: context.cluster.cleared_here().0,
+            cleared: context.cluster.resolved_locally().0,
             read_from_ms: context.long_reads.earliest_ms(now),
             feeds: context.feeds.stats(),
             network: platform.network(),
-            snapshot_bytes: platform.figures().snapshot_bytes,
+            snapshot_bytes: platform.stats().snapshot_bytes,
         };
         let answer = platform.store_heartbeat(heartbeat).await;
         if answer.is_ok() && (told.is_some() || baseline.is_new()) {
-            baseline.note(flow, now);
+            baseline.mark_reported(flow, now);
         }
         context.cluster.set_placement_responds(answer.is_ok());
         match answer {
             Ok(answer) => {
                 wants_presence = answer.wants_presence;
-                interval = hear(&context, &answer);
-                if version::follow(&context, &answer).await {
+                interval = on_response(&context, &answer);
+                if version::adopt(&context, &answer).await {
                     interval = INTERVAL_MIN;
                 }
             }
-            Err(error) if is_final(&error) => {
+            Err(error) if is_fatal(&error) => {
                 let failure = directory_failure(error, &context.data_dir);
                 context.fatal.report(failure);
                 return;
@@ -103,13 +103,13 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
 }
 
 /// Converts unreachable stores for a heartbeat, longest outage first.
-fn unreachable(mut stores: Vec<Unreachable>) -> Vec<pdpb::UnreachableStore> {
-    stores.sort_by_key(|it| std::cmp::Reverse(it.lasting));
+fn unreachable_to_proto(mut stores: Vec<Unreachable>) -> Vec<pdpb::UnreachableStore> {
+    stores.sort_by_key(|it| std::cmp::Reverse(it.duration));
     let told = stores.into_iter().take(UNREACHABLE_MAX);
     let told = told.map(|it| pdpb::UnreachableStore {
         store_id: it.store.0,
         address: it.address,
-        for_ms: u64::try_from(it.lasting.as_millis()).unwrap_or(u64::MAX),
+        for_ms: u64::try_from(it.duration.as_millis()).unwrap_or(u64::MAX),
         reason: it.reason,
     });
     told.collect()
@@ -117,7 +117,7 @@ fn unreachable(mut stores: Vec<Unreachable>) -> Vec<pdpb::UnreachableStore> {
 
 /// Returns whether an error means that this process must stop: it runs on a copy of a directory
 /// that has since been started elsewhere, or it was removed from the cluster (D9).
-fn is_final(error: &CallError) -> bool {
+fn is_fatal(error: &CallError) -> bool {
     match error {
         CallError::Refused { kind, .. } => {
             matches!(kind, ErrorType::Unknown | ErrorType::StoreTombstone)
@@ -127,7 +127,7 @@ fn is_final(error: &CallError) -> bool {
 }
 
 /// Applies a heartbeat response, and returns the time until the next heartbeat.
-fn hear(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) -> Duration {
+fn on_response(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) -> Duration {
     let time = PlacementTime(answer.time_ms);
     context.clock.observe(time, context.platform.now());
     context.feeds.set_limits(answer.feeds.as_ref());
@@ -139,12 +139,12 @@ fn hear(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) -> Dura
     if context.cluster.wanted_replicas() != before {
         // Regions that wait for their replica count may have reached it.
         for entry in context.platform.directory().all() {
-            context.changed_regions.note(entry.group());
+            context.changed_regions.mark_changed(entry.group());
         }
     }
     context
         .cluster
-        .set_history(answer.safe_point, answer.cleared);
+        .set_gc_watermarks(answer.safe_point, answer.cleared);
     for removed in &answer.forgotten {
         let (group, peer) = (GroupId(removed.region_id), PeerId(removed.peer_id));
         context.platform.forget_tombstone(group, peer);
@@ -198,12 +198,12 @@ mod tests {
             kind,
             message: String::new(),
         };
-        assert!(is_final(&refused(ErrorType::Unknown)));
-        assert!(is_final(&refused(ErrorType::StoreTombstone)));
+        assert!(is_fatal(&refused(ErrorType::Unknown)));
+        assert!(is_fatal(&refused(ErrorType::StoreTombstone)));
         // The store keeps serving if placement has lost its state or does not know the store yet.
-        assert!(!is_final(&refused(ErrorType::EntryNotFound)));
-        assert!(!is_final(&refused(ErrorType::NotBootstrapped)));
-        assert!(!is_final(&CallError::Unreachable {
+        assert!(!is_fatal(&refused(ErrorType::EntryNotFound)));
+        assert!(!is_fatal(&refused(ErrorType::NotBootstrapped)));
+        assert!(!is_fatal(&CallError::Unreachable {
             addresses: String::new(),
             reason: String::new(),
         }));

@@ -4,24 +4,24 @@ use tinykv_proto::pdpb;
 use tinykv_raft::{GroupId, PeerId};
 
 /// Maximum number of tombstones in one heartbeat.
-pub(super) const TOLD_MAX: usize = 256;
+pub(super) const REPORTED_MAX: usize = 256;
 
 /// A cursor that cycles through the tombstones.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Turn {
+pub(super) struct TombstoneCursor {
     /// The last group reported.
     last_reported: GroupId,
 }
 
-impl Turn {
+impl TombstoneCursor {
     /// Returns the group after which the next batch begins.
-    pub(super) fn above(self) -> GroupId {
+    pub(super) fn last_reported(self) -> GroupId {
         self.last_reported
     }
 
     /// Advances past a reported batch, wrapping around after the last one.
-    pub(super) fn pass(&mut self, part: &[(GroupId, PeerId)]) {
-        let last = part.last().filter(|_| part.len() == TOLD_MAX);
+    pub(super) fn advance(&mut self, part: &[(GroupId, PeerId)]) {
+        let last = part.last().filter(|_| part.len() == REPORTED_MAX);
         self.last_reported = last.map_or(GroupId::default(), |(group, _)| *group);
     }
 }
@@ -42,11 +42,13 @@ mod tests {
     #[test]
     fn tombstones_are_reported_round_robin() {
         let all: Vec<(GroupId, PeerId)> = (1..=600).map(|id| (GroupId(id), PeerId(id))).collect();
-        let mut turn = Turn::default();
+        let mut turn = TombstoneCursor::default();
         let mut next = || {
-            let above = all.iter().filter(|(group, _)| *group > turn.above());
-            let part: Vec<_> = above.take(TOLD_MAX).copied().collect();
-            turn.pass(&part);
+            let above = all
+                .iter()
+                .filter(|(group, _)| *group > turn.last_reported());
+            let part: Vec<_> = above.take(REPORTED_MAX).copied().collect();
+            turn.advance(&part);
             (part[0].0.0, part.len())
         };
         assert_eq!(

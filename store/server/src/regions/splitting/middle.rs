@@ -17,7 +17,7 @@ const SCAN_BYTES_MAX: u64 = 32 << 20;
 ///
 /// A region holds several kinds of data, each in its own engine range. The middle of the largest
 /// range is used. If others are large too, later splits divide them.
-pub fn key(lsm: &Lsm, region: &Region) -> Result<Option<RoutingKey>, LsmError> {
+pub fn find_split_key(lsm: &Lsm, region: &Region) -> Result<Option<RoutingKey>, LsmError> {
     let ranges = space::sized_ranges(region).into_iter();
     let mut ranges: Vec<(u64, KeyRange)> = ranges
         .map(|range| (lsm.approximate_size(&range.start, &range.end), range))
@@ -25,12 +25,12 @@ pub fn key(lsm: &Lsm, region: &Region) -> Result<Option<RoutingKey>, LsmError> {
     ranges.sort_by_key(|(size, _)| std::cmp::Reverse(*size));
     for (_, range) in &ranges {
         let middle = lsm.approximate_middle(&range.start, &range.end);
-        if let Some(boundary) = middle.and_then(|key| inside(region, &key)) {
+        if let Some(boundary) = middle.and_then(|key| boundary_inside(region, &key)) {
             return Ok(Some(boundary));
         }
     }
     for (_, range) in &ranges {
-        if let Some(boundary) = scanned(lsm, region, range)? {
+        if let Some(boundary) = middle_by_scan(lsm, region, range)? {
             return Ok(Some(boundary));
         }
     }
@@ -39,7 +39,7 @@ pub fn key(lsm: &Lsm, region: &Region) -> Result<Option<RoutingKey>, LsmError> {
 
 /// Returns the boundary before an engine key, if the region can be split there. For a page of the
 /// region's first key, returns the boundary after that collection.
-fn inside(region: &Region, engine_key: &[u8]) -> Option<RoutingKey> {
+fn boundary_inside(region: &Region, engine_key: &[u8]) -> Option<RoutingKey> {
     let after = engine::attached_key(engine_key)
         .map(|key| RoutingKey::cut_before_raw(&[&key[..], &[0]].concat()));
     let mut boundaries = engine::boundary_before(engine_key).into_iter().chain(after);
@@ -47,7 +47,11 @@ fn inside(region: &Region, engine_key: &[u8]) -> Option<RoutingKey> {
 }
 
 /// Returns the middle of the data that a bounded scan reads from the start of a range.
-fn scanned(lsm: &Lsm, region: &Region, range: &KeyRange) -> Result<Option<RoutingKey>, LsmError> {
+fn middle_by_scan(
+    lsm: &Lsm,
+    region: &Region,
+    range: &KeyRange,
+) -> Result<Option<RoutingKey>, LsmError> {
     let snapshot = lsm.snapshot();
     let mut iter = snapshot.iter(&range.start, &range.end)?;
     // Each key, with the number of bytes before it.
@@ -62,7 +66,7 @@ fn scanned(lsm: &Lsm, region: &Region, range: &KeyRange) -> Result<Option<Routin
     let closest = candidates
         .iter()
         .min_by_key(|(_, before)| before.abs_diff(bytes / 2));
-    Ok(closest.and_then(|(key, _)| inside(region, key)))
+    Ok(closest.and_then(|(key, _)| boundary_inside(region, key)))
 }
 
 #[cfg(test)]
@@ -94,7 +98,7 @@ mod tests {
             end: Bytes::from_static(end),
             ..Region::default()
         };
-        let key = key(&lsm, &region).expect("read")?;
+        let key = find_split_key(&lsm, &region).expect("read")?;
         assert!(space::bounds(&region).can_split_at(&key));
         Some(key.to_string())
     }
@@ -142,7 +146,9 @@ mod tests {
             .map(|key| (engine::keyspace_raw(key), 9))
             .collect();
         let (lsm, _dir) = tree(&pairs);
-        let boundary = key(&lsm, &Region::default()).expect("read").expect("found");
+        let boundary = find_split_key(&lsm, &Region::default())
+            .expect("read")
+            .expect("found");
         let decoded = tinykv_keys::memcomparable::decode(boundary.as_bytes());
         assert_eq!(decoded.as_deref(), Some(&b"r\0\0\0b"[..]));
     }

@@ -15,11 +15,11 @@ use tinykv_machine::space;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Region, RegionEpoch, RegionState};
 
-use super::{NotSplit, Places, SplitReason};
+use super::{SplitError, SplitPoints, SplitReason};
 use crate::regions::RegionsContext;
 
 /// Interval between scans for regions that have grown.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of splits started in one scan.
 const SPLITS_MAX: usize = 4;
 /// Multiple of the split size from which a region is split even if Redis units cross its middle.
@@ -28,12 +28,12 @@ const CROSSED_FACTOR_MAX: u64 = 4;
 /// The approximate on-disk contents of the regions led here, as last measured.
 #[derive(Debug, Default)]
 pub struct Sizes {
-    known: Mutex<BTreeMap<GroupId, Looked>>,
+    known: Mutex<BTreeMap<GroupId, Measurement>>,
 }
 
 /// A region's last measurement, with its flushed index and version at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Looked {
+struct Measurement {
     flushed: u64,
     version: u64,
     contents: Contents,
@@ -41,7 +41,7 @@ struct Looked {
 
 impl Sizes {
     /// Returns a region's contents, if it was measured since its range last changed.
-    pub fn of(&self, region: &Region) -> Option<Contents> {
+    pub fn get_current(&self, region: &Region) -> Option<Contents> {
         let known = self.known.lock();
         let looked = known.get(&region.id)?;
         (looked.version == region.epoch.version).then_some(looked.contents)
@@ -72,8 +72,8 @@ impl Sizes {
         outdated
     }
 
-    fn note(&self, region: &Region, flushed: u64, contents: Contents) {
-        let looked = Looked {
+    fn record(&self, region: &Region, flushed: u64, contents: Contents) {
+        let looked = Measurement {
             flushed,
             version: region.epoch.version,
             contents,
@@ -102,16 +102,16 @@ pub fn measure(lsm: &Lsm, region: &Region) -> Contents {
 /// measures them.
 pub async fn run(context: RegionsContext, split_size: u64) {
     while !context.stop.is_requested() {
-        look(&context, split_size).await;
+        check_sizes(&context, split_size).await;
         tokio::select! {
             biased;
             () = context.stop.requested() => return,
-            () = context.platform.sleep(LOOK_INTERVAL) => {}
+            () = context.platform.sleep(CHECK_INTERVAL) => {}
         }
     }
 }
 
-async fn look(context: &RegionsContext, split_size: u64) {
+async fn check_sizes(context: &RegionsContext, split_size: u64) {
     let platform = context.platform.as_ref();
     let led = platform.directory().all().into_iter().filter_map(|entry| {
         let view = entry.view();
@@ -143,19 +143,25 @@ async fn look(context: &RegionsContext, split_size: u64) {
             // Leave the measurement unrecorded, so that the next scan retries the region.
             continue;
         }
-        context.sizes.note(region, flushed, contents);
+        context.sizes.record(region, flushed, contents);
         if is_large {
             begun += 1;
             let places = match bytes / split_size < CROSSED_FACTOR_MAX {
-                true => Places::UncrossedMiddle,
-                false => Places::Middle,
+                true => SplitPoints::UncrossedMiddle,
+                false => SplitPoints::Middle,
             };
-            begin(context, region.id, region.epoch, places, bytes);
+            start_split(context, region.id, region.epoch, places, bytes);
         }
     }
 }
 
-fn begin(context: &RegionsContext, group: GroupId, epoch: RegionEpoch, places: Places, bytes: u64) {
+fn start_split(
+    context: &RegionsContext,
+    group: GroupId,
+    epoch: RegionEpoch,
+    places: SplitPoints,
+    bytes: u64,
+) {
     let (splitter, sizes) = (Arc::clone(&context.splitter), Arc::clone(&context.sizes));
     let split = async move {
         tracing::debug!(%group, bytes, "the region is large");
@@ -163,11 +169,11 @@ fn begin(context: &RegionsContext, group: GroupId, epoch: RegionEpoch, places: P
         match split.await {
             Ok(_) => {}
             // Keep the measurement, so that the next attempt waits for more data.
-            Err(problem @ (NotSplit::NoMiddle | NotSplit::Crossed)) => {
-                splitter.complain(group, &problem)
+            Err(problem @ (SplitError::NoMiddle | SplitError::Crossed)) => {
+                splitter.log_failure(group, &problem)
             }
             Err(problem) => {
-                splitter.complain(group, &problem);
+                splitter.log_failure(group, &problem);
                 sizes.forget(group);
             }
         }
@@ -207,19 +213,23 @@ mod tests {
         let sizes = Sizes::default();
         let both = [region(1, 1), region(2, 1)];
         assert_eq!(outdated(&sizes, &both, &[]), [1, 2], "new here");
-        sizes.note(&both[0].region, 0, holding(10));
-        sizes.note(&both[1].region, 5, holding(20));
+        sizes.record(&both[0].region, 0, holding(10));
+        sizes.record(&both[1].region, 5, holding(20));
         assert_eq!(outdated(&sizes, &both, &[(2, 5)]), [0; 0]);
-        assert_eq!(sizes.of(&both[1].region), Some(holding(20)));
+        assert_eq!(sizes.get_current(&both[1].region), Some(holding(20)));
         assert_eq!(outdated(&sizes, &both, &[(2, 6)]), [2], "flushed");
-        sizes.note(&both[1].region, 6, holding(30));
+        sizes.record(&both[1].region, 6, holding(30));
         let split = [region(1, 2), region(2, 1)];
-        assert_eq!(sizes.of(&split[0].region), None, "of another range");
+        assert_eq!(
+            sizes.get_current(&split[0].region),
+            None,
+            "of another range"
+        );
         assert_eq!(outdated(&sizes, &split, &[(2, 6)]), [1], "split");
-        sizes.note(&split[0].region, 0, holding(5));
+        sizes.record(&split[0].region, 0, holding(5));
         assert_eq!(outdated(&sizes, &split[..1], &[(2, 6)]), [0; 0]);
         assert_eq!(outdated(&sizes, &split, &[(2, 6)]), [2], "led here again");
-        sizes.note(&split[1].region, 6, holding(30));
+        sizes.record(&split[1].region, 6, holding(30));
         sizes.forget(GroupId(2));
         assert_eq!(outdated(&sizes, &split, &[(2, 6)]), [2], "asked for");
     }

@@ -11,8 +11,8 @@ use tinykv_replica::Region;
 /// Returns the boundary or, if it would divide a tag, an edge of that tag at which the region can
 /// be split. Returns `None` if there is no such edge, because the region holds only keys with this
 /// tag.
-pub fn beside(region: &Region, boundary: RoutingKey) -> Option<RoutingKey> {
-    let Some(first) = tagged(boundary.as_bytes()).filter(|first| *first != boundary.as_bytes())
+pub fn align_boundary(region: &Region, boundary: RoutingKey) -> Option<RoutingKey> {
+    let Some(first) = tag_prefix(boundary.as_bytes()).filter(|first| *first != boundary.as_bytes())
     else {
         return Some(boundary);
     };
@@ -30,7 +30,7 @@ pub fn beside(region: &Region, boundary: RoutingKey) -> Option<RoutingKey> {
 }
 
 /// Returns a key's prefix up to the end of its tag, if it has one. Encoded keys have no tag.
-fn tagged(key: &[u8]) -> Option<&[u8]> {
+fn tag_prefix(key: &[u8]) -> Option<&[u8]> {
     if memcomparable::is_encoding(key) {
         return None;
     }
@@ -51,7 +51,7 @@ mod tests {
             end: Bytes::from(end),
             ..Region::default()
         };
-        let edge = beside(&region, RoutingKey::from_stored(boundary));
+        let edge = align_boundary(&region, RoutingKey::from_stored(boundary));
         edge.map(|edge| edge.to_string())
     }
 

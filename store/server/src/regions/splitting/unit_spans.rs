@@ -26,7 +26,7 @@ type Sample = (Duration, [Box<[u8]>; 2]);
 
 impl UnitSpans {
     /// Offers a unit's lowest and highest key as a sample.
-    pub(crate) fn note(&self, region: GroupId, span: &[Bytes; 2], now: Duration) {
+    pub(crate) fn record(&self, region: GroupId, span: &[Bytes; 2], now: Duration) {
         let mut regions = self.0.lock();
         let is_within =
             |it: &VecDeque<Sample>, age| it.back().is_some_and(|(at, _)| now < *at + age);
@@ -47,7 +47,7 @@ impl UnitSpans {
     }
 
     /// Returns whether more than 1 % of the recent units have keys on both sides of a boundary.
-    pub(super) fn cross(&self, region: GroupId, boundary: &[u8], now: Duration) -> bool {
+    pub(super) fn is_often_crossed(&self, region: GroupId, boundary: &[u8], now: Duration) -> bool {
         let regions = self.0.lock();
         let recent = regions
             .get(&region)
@@ -68,13 +68,14 @@ mod tests {
     #[test]
     fn only_recent_and_frequent_units_mark_a_boundary_as_crossed() {
         let (spans, region) = (UnitSpans::default(), GroupId(1));
-        spans.note(region, &["b", "d"].map(Bytes::from), INTERVAL);
-        let crossed = [b"b", b"c", b"d", b"e"].map(|it| spans.cross(region, it, INTERVAL));
+        spans.record(region, &["b", "d"].map(Bytes::from), INTERVAL);
+        let crossed =
+            [b"b", b"c", b"d", b"e"].map(|it| spans.is_often_crossed(region, it, INTERVAL));
         assert_eq!(crossed, [false, true, true, false]);
-        assert!(!spans.cross(region, b"c", INTERVAL + AGE_MAX));
+        assert!(!spans.is_often_crossed(region, b"c", INTERVAL + AGE_MAX));
         for step in 2..=100 {
-            spans.note(region, &["c", "c"].map(Bytes::from), INTERVAL * step);
+            spans.record(region, &["c", "c"].map(Bytes::from), INTERVAL * step);
         }
-        assert!(!spans.cross(region, b"c", INTERVAL * 100));
+        assert!(!spans.is_often_crossed(region, b"c", INTERVAL * 100));
     }
 }

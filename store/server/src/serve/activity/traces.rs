@@ -16,7 +16,7 @@ use tinykv_client::Address;
 use tinykv_process::failure::Failure;
 use tinykv_replica::StoreId;
 
-use super::Served;
+use super::CallGuard;
 
 pub(super) struct Traces {
     tracer: SdkTracer,
@@ -50,11 +50,11 @@ impl Traces {
 
     /// Returns whether to trace a request. The choice depends on the request id, so all stores
     /// trace the same requests. A request without an id is chosen by its local sequence number.
-    pub(super) fn samples(&self, id: u64, number: u64) -> bool {
+    pub(super) fn should_sample(&self, id: u64, number: u64) -> bool {
         (if id == 0 { number + 1 } else { id }) % self.one_in == 0
     }
 
-    pub(super) fn record(&self, call: &Served<'_>, took: Duration) {
+    pub(super) fn record(&self, call: &CallGuard<'_>, took: Duration) {
         let parent = match call.id {
             0 => Context::new(),
             id => Context::new().with_remote_span_context(SpanContext::new(

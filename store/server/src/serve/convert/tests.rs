@@ -158,14 +158,14 @@ fn region_bounds_use_the_clients_key_encoding() {
 
 #[test]
 fn a_missing_context_gives_the_default_target_and_key_space() {
-    assert_eq!(target(None), Target::default());
-    assert_eq!(space(None), Ok(Space::Plain));
+    assert_eq!(request_target(None), Target::default());
+    assert_eq!(request_space(None), Ok(Space::Plain));
 }
 
 #[test]
 fn api_versions_choose_the_key_space() {
     let of = |api_version| {
-        space(Some(&kvrpcpb::Context {
+        request_space(Some(&kvrpcpb::Context {
             api_version,
             ..kvrpcpb::Context::default()
         }))
@@ -173,5 +173,5 @@ fn api_versions_choose_the_key_space() {
     assert_eq!(of(0), Ok(Space::Plain));
     assert_eq!(of(1), Ok(Space::Plain));
     assert_eq!(of(2), Ok(Space::Keyspace));
-    assert_eq!(of(9), Err(Refused::ApiVersion(9)));
+    assert_eq!(of(9), Err(RequestError::ApiVersion(9)));
 }

@@ -1,12 +1,12 @@
 //! Each kind of failure in each response, read as client-rust 0.4 and client-go 2 read it.
 
 use tinykv_keys::KeyView;
-use tinykv_machine::limits::Refused;
-use tinykv_replica::Doubt;
+use tinykv_machine::limits::RequestError;
+use tinykv_replica::UndeterminedReason;
 
 use super::*;
 use crate::serve::routing::RegionError;
-use crate::serve::{Failed, outcome};
+use crate::serve::{ServeError, outcome};
 
 /// A client's reaction to a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ macro_rules! check {
     )+};
 }
 
-fn check_all(failed: impl Fn() -> Failed, expected: Reaction) {
+fn check_all(failed: impl Fn() -> ServeError, expected: Reaction) {
     check!(failed(), expected;
         RawGetResponse: [error] [error],
         RawGetKeyTtlResponse: [error] [error],
@@ -100,7 +100,7 @@ fn check_all(failed: impl Fn() -> Failed, expected: Reaction) {
     check_writes(failed, expected);
 }
 
-fn check_writes(failed: impl Fn() -> Failed, expected: Reaction) {
+fn check_writes(failed: impl Fn() -> ServeError, expected: Reaction) {
     check!(failed(), expected;
         RawPutResponse: [error] [error],
         RawBatchPutResponse: [error] [error],
@@ -125,7 +125,7 @@ fn check_writes(failed: impl Fn() -> Failed, expected: Reaction) {
 
 #[test]
 fn a_refusal_fails_without_a_retry() {
-    check_all(|| Refused::AnswerTooLong.into(), Reaction::Error);
+    check_all(|| RequestError::AnswerTooLong.into(), Reaction::Error);
 }
 
 #[test]
@@ -135,6 +135,6 @@ fn a_region_error_is_retried() {
 
 #[test]
 fn an_unknown_outcome_is_undetermined() {
-    let doubt = || outcome::undetermined(Doubt::DeadlineExceeded).into();
+    let doubt = || outcome::undetermined_error(UndeterminedReason::DeadlineExceeded).into();
     check_writes(doubt, Reaction::Undetermined);
 }

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_machine::raw::read::{Depth, Unanswered, View};
+use tinykv_machine::raw::read::{ReadTier, View, ViewError};
 use tinykv_node::regions::traffic::Traffic;
 use tinykv_replica::Region;
 
-use crate::context::background::published;
+use crate::context::background::published_state;
 use crate::serve::Calls;
-use crate::serve::call::{Call, served};
+use crate::serve::call::{Call, call_guard};
 use crate::serve::metrics::Kind;
 use crate::serve::routing::RegionError;
 
@@ -29,7 +29,7 @@ impl Calls {
         &self,
         routing_key: &Bytes,
         inside: impl Fn(&Arc<Region>) -> Result<(), RegionError>,
-        work: impl FnOnce(&View<'_>) -> Result<T, Unanswered>,
+        work: impl FnOnce(&View<'_>) -> Result<T, ViewError>,
         count: impl FnOnce(&T, &Traffic),
     ) -> Option<T> {
         assert!(self.session.is_none(), "a read at once checks no grants");
@@ -37,16 +37,16 @@ impl Calls {
             return None;
         }
         let entry = self.shared.platform.directory().find_nearest(routing_key)?;
-        let target = self.target_if_led(&entry)?;
+        let target = self.target_if_leader(&entry)?;
         let begun = self.shared.platform.now();
         // Read this before taking the snapshot, which may contain a lock that is cleared a moment
         // later.
-        let cleared = published(&entry).cleared;
-        let granted = self.grant_in_lease(&entry, &target, &inside)?;
-        let answer = work(&granted.view(cleared, self.time(), Depth::Memory)).ok()?;
+        let cleared = published_state(&entry).cleared;
+        let granted = self.lease_snapshot(&entry, &target, &inside)?;
+        let answer = work(&granted.view(cleared, self.time(), ReadTier::Memory)).ok()?;
         count(&answer, entry.traffic());
         self.count(Kind::Read, &Ok(()));
-        if let Some(mut served) = served::<C>(self, 0, target.region, begun) {
+        if let Some(mut served) = call_guard::<C>(self, 0, target.region, begun) {
             served.failure = None;
         }
         Some(answer)

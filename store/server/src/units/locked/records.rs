@@ -15,7 +15,7 @@ use tinykv_command::locking::Serial;
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_keys::engine;
 use tinykv_lsm::Snapshot;
-use tinykv_machine::raw::read::Unanswered;
+use tinykv_machine::raw::read::ViewError;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_types::call::Call;
 use tinykv_types::source::{Source, Unavailable, ValuePart};
@@ -24,21 +24,21 @@ use crate::units::batch::{Records, Step};
 
 /// The locked keys of a transaction.
 #[derive(Clone, Default)]
-pub(super) struct Held {
+pub(super) struct LockedKeys {
     /// The time at which the units run.
     pub(super) time: PlacementTime,
     /// Whether that is placement's time, and not just the last one in the regions' logs.
     pub(super) knows_time: bool,
-    pub(super) keys: BTreeMap<Bytes, HeldKey>,
+    pub(super) keys: BTreeMap<Bytes, LockedKey>,
 }
 
 /// A locked key.
 #[derive(Clone)]
-pub(super) struct HeldKey {
+pub(super) struct LockedKey {
     pub(super) serial: Serial,
     pub(super) value: Option<StoredValue>,
     /// The part of a string that `value` has.
-    pub(super) has: ValuePart,
+    pub(super) loaded_part: ValuePart,
     /// The fetched pages.
     pub(super) pages: BTreeMap<PageId, Option<Bytes>>,
     /// The number of fetches so far.
@@ -56,7 +56,7 @@ pub(super) struct Misses {
 
 /// The source of one evaluation under locks.
 pub(super) struct LockedRecords {
-    held: Arc<Held>,
+    held: Arc<LockedKeys>,
     /// The local replicas, which may be outdated or missing.
     snapshot: Snapshot,
     /// Whether the snapshot has a key's locked head.
@@ -71,7 +71,7 @@ impl Misses {
 }
 
 impl LockedRecords {
-    pub(super) fn new(held: Arc<Held>, snapshot: Snapshot) -> LockedRecords {
+    pub(super) fn new(held: Arc<LockedKeys>, snapshot: Snapshot) -> LockedRecords {
         LockedRecords {
             held,
             snapshot,
@@ -91,8 +91,8 @@ impl LockedRecords {
 
 impl Source for LockedRecords {
     fn value(&mut self, key: &Bytes, need: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
-        let suffices = |held: &&HeldKey| {
-            held.has >= need || held.value.as_ref().is_none_or(|it| it.collection.is_some())
+        let suffices = |held: &&LockedKey| {
+            held.loaded_part >= need || held.value.as_ref().is_none_or(|it| it.collection.is_some())
         };
         let value = match self.held.keys.get(key).filter(suffices) {
             Some(held) => held.value.clone(),
@@ -128,11 +128,11 @@ impl Source for LockedRecords {
 
 impl Records for LockedRecords {
     /// The snapshot may lack a recent receipt. The commit then fails.
-    fn receipt(&mut self, call: &Call) -> Result<Option<Bytes>, Unanswered> {
+    fn receipt(&mut self, call: &Call) -> Result<Option<Bytes>, ViewError> {
         Ok(self.snapshot.get(&call.id.engine_key(&call.home))?)
     }
 
-    fn take_obstacle(&mut self) -> Option<Step> {
+    fn take_read_failure(&mut self) -> Option<Step> {
         assert!(!self.misses.is_empty(), "only a miss fails a read");
         None
     }

@@ -11,28 +11,28 @@ use parking_lot::Mutex;
 
 use crate::raw::locks::KEYS_MAX;
 use crate::serve::routing::RegionError;
-use crate::units::batch::Pace;
-use crate::units::queue::{CALLS_MAX, Home, Job, NO_TURN, WAITING_MAX};
+use crate::units::batch::BudgetClass;
+use crate::units::queue::{CALLS_MAX, HomeRegion, Job, NO_TURN, WAITING_MAX};
 
 /// Maximum number of transactions that one region coordinates at a time. Further calls wait.
 const RUNNING_MAX: usize = 32;
 
 /// The running and waiting transactions of each region.
 #[derive(Default)]
-pub(crate) struct Schedule(Mutex<BTreeMap<Home, Lane>>);
+pub(crate) struct Schedule(Mutex<BTreeMap<HomeRegion, RegionQueue>>);
 
 /// The calls of one transaction.
 pub(super) struct Group {
-    home: Home,
+    home: HomeRegion,
     pub(super) jobs: Vec<Job>,
     /// The keys that the calls are known to need.
     pub(super) keys: Arc<BTreeSet<Bytes>>,
     /// A long call is alone in its group.
-    pub(super) pace: Pace,
+    pub(super) budget_class: BudgetClass,
 }
 
 #[derive(Default)]
-struct Lane {
+struct RegionQueue {
     /// The keys of the running groups.
     running: Vec<Arc<BTreeSet<Bytes>>>,
     /// Groups of one call each, in the order of their arrival.
@@ -45,7 +45,7 @@ impl Schedule {
         &self,
         job: Job,
         keys: BTreeSet<Bytes>,
-        pace: Pace,
+        pace: BudgetClass,
     ) -> Result<Vec<Group>, RegionError> {
         let mut lanes = self.0.lock();
         let lane = lanes.entry(job.home()).or_default();
@@ -57,18 +57,18 @@ impl Schedule {
             home: job.home(),
             jobs: vec![job],
             keys: Arc::new(keys),
-            pace,
+            budget_class: pace,
         });
         Ok(lane.start_from(position))
     }
 
     /// Adds the calls that wait only for this running group to it.
-    pub(super) fn enlarge(&self, group: &mut Group) {
+    pub(super) fn absorb_waiting(&self, group: &mut Group) {
         let mut lanes = self.0.lock();
-        let Lane { running, waiting } = lanes.entry(group.home).or_default();
+        let RegionQueue { running, waiting } = lanes.entry(group.home).or_default();
         running.retain(|keys| !Arc::ptr_eq(keys, &group.keys));
         for other in std::mem::take(waiting) {
-            let joins = ![group.pace, other.pace].contains(&Pace::Long)
+            let joins = ![group.budget_class, other.budget_class].contains(&BudgetClass::Long)
                 && group.jobs.len() < CALLS_MAX
                 && group.keys.len() < KEYS_MAX
                 && !group.keys.is_disjoint(&other.keys)
@@ -96,7 +96,7 @@ impl Schedule {
     }
 }
 
-impl Lane {
+impl RegionQueue {
     /// Starts the waiting groups from `position` on whose keys are free. None may overtake the oldest
     /// on one of its keys, so a call with many keys cannot starve.
     fn start_from(&mut self, position: usize) -> Vec<Group> {

@@ -18,13 +18,13 @@ use tinykv_proto::store::RawUnitsRequest;
 use tinykv_types::call::{Fetch, Request, Response};
 use tinykv_types::source::ValuePart;
 
-use super::records::{Held, HeldKey};
+use super::records::{LockedKey, LockedKeys};
 use crate::raw::RawService;
 use crate::raw::locks::coordinator::IN_DOUBT;
 use crate::raw::locks::{
-    FINISH_TIME_MAX, LOCK_LOST, Participants, UNANSWERED, fitting, fitting_locks,
+    FINISH_TIME_MAX, LOCK_LOST, NO_RESPONSE, Participants, fitting_locks, fitting_prefix,
 };
-use crate::serve::Failed;
+use crate::serve::ServeError;
 use crate::serve::routing::RegionError;
 use crate::units::batch::Batch;
 
@@ -49,7 +49,7 @@ const TIMED_ROUNDS: u32 = 3;
 
 /// The reason a transaction ended without outcomes.
 pub(super) enum Abort {
-    Failed(Failed),
+    Failed(ServeError),
     /// The keys or their values exceed the limits. Nothing was changed.
     TooLarge,
 }
@@ -62,7 +62,7 @@ pub(super) struct Transaction {
     owner: Option<Owner>,
     /// `Over` until a commit is sent, `Open` while its outcome is unknown, and then the outcome.
     status: Status,
-    held: Arc<Held>,
+    held: Arc<LockedKeys>,
     /// The keys that are or may be locked, ascending in each group. One command locked each group.
     groups: Vec<Vec<Bytes>>,
     /// The number of groups before the first late key.
@@ -110,7 +110,7 @@ impl Transaction {
         self.participants.deadline = deadline;
     }
 
-    pub(super) fn held(&self) -> Arc<Held> {
+    pub(super) fn held(&self) -> Arc<LockedKeys> {
         Arc::clone(&self.held)
     }
 
@@ -122,14 +122,14 @@ impl Transaction {
             .call(Locking::Open { nonce, primary })
             .await?
         else {
-            return Err(UNANSWERED.into());
+            return Err(NO_RESPONSE.into());
         };
         self.raw.coordinated.lock().insert(owner.clone());
         self.owner = Some(owner);
         // The record's leader may be another store by now, which lacks the time.
         Arc::make_mut(&mut self.held).knows_time =
             own_time > PlacementTime(0) && time.plus_ms(CLOCK_DIFFERENCE_MS_MAX) >= own_time;
-        self.advance(time);
+        self.advance_time(time);
         Ok(())
     }
 
@@ -168,7 +168,7 @@ impl Transaction {
         while !rest.is_empty() {
             self.check_size()?;
             speculates &= self.bytes < SPECULATIVE_BYTES_MAX / 4;
-            let part = fitting(rest, |(key, _)| key.len());
+            let part = fitting_prefix(rest, |(key, _)| key.len());
             let claim = |(key, need): &(Bytes, ValuePart)| Claim {
                 key: key.clone(),
                 needs_payload: speculates || *need == ValuePart::Payload,
@@ -188,7 +188,7 @@ impl Transaction {
                 Answer::Locked { time, found, .. } if (1..=part.len()).contains(&found.len()) => {
                     // A script that derives new keys from the time would otherwise miss endlessly.
                     if self.late_rounds <= TIMED_ROUNDS || found.iter().any(|it| it.1.is_some()) {
-                        self.advance(time);
+                        self.advance_time(time);
                     }
                     // `Lock` yields to the region's waiting readers, which may be waiting for this
                     // transaction. The next part of the same region is therefore tried first.
@@ -201,12 +201,12 @@ impl Transaction {
                         } else {
                             *need
                         };
-                        self.hold(
+                        self.record_lock(
                             key,
-                            HeldKey {
+                            LockedKey {
                                 serial,
                                 value,
-                                has,
+                                loaded_part: has,
                                 pages: BTreeMap::new(),
                                 fetches: 0,
                                 ahead: 0,
@@ -218,14 +218,14 @@ impl Transaction {
                 Answer::LockLost => return Ok(false),
                 Answer::TooLong if speculates => speculates = false,
                 Answer::TooLong => return Err(Abort::TooLarge),
-                _ => return Err(UNANSWERED.into()),
+                _ => return Err(NO_RESPONSE.into()),
             }
         }
         Ok(true)
     }
 
     /// Records a key that the latest command has locked or read again.
-    fn hold(&mut self, key: &Bytes, held: HeldKey) -> Result<(), RegionError> {
+    fn record_lock(&mut self, key: &Bytes, held: LockedKey) -> Result<(), RegionError> {
         self.bytes += held.value.as_ref().map_or(0, |it| it.payload.len());
         let serial = held.serial;
         match Arc::make_mut(&mut self.held).keys.insert(key.clone(), held) {
@@ -281,7 +281,7 @@ impl Transaction {
             let Some(Ok(Response::Pages { pages, next })) =
                 response.map(|it| Response::decode(&it.response))
             else {
-                return Err(UNANSWERED.into());
+                return Err(NO_RESPONSE.into());
             };
             self.bytes += pages.iter().map(PageChange::encoded_len).sum::<usize>();
             self.check_size()?;
@@ -322,7 +322,7 @@ impl Transaction {
         assert!(intents.is_empty(), "a key was written without its lock");
         let time = self.held.time;
         let prepare = |locks: &[Preparation]| Locking::PrepareAt(time, fitting_locks(locks));
-        self.participants.serve(&locks, prepare).await?;
+        self.participants.process_groups(&locks, prepare).await?;
         let receipts = batch.take_receipts(self.key_bytes);
         if receipts.is_empty() {
             return Ok(());
@@ -397,7 +397,7 @@ impl Transaction {
     }
 
     /// Removes the record of a transaction whose locks are released.
-    pub(super) async fn forget(self) {
+    pub(super) async fn remove_record(self) {
         let decision = match self.status {
             Status::Committed => Decision::Forget,
             Status::Open | Status::Over => Decision::RollBack,
@@ -411,7 +411,7 @@ impl Transaction {
         self.owner.clone().expect("the record is written first")
     }
 
-    fn advance(&mut self, time: PlacementTime) {
+    fn advance_time(&mut self, time: PlacementTime) {
         Arc::make_mut(&mut self.held).time = time.max(self.held.time);
     }
 

@@ -3,11 +3,11 @@
 
 use crate::chaos::fleet::{PLACEMENTS, STORES};
 
-use super::Scene;
+use super::FaultContext;
 
 const HOUR: u64 = 3_600;
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
+pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
     let failed = |error: std::io::Error| error.to_string();
     let far = match scene.random.below(3) {
         0 => scene.random.between(1, 60),
@@ -26,9 +26,9 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
         }
     }
     // libfaketime rereads the offset once per second.
-    scene.hold(2_000, 5_000).await;
+    scene.sleep_between(2_000, 5_000).await;
     if scene.random.chance(2) {
-        let node = scene.fleet.target(scene.random).await;
+        let node = scene.fleet.pick_target(scene.random).await;
         scene.fleet.cluster.kill(node).map_err(failed)?;
         let ahead = scene.random.below(1_000_000);
         scene.fleet.cluster.site(node).clock_ahead = Some(ahead);

@@ -9,17 +9,19 @@ use tokio::time::timeout;
 
 use crate::chaos::fleet::{Fleet, PLACEMENTS, STORES};
 
-use super::Scene;
+use super::FaultContext;
 
 /// Number of idle connections opened to each process in excess of its free descriptors.
-const IDLE_MORE: u64 = 8;
+const EXCESS_CONNECTIONS: u64 = 8;
 /// Timeout for opening an idle connection. The kernel completes it at once unless the accept queue
 /// is full.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
+pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
     let places: Vec<usize> = match scene.random.below(3) {
-        0 => vec![Fleet::place(scene.fleet.target(scene.random).await)],
+        0 => vec![Fleet::node_index(
+            scene.fleet.pick_target(scene.random).await,
+        )],
         1 => (PLACEMENTS..PLACEMENTS + STORES).collect(),
         _ => (0..PLACEMENTS + STORES).collect(),
     };
@@ -31,42 +33,42 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
         let process = scene.fleet.cluster.process_id(node);
         let process = process.ok_or_else(|| format!("{node:?} does not run"))?;
         let left = *scene.random.pick(&[0, 1, 4, 16]).unwrap_or(&0);
-        let most = open(process).map_err(failed)? + left;
-        limits.push((process, most, limit(process, most).map_err(failed)?));
+        let most = count_open(process).map_err(failed)? + left;
+        limits.push((process, most, set_limit(process, most).map_err(failed)?));
         let address = scene.fleet.cluster.address(node).to_owned();
-        for _ in 0..left + IDLE_MORE {
+        for _ in 0..left + EXCESS_CONNECTIONS {
             let connection = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await;
             // A refused connection uses no descriptor.
             idle.extend(connection.ok().and_then(Result::ok));
         }
     }
     let before = scene.history.succeeded();
-    scene.hold(2_000, 8_000).await;
+    scene.sleep_between(2_000, 8_000).await;
     scene.count(
         "served_without_descriptors",
         scene.history.succeeded() - before,
     );
     for (process, most, _) in &limits {
-        if open(*process).is_ok_and(|open| open >= *most) {
+        if count_open(*process).is_ok_and(|open| open >= *most) {
             scene.count("descriptors_used_up", 1);
         }
     }
     drop(idle);
     for (process, _, before) in limits {
         // The caller detects a process that has exited.
-        let _ = limit(process, before);
+        let _ = set_limit(process, before);
     }
-    scene.hold(500, 2_000).await;
+    scene.sleep_between(500, 2_000).await;
     Ok(())
 }
 
 /// Returns the number of descriptors that a process has open.
-fn open(process: u32) -> io::Result<u64> {
+fn count_open(process: u32) -> io::Result<u64> {
     Ok(std::fs::read_dir(format!("/proc/{process}/fd"))?.count() as u64)
 }
 
 /// Sets the soft descriptor limit of a running process and returns the previous limit.
-fn limit(process: u32, most: u64) -> io::Result<u64> {
+fn set_limit(process: u32, most: u64) -> io::Result<u64> {
     let mut before = libc::rlimit {
         rlim_cur: 0,
         rlim_max: 0,

@@ -2,9 +2,9 @@
 
 use crate::chaos::fleet::{PLACEMENTS, STORES};
 
-use super::Scene;
+use super::FaultContext;
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
+pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
     let leave = match scene.random.chance(2) {
         true => 0,
         false => 64 << 20,
@@ -21,11 +21,11 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
         scene.count("disks_filled", 1);
     }
     let before = scene.history.succeeded();
-    scene.hold(3_000, 8_000).await;
+    scene.sleep_between(3_000, 8_000).await;
     scene.count("served_while_full", scene.history.succeeded() - before);
     for place in places {
-        scene.fleet.disks[place].empty()?;
+        scene.fleet.disks[place].remove_ballast()?;
     }
-    scene.hold(500, 2_000).await;
+    scene.sleep_between(500, 2_000).await;
     Ok(())
 }

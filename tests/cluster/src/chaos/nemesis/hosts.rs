@@ -4,14 +4,14 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use super::Scene;
+use super::FaultContext;
 use crate::Node;
-use crate::chaos::WHOLE_LIMIT;
-use crate::health::wait_until_whole;
+use crate::chaos::REPLICATION_TIMEOUT;
+use crate::health::wait_until_replicated;
 use crate::network::Host;
 use crate::scenario::restart_with_new_ip;
 
-pub(super) async fn restart(scene: &mut Scene<'_>) -> Result<(), String> {
+pub(super) async fn restart(scene: &mut FaultContext<'_>) -> Result<(), String> {
     scene.network.set_round_trip(Duration::from_millis(30));
     for node in scene.fleet.cluster.nodes() {
         restart_with_new_ip(&mut scene.fleet.cluster, scene.network, node).await?;
@@ -21,11 +21,11 @@ pub(super) async fn restart(scene: &mut Scene<'_>) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) async fn vanish(scene: &mut Scene<'_>) -> Result<(), Box<dyn Error>> {
-    let node = scene.fleet.target(scene.random).await;
+pub(super) async fn vanish(scene: &mut FaultContext<'_>) -> Result<(), Box<dyn Error>> {
+    let node = scene.fleet.pick_target(scene.random).await;
     scene.network.unplug(Host::Own(node));
     scene.fleet.cluster.kill(node)?;
-    scene.hold(0, 3_000).await;
+    scene.sleep_between(0, 3_000).await;
     let successor = match node {
         Node::Placement(_) => Node::Placement(0),
         Node::Store(_) => Node::Store(0),
@@ -34,8 +34,8 @@ pub(super) async fn vanish(scene: &mut Scene<'_>) -> Result<(), Box<dyn Error>> 
         .network
         .reassign(Host::Own(node), Host::Neighbour(successor))?;
     scene.count("addresses_reused", 1);
-    scene.hold(1_000, 4_000).await;
-    scene.network.renumber(Host::Own(node))?;
+    scene.sleep_between(1_000, 4_000).await;
+    scene.network.assign_new_ip(Host::Own(node))?;
     scene.fleet.cluster.start(node)?;
 
     let neighbour = scene
@@ -43,11 +43,11 @@ pub(super) async fn vanish(scene: &mut Scene<'_>) -> Result<(), Box<dyn Error>> 
         .neighbour
         .as_ref()
         .ok_or("no second cluster runs")?;
-    let stores = wait_until_whole(&neighbour.placements(), 1, WHOLE_LIMIT)
+    let stores = wait_until_replicated(&neighbour.placements(), 1, REPLICATION_TIMEOUT)
         .await?
         .stores
         .len();
-    let keys = neighbour.done(&["export"]) + &neighbour.done(&["export", "--txn"]);
+    let keys = neighbour.ctl_ok(&["export"]) + &neighbour.ctl_ok(&["export", "--txn"]);
     match stores == 1 && keys.is_empty() {
         true => Ok(()),
         false => {
@@ -56,16 +56,16 @@ pub(super) async fn vanish(scene: &mut Scene<'_>) -> Result<(), Box<dyn Error>> 
     }
 }
 
-pub(super) async fn slow_down(scene: &mut Scene<'_>) -> io::Result<()> {
-    let node = scene.fleet.target(scene.random).await;
+pub(super) async fn slow_down(scene: &mut FaultContext<'_>) -> io::Result<()> {
+    let node = scene.fleet.pick_target(scene.random).await;
     let (network, random) = (&mut *scene.network, &mut *scene.random);
     network.set_round_trip(Duration::from_millis(random.between(2, 300)));
     network.set_look_up_time(Duration::from_millis(random.below(5_000)));
-    network.limit(Host::Own(node), random.between(2, 20));
+    network.limit_bandwidth(Host::Own(node), random.between(2, 20));
     scene.fleet.cluster.kill(node)?;
     scene.fleet.cluster.start(node)?;
     scene.count("slowed", 1);
-    scene.hold(3_000, 10_000).await;
+    scene.sleep_between(3_000, 10_000).await;
     scene.network.set_round_trip(Duration::ZERO);
     scene.network.set_look_up_time(Duration::ZERO);
     scene.network.heal();

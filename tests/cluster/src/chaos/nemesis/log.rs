@@ -3,17 +3,17 @@
 
 use crate::Output;
 
-use super::Scene;
+use super::FaultContext;
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
+pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
     let failed = |error: std::io::Error| error.to_string();
     for log in &scene.fleet.logs {
         log.fill()?;
     }
     scene.count("log_disks_filled", scene.fleet.logs.len() as u64);
     // Restart processes, because they log a lot at startup.
-    let full = scene.fleet.target(scene.random).await;
-    let piped = scene.fleet.target(scene.random).await;
+    let full = scene.fleet.pick_target(scene.random).await;
+    let piped = scene.fleet.pick_target(scene.random).await;
     for node in [full, piped] {
         scene.fleet.cluster.kill(node).map_err(failed)?;
     }
@@ -25,13 +25,13 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
         scene.fleet.cluster.start(node).map_err(failed)?;
     }
     scene.count("log_pipes_closed", 1);
-    scene.hold(3_000, 8_000).await;
+    scene.sleep_between(3_000, 8_000).await;
     for log in &scene.fleet.logs {
-        log.empty()?;
+        log.remove_ballast()?;
     }
     scene.fleet.cluster.kill(piped).map_err(failed)?;
     scene.fleet.cluster.site(piped).output = usual;
     scene.fleet.cluster.start(piped).map_err(failed)?;
-    scene.hold(500, 3_000).await;
+    scene.sleep_between(500, 3_000).await;
     Ok(())
 }

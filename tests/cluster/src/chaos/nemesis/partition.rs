@@ -8,7 +8,7 @@ use crate::chaos::fleet::{Fleet, PLACEMENTS, STORES};
 use crate::health::leading_member;
 use crate::network::Host;
 
-use super::Scene;
+use super::FaultContext;
 
 /// The node index of the clients.
 const CLIENTS: usize = usize::MAX;
@@ -27,21 +27,23 @@ pub(super) enum Shape {
 /// A directed link, as a pair of node indexes.
 type Link = (usize, usize);
 
-pub(super) async fn strike(scene: &mut Scene<'_>, shape: Shape) -> Result<(), String> {
+pub(super) async fn inject(scene: &mut FaultContext<'_>, shape: Shape) -> Result<(), String> {
     let targets: Vec<usize> = match shape {
-        Shape::Leaders => match scene.fleet.look().await {
+        Shape::Leaders => match scene.fleet.fetch_overview().await {
             Ok(whole) => {
                 let placement = leading_member(&scene.fleet.cluster, &whole);
                 let region = scene.fleet.leader_of_a_region(&whole, scene.random);
                 placement
                     .into_iter()
                     .chain(region)
-                    .map(Fleet::place)
+                    .map(Fleet::node_index)
                     .collect()
             }
             Err(_) => return Ok(()),
         },
-        _ => vec![Fleet::place(scene.fleet.target(scene.random).await)],
+        _ => vec![Fleet::node_index(
+            scene.fleet.pick_target(scene.random).await,
+        )],
     };
     let host = |index| match index {
         CLIENTS => Host::Clients,
@@ -50,7 +52,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>, shape: Shape) -> Result<(), St
     for (from, to) in cut(shape, &targets, scene.random) {
         scene.network.cut(host(from), host(to));
     }
-    scene.hold(1_000, 6_000).await;
+    scene.sleep_between(1_000, 6_000).await;
     let dropped = scene.network.heal();
     if dropped > 0 {
         scene.count("partitions", 1);

@@ -3,11 +3,13 @@
 
 use crate::chaos::fleet::{Fleet, PLACEMENTS, STORES};
 
-use super::Scene;
+use super::FaultContext;
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
+pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
     let places: Vec<usize> = match scene.random.below(3) {
-        0 => vec![Fleet::place(scene.fleet.target(scene.random).await)],
+        0 => vec![Fleet::node_index(
+            scene.fleet.pick_target(scene.random).await,
+        )],
         1 => (PLACEMENTS..PLACEMENTS + STORES).collect(),
         _ => (0..PLACEMENTS + STORES).collect(),
     };
@@ -27,7 +29,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
         scene.fleet.disks[*place].unmount()?;
         scene.fleet.disks[*place].mount()?;
     }
-    scene.hold(0, 2_000).await;
+    scene.sleep_between(0, 2_000).await;
     for place in places {
         scene
             .fleet
@@ -36,6 +38,6 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
             .map_err(failed)?;
     }
     // Let the restarted processes write data that the next power cut could lose.
-    scene.hold(3_000, 5_000).await;
+    scene.sleep_between(3_000, 5_000).await;
     Ok(())
 }

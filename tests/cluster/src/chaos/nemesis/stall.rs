@@ -6,7 +6,7 @@ use std::time::Duration;
 use tinykv_proto::placement::RegionStatus;
 use tokio::time::{Instant, interval};
 
-use super::Scene;
+use super::FaultContext;
 use super::injection::Injection;
 use crate::chaos::load::{PARTS, client_of, probe_key};
 use crate::health::{leading_member, store_of};
@@ -15,28 +15,28 @@ use crate::health::{leading_member, store_of};
 const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Duration of an fsync on a slow disk. A write that avoids the disk takes less time.
-const CRAWL: Duration = Duration::from_millis(400);
+const SLOW_SYNC_TIME: Duration = Duration::from_millis(400);
 
 /// Report key for the longest time until writes succeeded again, in milliseconds.
-pub(super) const HUNG_FIGURE: &str = "writes_resumed_after_ms_max";
+pub(super) const HUNG_RECOVERY_KEY: &str = "writes_resumed_after_ms_max";
 
 /// Report key for the longest time until write latency was normal again, in milliseconds.
-pub(super) const CRAWLING_FIGURE: &str = "latency_normal_after_ms_max";
+pub(super) const SLOW_RECOVERY_KEY: &str = "latency_normal_after_ms_max";
 
-pub(super) async fn hang(scene: &mut Scene<'_>) -> Result<(), String> {
-    strike(scene, 2 * TIME_MAX, HUNG_FIGURE).await
+pub(super) async fn hang(scene: &mut FaultContext<'_>) -> Result<(), String> {
+    inject(scene, 2 * TIME_MAX, HUNG_RECOVERY_KEY).await
 }
 
-pub(super) async fn crawl(scene: &mut Scene<'_>) -> Result<(), String> {
-    strike(scene, CRAWL, CRAWLING_FIGURE).await
+pub(super) async fn slow_disk(scene: &mut FaultContext<'_>) -> Result<(), String> {
+    inject(scene, SLOW_SYNC_TIME, SLOW_RECOVERY_KEY).await
 }
 
-async fn strike(
-    scene: &mut Scene<'_>,
+async fn inject(
+    scene: &mut FaultContext<'_>,
     delay: Duration,
     figure: &'static str,
 ) -> Result<(), String> {
-    let Ok(before) = scene.fleet.look().await else {
+    let Ok(before) = scene.fleet.fetch_overview().await else {
         return Ok(());
     };
     let (fleet, is_member) = (&*scene.fleet, scene.random.chance(4));
@@ -58,7 +58,7 @@ async fn strike(
     let Some(victim) = victim else {
         return Ok(());
     };
-    let client = client_of(&fleet.cluster.placements(), CRAWL);
+    let client = client_of(&fleet.cluster.placements(), SLOW_SYNC_TIME);
     let fault = format!("delay_enter={}", delay.as_micros());
     let injection = Injection::begin(fleet, victim, &fault)?;
     let (begun, mut look) = (Instant::now(), interval(Duration::from_millis(50)));
@@ -69,7 +69,7 @@ async fn strike(
             .await
             .iter()
             .all(Result::is_ok);
-        let leads = fleet.look().await.map(|now| match is_member {
+        let leads = fleet.fetch_overview().await.map(|now| match is_member {
             true => leading_member(&fleet.cluster, &now).is_none_or(|it| it == victim),
             false => now
                 .regions
@@ -93,7 +93,7 @@ async fn strike(
         let longest = scene.fired.entry(figure).or_default();
         *longest = (*longest).max(begun.elapsed().as_millis() as u64);
     }
-    scene.hold(0, 3_000).await;
+    scene.sleep_between(0, 3_000).await;
     drop(injection);
     Ok(())
 }

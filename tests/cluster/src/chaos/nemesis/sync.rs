@@ -10,23 +10,23 @@ use tokio::time::{Instant, interval, timeout};
 use crate::Node;
 use crate::chaos::fleet::{Fleet, STORES};
 
-use super::Scene;
+use super::FaultContext;
 use super::injection::Injection;
 
 /// Timeout for the store to exit. A store that takes writes reaches the failing fsync much sooner.
-const END_LIMIT: Duration = Duration::from_secs(40);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(40);
 /// Timeout for replacing all replicas of a store.
-const REPLACE_LIMIT: Duration = Duration::from_secs(120);
+const REPLACE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Interval between polls of the cluster's state.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The exit code after a failed fsync.
 const FAILED_SYNC: i32 = 74;
 /// The marker file that the store leaves in its data directory.
 const MARKER: &str = "FSYNC-FAILED";
 
-pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
+pub(super) async fn inject(scene: &mut FaultContext<'_>) -> Result<(), String> {
     let failed = |error: std::io::Error| error.to_string();
-    let Ok(before) = scene.fleet.look().await else {
+    let Ok(before) = scene.fleet.fetch_overview().await else {
         return Ok(());
     };
     let any = Node::Store(scene.random.below(STORES as u64) as usize);
@@ -35,7 +35,7 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
     let damaged = peers_on(scene.fleet, &before, node);
     let after = scene.random.between(1, 30);
     let injection = Injection::begin(scene.fleet, node, &format!("error=EIO:when={after}"))?;
-    let code = ended(scene.fleet, node).await?;
+    let code = wait_for_exit(scene.fleet, node).await?;
     drop(injection);
     if code != Some(FAILED_SYNC) {
         return Err(format!("{node:?} ended with {code:?} after a failed fsync"));
@@ -45,20 +45,20 @@ pub(super) async fn strike(scene: &mut Scene<'_>) -> Result<(), String> {
     if !marker.exists() {
         return Err(format!("{node:?} left no {}", marker.display()));
     }
-    scene.hold(0, 1_000).await;
+    scene.sleep_between(0, 1_000).await;
     scene.fleet.cluster.start(node).map_err(failed)?;
-    replaced(scene.fleet, node, &damaged).await?;
+    wait_until_replaced(scene.fleet, node, &damaged).await?;
     scene.count("replicas_replaced", damaged.len() as u64);
     Ok(())
 }
 
-async fn ended(fleet: &mut Fleet, node: Node) -> Result<Option<i32>, String> {
-    match timeout(END_LIMIT, fleet.cluster.end_of(node)).await {
+async fn wait_for_exit(fleet: &mut Fleet, node: Node) -> Result<Option<i32>, String> {
+    match timeout(EXIT_TIMEOUT, fleet.cluster.wait_for_exit(node)).await {
         Ok(status) => status
             .map(|status| status.code())
             .map_err(|e| e.to_string()),
         Err(_) => Err(format!(
-            "{node:?} went on for {END_LIMIT:?} after an fsync that fails"
+            "{node:?} went on for {EXIT_TIMEOUT:?} after an fsync that fails"
         )),
     }
 }
@@ -86,13 +86,17 @@ fn peers_on(fleet: &Fleet, whole: &OverviewResponse, node: Node) -> BTreeSet<u64
 /// Waits until none of the `damaged` peers belongs to a region and no peer on their store is
 /// behind. A split in the meantime creates another damaged peer on that store, and the next strike
 /// would cost its region the quorum.
-async fn replaced(fleet: &Fleet, node: Node, damaged: &BTreeSet<u64>) -> Result<(), String> {
-    let mut look = interval(LOOK_INTERVAL);
-    let deadline = Instant::now() + REPLACE_LIMIT;
+async fn wait_until_replaced(
+    fleet: &Fleet,
+    node: Node,
+    damaged: &BTreeSet<u64>,
+) -> Result<(), String> {
+    let mut look = interval(POLL_INTERVAL);
+    let deadline = Instant::now() + REPLACE_TIMEOUT;
     let mut left = damaged.clone();
     while Instant::now() < deadline {
         look.tick().await;
-        if let Ok(whole) = fleet.look().await {
+        if let Ok(whole) = fleet.fetch_overview().await {
             let members: BTreeSet<u64> = peers(&whole).map(|(peer, _)| peer).collect();
             left = damaged.intersection(&members).copied().collect();
             let here = peers_on(fleet, &whole, node);
@@ -104,7 +108,7 @@ async fn replaced(fleet: &Fleet, node: Node, damaged: &BTreeSet<u64>) -> Result<
         }
     }
     Err(format!(
-        "damaged peers {left:?} were not replaced within {REPLACE_LIMIT:?}"
+        "damaged peers {left:?} were not replaced within {REPLACE_TIMEOUT:?}"
     ))
 }
 

@@ -39,14 +39,14 @@ pub(crate) enum Operation {
 
 /// One workload to measure.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Work {
+pub(crate) struct Workload {
     /// The operation to perform.
     pub operation: Operation,
     /// Number of concurrent callers.
     pub callers: usize,
 }
 
-impl Work {
+impl Workload {
     /// Returns the name that selects this workload on the command line, such as `put-64`.
     pub(crate) fn name(self) -> String {
         let operation = match self.operation {
@@ -63,7 +63,7 @@ impl Work {
     }
 }
 
-impl fmt::Display for Work {
+impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let operation = match self.operation {
             Operation::Put => "put",
@@ -83,7 +83,7 @@ impl fmt::Display for Work {
 
 /// The results of one workload.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Figures {
+pub(crate) struct Measurements {
     /// Total calls per second of all callers.
     pub per_second: f64,
     /// Median latency in microseconds.
@@ -94,10 +94,10 @@ pub(crate) struct Figures {
 
 pub(super) async fn run<S: System>(
     system: &S,
-    work: Work,
+    work: Workload,
     data: &Arc<Data>,
     settings: &Settings,
-) -> Result<Figures, String> {
+) -> Result<Measurements, String> {
     let mut asking = match (work.operation, system.resp_address()) {
         (Operation::PipelinedGet | Operation::SharedGet, Some(address)) => {
             pipeline::spawn(address, work, data, settings).await?
@@ -110,7 +110,7 @@ pub(super) async fn run<S: System>(
     }
     latencies.sort_unstable();
     let quantile = |share: f64| latencies[(latencies.len() as f64 * share) as usize];
-    Ok(Figures {
+    Ok(Measurements {
         per_second: latencies.len() as f64 / settings.duration.as_secs_f64(),
         p50_us: quantile(0.5),
         p99_us: quantile(0.99),
@@ -122,7 +122,7 @@ pub(super) type Tasks = JoinSet<Result<Vec<u64>, String>>;
 
 async fn spawn<S: System>(
     system: &S,
-    work: Work,
+    work: Workload,
     data: &Arc<Data>,
     settings: &Settings,
 ) -> Result<Tasks, String> {
@@ -135,14 +135,16 @@ async fn spawn<S: System>(
     let mut asking = JoinSet::new();
     for (number, caller) in callers.into_iter().enumerate() {
         let data = Arc::clone(data);
-        asking.spawn(async move { ask(caller, number, work.operation, &data, start, end).await });
+        asking.spawn(
+            async move { run_caller(caller, number, work.operation, &data, start, end).await },
+        );
     }
     Ok(asking)
 }
 
 /// Runs one caller until `end`. Returns the latency, in microseconds, of each call that began after
 /// the warm-up.
-async fn ask<C: Caller>(
+async fn run_caller<C: Caller>(
     mut caller: C,
     number: usize,
     operation: Operation,

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::super::embedded::Random;
 use super::Settings;
 use super::data::Data;
-use super::load::{Operation, Tasks, Work, expect};
+use super::load::{Operation, Tasks, Workload, expect};
 use super::redis::RespCaller;
 
 /// Number of commands in a pipeline.
@@ -28,7 +28,7 @@ enum Window {
 /// Starts the tasks of [`Operation::PipelinedGet`] or [`Operation::SharedGet`].
 pub(super) async fn spawn(
     address: &str,
-    work: Work,
+    work: Workload,
     data: &Arc<Data>,
     settings: &Settings,
 ) -> Result<Tasks, String> {

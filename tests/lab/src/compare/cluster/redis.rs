@@ -10,15 +10,15 @@ use tokio::net::TcpStream;
 
 use super::Settings;
 use super::system::{Caller, System};
-use crate::processes::{Processes, Tell, until};
+use crate::processes::{CommandLogger, Processes, retry_until_ready};
 use tinykv_cluster::{free_ports, resp};
 
-pub(super) const REMEDY: &str =
+pub(super) const INSTALL_HINT: &str =
     "Redis comes with `apt install redis-server`; `--redis FILE` names another program.";
 
-pub(super) const VALKEY_REMEDY: &str = "Valkey comes with `micromamba create -p DIR -c conda-forge \
+pub(super) const VALKEY_INSTALL_HINT: &str = "Valkey comes with `micromamba create -p DIR -c conda-forge \
     valkey-server`; then give `--valkey DIR/bin/valkey-server`.";
-pub(super) const KVROCKS_REMEDY: &str = "Kvrocks comes with `micromamba create -p DIR -c \
+pub(super) const KVROCKS_INSTALL_HINT: &str = "Kvrocks comes with `micromamba create -p DIR -c \
     conda-forge kvrocks`; then give `--kvrocks DIR/bin/kvrocks`.";
 
 /// The arguments with which Redis and Valkey sync each write before they reply.
@@ -43,7 +43,7 @@ pub(super) async fn start(
     program: &Path,
     durability: &[&str],
     settings: &Settings,
-    tell: Tell,
+    tell: CommandLogger,
 ) -> Result<Redis, String> {
     let mut processes = Processes::new(&settings.dir)?;
     let ports = free_ports(1).map_err(|error| error.to_string())?;
@@ -55,7 +55,7 @@ pub(super) async fn start(
         .args(durability);
     processes.start(command, tell)?;
     let address = format!("127.0.0.1:{port}");
-    until(async || {
+    retry_until_ready(async || {
         let mut caller = RespCaller::connect(&address).await?;
         caller.call(&[b"PING"]).await
     })

@@ -12,10 +12,10 @@ use super::Settings;
 use super::data::key_text;
 use super::redis::RespCaller;
 use super::system::{Caller, System};
-use tinykv_cluster::health::wait_until_whole;
+use tinykv_cluster::health::wait_until_replicated;
 use tinykv_cluster::layout::{Layout, NO_LOAD_SPLITS};
 use tinykv_cluster::operator::split;
-use tinykv_cluster::{Cluster, Node, Planned, free_ports};
+use tinykv_cluster::{Cluster, Node, ProcessConfig, free_ports};
 
 const STORES: usize = 3;
 const START_TIME_MAX: Duration = Duration::from_secs(60);
@@ -25,14 +25,14 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 const FILL_KEYS: usize = 500;
 
 /// TinyKV accessed through its native clients.
-pub(super) struct Own(Cluster, OwnCaller);
+pub(super) struct Native(Cluster, NativeCaller);
 
 /// TinyKV accessed through its native client, with the raw keys in a fixed number of regions.
-pub(super) struct InRegions(Cluster, OwnCaller);
+pub(super) struct FixedRegions(Cluster, NativeCaller);
 
 /// A pair of native clients: one for raw keys and one for transactions.
 #[derive(Clone)]
-pub(super) struct OwnCaller {
+pub(super) struct NativeCaller {
     plain: RawClient,
     transactions: TransactionClient,
 }
@@ -43,19 +43,22 @@ pub(super) struct ByTikvClient(Cluster, tikv_client::RawClient);
 /// TinyKV accessed through the Redis protocol.
 pub(super) struct ByResp(Cluster);
 
-pub(super) async fn own(settings: &Settings) -> Result<Own, String> {
+pub(super) async fn native(settings: &Settings) -> Result<Native, String> {
     let cluster = start(settings, &[]).await?;
     let caller = connect(&cluster).await?;
-    Ok(Own(cluster, caller))
+    Ok(Native(cluster, caller))
 }
 
-pub(super) async fn in_regions(settings: &Settings, regions: u64) -> Result<InRegions, String> {
+pub(super) async fn fixed_regions(
+    settings: &Settings,
+    regions: u64,
+) -> Result<FixedRegions, String> {
     let cluster = start_in_regions(settings, regions).await?;
     let caller = connect(&cluster).await?;
-    Ok(InRegions(cluster, caller))
+    Ok(FixedRegions(cluster, caller))
 }
 
-async fn connect(cluster: &Cluster) -> Result<OwnCaller, String> {
+async fn connect(cluster: &Cluster) -> Result<NativeCaller, String> {
     let options = Options {
         deadline: CALL_TIME_MAX,
     };
@@ -64,7 +67,7 @@ async fn connect(cluster: &Cluster) -> Result<OwnCaller, String> {
     let options = TransactionOptions::default().deadline(CALL_TIME_MAX);
     let transactions = TransactionClient::connect(&cluster.placements(), options).await;
     let transactions = transactions.map_err(|error| error.to_string())?;
-    Ok(OwnCaller {
+    Ok(NativeCaller {
         plain,
         transactions,
     })
@@ -102,10 +105,10 @@ async fn start(settings: &Settings, store_arguments: &[&str]) -> Result<Cluster,
             .iter()
             .map(|port| format!("127.0.0.1:{port}"))
             .collect();
-        let planned = |address: &String, resp: Option<&String>| Planned {
+        let planned = |address: &String, resp: Option<&String>| ProcessConfig {
             address: address.clone(),
             resp: resp.cloned(),
-            ..Planned::default()
+            ..ProcessConfig::default()
         };
         let stores = addresses[1..].chunks(2);
         let stores = stores.map(|pair| planned(&pair[0], Some(&pair[1])));
@@ -121,7 +124,7 @@ async fn start(settings: &Settings, store_arguments: &[&str]) -> Result<Cluster,
         Ok(cluster)
     };
     let cluster: Cluster = plan().map_err(|error: std::io::Error| error.to_string())?;
-    let whole = wait_until_whole(&cluster.placements(), STORES, START_TIME_MAX).await;
+    let whole = wait_until_replicated(&cluster.placements(), STORES, START_TIME_MAX).await;
     whole.map_err(|problem| format!("{problem}\n{}", cluster.logs()))?;
     Ok(cluster)
 }
@@ -133,12 +136,12 @@ fn stores(cluster: &Cluster) -> Vec<u32> {
         .collect()
 }
 
-impl System for Own {
+impl System for Native {
     const IS_ORDERED: bool = true;
     const IS_TRANSACTIONAL: bool = true;
-    type Caller = OwnCaller;
+    type Caller = NativeCaller;
 
-    async fn caller(&self) -> Result<OwnCaller, String> {
+    async fn caller(&self) -> Result<NativeCaller, String> {
         Ok(self.1.clone())
     }
 
@@ -169,11 +172,11 @@ impl System for Own {
     }
 }
 
-impl System for InRegions {
+impl System for FixedRegions {
     const IS_ORDERED: bool = true;
-    type Caller = OwnCaller;
+    type Caller = NativeCaller;
 
-    async fn caller(&self) -> Result<OwnCaller, String> {
+    async fn caller(&self) -> Result<NativeCaller, String> {
         Ok(self.1.clone())
     }
 
@@ -186,7 +189,7 @@ impl System for InRegions {
     }
 }
 
-impl Caller for OwnCaller {
+impl Caller for NativeCaller {
     async fn fill(&mut self, pairs: Vec<(Bytes, Bytes)>) -> Result<(), String> {
         let done = self.plain.batch_put(pairs).await;
         done.map_err(|error| error.to_string())

@@ -3,7 +3,7 @@
 use tinykv_command::value::StoredValue;
 use tinykv_keys::engine;
 use tinykv_raft::{EntryId, GroupId, LogIndex, Term};
-use tinykv_replica::{Observed, Write};
+use tinykv_replica::{ObservedEntry, Write};
 
 use super::*;
 
@@ -41,7 +41,7 @@ fn transcript(batches: &[&'static str]) -> Transcript {
 }
 
 fn verdict(transcript: &Transcript) -> String {
-    let mut applied = Applied::default();
+    let mut applied = AppliedWrites::default();
     for (index, values) in (0..).zip(ENTRIES) {
         let put = |value: &[u8]| {
             Write::Put(
@@ -49,7 +49,7 @@ fn verdict(transcript: &Transcript) -> String {
                 StoredValue::encode_plain(value),
             )
         };
-        let observed = Observed {
+        let observed = ObservedEntry {
             group: GroupId(1),
             entry: EntryId {
                 term: Term(1),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tinykv_backup::{Cluster, Error, Place};
+use tinykv_backup::{Cluster, Error, Location};
 use tinykv_proto::backup as pb;
 use tinykv_proto::backup::StartRequest;
 use tinykv_proto::placement::backups_request::Change;
@@ -13,11 +13,11 @@ use tokio::time::{Instant, sleep};
 use super::Url;
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::output::{self, count, size};
+use crate::output::{self, format_count, format_size};
 use crate::progress::Progress;
 use crate::status::Backups;
 
-const WATCH_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Create {
@@ -53,7 +53,10 @@ pub(crate) struct Schedule {
 
 impl Create {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let (cluster, url) = (Cluster::new(global.link()), Place::url_of(&self.place.url)?);
+        let (cluster, url) = (
+            Cluster::new(global.link()),
+            Location::parse_url(&self.place.url)?,
+        );
         let request = StartRequest {
             url: url.clone(),
             is_one_moment: self.one_moment,
@@ -62,13 +65,14 @@ impl Create {
         let (store, pb::Progress { id, .. }) = cluster.start(&request).await?;
         if !self.wait {
             let sentence = format!(
-                "store {store} has begun backup {id}; `backup list {url}` shows it once it is whole"
+                "store {store} has begun backup {id}; `backup list {url}` shows it once it is \
+                 complete"
             );
             global.show(&json!({"id": id, "url": url, "store_id": store}), &sentence);
             return Ok(());
         }
         let bar = Progress::new(Some(0));
-        let watched = watch(&cluster, store, &id, &bar, global.timeout).await;
+        let watched = follow_progress(&cluster, store, &id, &bar, global.timeout).await;
         let (seconds, done) = (bar.finish().as_secs_f64(), watched?);
         let outcome = json!({
             "id": id, "url": url, "store_id": store, "keys": done.keys, "regions": done.regions,
@@ -76,36 +80,37 @@ impl Create {
             "pause_us": done.pause_us, "seconds": seconds,
         });
         let sentence = format!(
-            "backup {id} is whole: {} in {} regions, {} of them unchanged; wrote {} in {seconds:.1} s",
-            count(done.keys, "key"),
+            "backup {id} is complete: {} in {} regions, {} of them unchanged; wrote {} in \
+             {seconds:.1} s",
+            format_count(done.keys, "key"),
             done.regions,
             done.regions_unchanged,
-            size(done.written_bytes)
+            format_size(done.written_bytes)
         );
         global.show(&outcome, &sentence);
         Ok(())
     }
 }
 
-async fn watch(
+async fn follow_progress(
     cluster: &Cluster,
     store: u64,
     id: &str,
     bar: &Progress,
     timeout: Option<Duration>,
 ) -> Result<pb::Progress, Failure> {
-    const AGAIN: &str = "the next `backup create` continues from the files that were written";
+    const RESUME_HINT: &str = "the next `backup create` continues from the files that were written";
     let (begun, mut waits_for) = (Instant::now(), String::new());
     loop {
         let Some(now) = cluster.progress(store).await.ok().filter(|it| it.id == id) else {
             return Err(Failure::Unreachable(format!(
-                "store {store} no longer reports on backup {id}: see `backup list`; {AGAIN}"
+                "store {store} no longer reports on backup {id}: see `backup list`; {RESUME_HINT}"
             )));
         };
         bar.set((now.bytes_done, now.bytes), now.keys);
         if !now.error.is_empty() {
             return Err(Failure::Refused(format!(
-                "{}\nthere is no backup {id}; {AGAIN}",
+                "{}\nthere is no backup {id}; {RESUME_HINT}",
                 now.error
             )));
         } else if now.is_over {
@@ -116,16 +121,16 @@ async fn watch(
             )));
         } else if !now.waits_for.is_empty() && now.waits_for != waits_for {
             waits_for = now.waits_for;
-            output::note(&format!("trying again: {waits_for}"));
+            output::print_note(&format!("trying again: {waits_for}"));
         }
-        sleep(WATCH_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 impl Schedule {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (cluster, url) = (Cluster::new(global.link()), self.url.as_deref());
-        let url = url.map(Place::url_of).transpose()?;
+        let url = url.map(Location::parse_url).transpose()?;
         match (&url, self.off) {
             (Some(url), false) => check_writable(&cluster, url).await?,
             (Some(url), true) => check_scheduled(&cluster, url).await?,

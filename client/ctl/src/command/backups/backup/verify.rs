@@ -2,26 +2,26 @@
 
 use bytes::Bytes;
 use serde_json::json;
-use tinykv_backup::{Cluster, Pass, Place, Restore, manifest};
+use tinykv_backup::{Cluster, Location, Pass, Restore, manifest};
 use tinykv_client::Timestamp;
 use tinykv_client::placement::Link;
 use tinykv_proto::backup::Manifest;
 use tinykv_proto::placement::backups_request::Change;
 use tinykv_proto::placement::{BackupResult, BackupsRequest};
 
-use super::{Chosen, while_reading};
-use crate::command::backups::restore::pass;
+use super::{BackupSelector, with_read_protection};
+use crate::command::backups::restore::run_pass;
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::output::{self, count, size};
+use crate::output::{self, format_count, format_size};
 use crate::playground;
 
-pub(super) async fn run(chosen: &Chosen, global: &Global) -> Result<(), Failure> {
+pub(super) async fn run(chosen: &BackupSelector, global: &Global) -> Result<(), Failure> {
     let (place, backup) = chosen.open().await?;
-    while_reading(&place, verify(&place, &backup, global)).await
+    with_read_protection(&place, verify(&place, &backup, global)).await
 }
 
-async fn verify(place: &Place, backup: &Manifest, global: &Global) -> Result<(), Failure> {
+async fn verify(place: &Location, backup: &Manifest, global: &Global) -> Result<(), Failure> {
     let round_trip = async |link: Link| {
         let cluster = Cluster::new(link);
         let restore = Restore {
@@ -31,10 +31,10 @@ async fn verify(place: &Place, backup: &Manifest, global: &Global) -> Result<(),
             prefix: Bytes::new(),
             new_prefix: Bytes::new(),
         };
-        pass(&restore, Pass::Write).await?;
-        pass(&restore, Pass::Compare).await
+        run_pass(&restore, Pass::Write).await?;
+        run_pass(&restore, Pass::Compare).await
     };
-    let found = playground::temporary(round_trip).await;
+    let found = playground::with_temporary_cluster(round_trip).await;
     if found.is_err() {
         // Ignore errors in recording the damage: the caller needs the verification error itself.
         let _status_may_miss_it = record_damage(place, backup, &global.link()).await;
@@ -47,7 +47,8 @@ async fn verify(place: &Place, backup: &Manifest, global: &Global) -> Result<(),
     let came_back = found.equal + found.expired;
     if (came_back, found.checksum) != (keys, checksum) {
         return Err(Failure::Refused(format!(
-            "backup {id} lists {keys} keys with checksum {checksum:016x}, but {came_back} came back with {:016x}: make a new backup in another place",
+            "backup {id} lists {keys} keys with checksum {checksum:016x}, but {came_back} were \
+             restored with checksum {:016x}: make a new backup in another place",
             found.checksum
         )));
     }
@@ -55,10 +56,13 @@ async fn verify(place: &Place, backup: &Manifest, global: &Global) -> Result<(),
     let verified = Change::VerifiedMs(Timestamp(backup.timestamp).unix_ms());
     for (command, outcome) in [
         ("backup list", marked),
-        ("status", record(backup, verified, &global.link()).await),
+        (
+            "status",
+            record_change(backup, verified, &global.link()).await,
+        ),
     ] {
         if let Err(failure) = outcome {
-            output::note(&format!(
+            output::print_note(&format!(
                 "`{command}` will not show this verification: {failure}"
             ));
         }
@@ -66,9 +70,9 @@ async fn verify(place: &Place, backup: &Manifest, global: &Global) -> Result<(),
     let checksum = format!("{checksum:016x}");
     let sentence = format!(
         "backup {id} restores: {} ({} expired), {}, checksum {checksum}",
-        count(keys, "key"),
+        format_count(keys, "key"),
         found.expired,
-        size(found.bytes)
+        format_size(found.bytes)
     );
     global.show(&json!({"id": id, "keys": keys, "expired": found.expired, "bytes": found.bytes, "checksum": checksum}), &sentence);
     Ok(())
@@ -76,7 +80,7 @@ async fn verify(place: &Place, backup: &Manifest, global: &Global) -> Result<(),
 
 /// Reports a damaged file of the backup to the placement driver, so that `status` shows it and the
 /// schedule rewrites it soon.
-async fn record_damage(place: &Place, backup: &Manifest, link: &Link) -> Result<(), Failure> {
+async fn record_damage(place: &Location, backup: &Manifest, link: &Link) -> Result<(), Failure> {
     let damaged = place.damaged_files().await?;
     let Some(file) = manifest::files(backup).find(|it| damaged.contains(&it.sha256)) else {
         return Ok(());
@@ -84,16 +88,16 @@ async fn record_damage(place: &Place, backup: &Manifest, link: &Link) -> Result<
     let result = BackupResult {
         url: place.url().to_owned(),
         at_ms: 0,
-        error: place.damaged(file).to_string(),
+        error: place.damage_error(file).to_string(),
     };
-    record(backup, Change::Result(result), link).await
+    record_change(backup, Change::Result(result), link).await
 }
 
-async fn record(backup: &Manifest, change: Change, link: &Link) -> Result<(), Failure> {
+async fn record_change(backup: &Manifest, change: Change, link: &Link) -> Result<(), Failure> {
     link.leader().await?;
     if link.cluster_id() != backup.cluster_id {
         return Err(Failure::Refused(
-            "the backup is of another cluster".to_owned(),
+            "the backup belongs to another cluster".to_owned(),
         ));
     }
     link.call_until_answered(BackupsRequest {

@@ -9,7 +9,7 @@ use crate::output::{self, Output};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Verdict {
     id: u64,
-    result: Found,
+    result: Outcome,
     /// The log index at which the replicas were compared, or 0 if they were not compared.
     index: u64,
     /// One entry per peer.
@@ -21,7 +21,7 @@ pub(super) struct Verdict {
 /// The overall outcome for a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Found {
+enum Outcome {
     /// All replicas responded and are equal.
     Equal,
     /// At least one replica differs.
@@ -38,14 +38,14 @@ struct Replica {
     /// Whether the replica differs from the majority or, without a majority, from any other
     /// replica.
     is_different: bool,
-    holds: Option<Holds>,
+    holds: Option<DataDigest>,
     /// The reason the replica did not respond; empty otherwise.
     problem: String,
 }
 
 /// The size and checksum of a replica's data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Holds {
+struct DataDigest {
     pairs: u64,
     bytes: u64,
     crc32c: String,
@@ -55,7 +55,7 @@ impl Verdict {
     pub(super) fn unchecked(id: u64, problem: String) -> Verdict {
         Verdict {
             id,
-            result: Found::Unchecked,
+            result: Outcome::Unchecked,
             index: 0,
             replicas: Vec::new(),
             problem,
@@ -66,11 +66,11 @@ impl Verdict {
         let index = answer.index;
         let replicas: Vec<Replica> = answer.replicas.into_iter().map(Replica::from).collect();
         let result = if replicas.iter().any(|replica| replica.is_different) {
-            Found::Different
+            Outcome::Different
         } else if replicas.iter().all(|replica| replica.holds.is_some()) {
-            Found::Equal
+            Outcome::Equal
         } else {
-            Found::Unchecked
+            Outcome::Unchecked
         };
         Verdict {
             id,
@@ -82,7 +82,7 @@ impl Verdict {
     }
 
     pub(super) fn is_equal(&self) -> bool {
-        self.result == Found::Equal
+        self.result == Outcome::Equal
     }
 
     /// Returns a one-line description with the details needed to investigate the result.
@@ -95,10 +95,10 @@ impl Verdict {
                 "store {} did not answer: {}",
                 it.store_id, it.problem
             )),
-            (Some(_), Found::Unchecked) => None,
-            (Some(_), Found::Equal) => Some(format!("store {}", it.store_id)),
-            (Some(holds), Found::Different) => {
-                let Holds {
+            (Some(_), Outcome::Unchecked) => None,
+            (Some(_), Outcome::Equal) => Some(format!("store {}", it.store_id)),
+            (Some(holds), Outcome::Different) => {
+                let DataDigest {
                     pairs,
                     bytes,
                     crc32c,
@@ -116,8 +116,8 @@ impl Verdict {
         };
         let all: Vec<String> = self.replicas.iter().filter_map(of).collect();
         match self.result {
-            Found::Equal => all.join(", "),
-            Found::Different | Found::Unchecked => all.join("; "),
+            Outcome::Equal => all.join(", "),
+            Outcome::Different | Outcome::Unchecked => all.join("; "),
         }
     }
 }
@@ -128,7 +128,7 @@ impl From<pb::Replica> for Replica {
             id: replica.peer_id,
             store_id: replica.store_id,
             is_different: replica.is_odd,
-            holds: replica.sum.map(|sum| Holds {
+            holds: replica.sum.map(|sum| DataDigest {
                 pairs: sum.pairs,
                 bytes: sum.bytes,
                 crc32c: format!("{:08x}", sum.crc32c),
@@ -142,9 +142,9 @@ pub(super) fn print(output: Output, found: &[Verdict]) {
     let header = ["region", "result", "index", "replicas"];
     output::list(output, found, &header, |verdict| {
         let word = match verdict.result {
-            Found::Equal => "equal",
-            Found::Different => "DIFFERENT",
-            Found::Unchecked => "not checked",
+            Outcome::Equal => "equal",
+            Outcome::Different => "DIFFERENT",
+            Outcome::Unchecked => "not checked",
         };
         let index = match verdict.index {
             0 => "-".to_owned(),
@@ -164,12 +164,12 @@ pub(super) fn print(output: Output, found: &[Verdict]) {
                 .filter(|verdict| verdict.result == result)
                 .count()
         };
-        output::line(&format!(
+        output::print_line(&format!(
             "{} regions: {} equal, {} different, {} not checked",
             found.len(),
-            count(Found::Equal),
-            count(Found::Different),
-            count(Found::Unchecked)
+            count(Outcome::Equal),
+            count(Outcome::Different),
+            count(Outcome::Unchecked)
         ));
     }
 }

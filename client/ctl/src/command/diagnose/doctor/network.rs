@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Finding, each, judge};
-use crate::output::{count, size};
+use super::{Finding, new_finding, warning_findings};
+use crate::output::{format_count, format_size};
 use crate::status::Overview;
 
 /// The longest round trip for which the timeouts of elections are made, with some margin.
@@ -44,15 +44,15 @@ pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
         format!(
             "store {} lacks {} of its regions' logs: stop no other store now",
             it.id,
-            size(it.lag_bytes)
+            format_size(it.lag_bytes)
         )
     });
-    let elections = count(
+    let elections = format_count(
         network.stores.iter().filter_map(|it| it.elections).sum(),
         "election",
     );
-    let mut findings = each("zones", network.zone_warnings.clone(), &spread);
-    findings.extend(each(
+    let mut findings = warning_findings("zones", network.zone_warnings.clone(), &spread);
+    findings.extend(warning_findings(
         "links",
         broken.chain(network.link_warnings.clone()).collect(),
         "none is broken",
@@ -67,19 +67,19 @@ pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
             "up to {:.1} ms, from store {from} to store {to}",
             us as f64 / 1e3
         );
-        judge(
+        new_finding(
             "round trips",
             us <= ROUND_TRIP_US_MAX,
             found,
             "elections may fail; use closer hosts",
         )
     }));
-    findings.extend(each(
+    findings.extend(warning_findings(
         "replicas",
         lagging.collect(),
         &format!("none lags far; {elections} since the stores started"),
     ));
-    findings.extend(each(
+    findings.extend(warning_findings(
         "registrations",
         network.refusals.clone(),
         "no store was refused in the last ten minutes",

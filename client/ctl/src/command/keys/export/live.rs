@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_client::Scan;
 
-use super::{Batches, CopyError, Exported, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT, raw};
+use super::{BatchWriter, CopyError, ExportSummary, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT, raw};
 use crate::command::keys::collections::Client;
 use crate::command::keys::data;
 use crate::command::keys::key_kind::KeyKind;
@@ -20,8 +20,8 @@ pub(super) async fn copy(
     global: &Global,
     (lower, upper): (Bytes, Bytes),
     kind: &KeyKind,
-    mut batches: Batches<'_>,
-) -> Result<Exported, CopyError> {
+    mut batches: BatchWriter<'_>,
+) -> Result<ExportSummary, CopyError> {
     let range = Scan {
         lower,
         upper,

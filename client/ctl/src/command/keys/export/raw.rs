@@ -10,22 +10,22 @@ use tinykv_client::{Error, Scan};
 use tinykv_types::portable::{Answer, Request};
 use tinykv_types::unit::{Ending, Unit, UnitResult};
 
-use super::{Batches, CopyError};
-use crate::command::keys::collections::{Client, answer, unit};
+use super::{BatchWriter, CopyError};
+use crate::command::keys::collections::{Client, build_unit, extract_answer};
 use crate::command::keys::data::key_end;
 use crate::failure::Failure;
-use crate::records::Moment;
+use crate::records::UtcTime;
 use crate::text::escaped;
 
 /// Maximum number of keys in one call.
 const CALL_KEYS_MAX: usize = 128;
 
 /// A key, its string and its expiry.
-type StringRecord = (Bytes, Bytes, Option<Moment>);
+type StringRecord = (Bytes, Bytes, Option<UtcTime>);
 
 struct Exporter<'a, 'b> {
     client: &'a Client,
-    batches: &'a mut Batches<'b>,
+    batches: &'a mut BatchWriter<'b>,
     /// The strings that are read and not yet written, in order.
     strings: VecDeque<StringRecord>,
     /// Whether a collection was found, which shows that the cluster can dump keys.
@@ -36,7 +36,7 @@ struct Exporter<'a, 'b> {
 pub(super) async fn copy(
     client: &Client,
     range: Scan,
-    batches: &mut Batches<'_>,
+    batches: &mut BatchWriter<'_>,
 ) -> Result<(), CopyError> {
     let mut string_scan = client.raw.scan_with_expiry(range.clone());
     let mut key_scan = client.raw.scan_with_expiry(Scan {
@@ -55,9 +55,9 @@ pub(super) async fn copy(
         let read_strings = async {
             if strings.is_empty() {
                 let page = string_scan.next_page().await?.into_iter().flatten();
-                let now = Moment::now();
+                let now = UtcTime::now();
                 strings.extend(
-                    page.map(|(key, value, left)| (key, value, left.map(|it| now.after(it)))),
+                    page.map(|(key, value, left)| (key, value, left.map(|it| now.plus(it)))),
                 );
             }
             Ok::<_, Error>(())
@@ -82,7 +82,7 @@ pub(super) async fn copy(
             known.next_if_eq(&key).is_none()
         });
         let others: Vec<Bytes> = others.collect();
-        exporter.write_others(&others).await?;
+        exporter.write_non_strings(&others).await?;
         exporter.write_strings(&last)?;
     }
 }
@@ -95,7 +95,7 @@ impl Exporter<'_, '_> {
         Ok(())
     }
 
-    async fn write_others(&mut self, mut keys: &[Bytes]) -> Result<(), CopyError> {
+    async fn write_non_strings(&mut self, mut keys: &[Bytes]) -> Result<(), CopyError> {
         while let [first, rest @ ..] = keys {
             if !self.has_collections && self.write_if_string(first).await? {
                 keys = rest;
@@ -133,7 +133,7 @@ impl Exporter<'_, '_> {
             let page = scan.next_page().await.map_err(CopyError::read)?;
             if let Some([(_, value, left)]) = page.as_deref() {
                 self.batches
-                    .add(key, value, left.map(|it| Moment::now().after(it)))?;
+                    .add(key, value, left.map(|it| UtcTime::now().plus(it)))?;
                 return Ok(true);
             }
         }
@@ -142,7 +142,7 @@ impl Exporter<'_, '_> {
     /// Writes a key, beginning with the result of its first dump. Further dumps watch the key.
     async fn write_dump(&mut self, key: &Bytes, mut result: UnitResult) -> Result<(), CopyError> {
         while result.ending != Ending::WatchFailed {
-            let next = match answer(key, &result).map_err(CopyError::read)? {
+            let next = match extract_answer(key, &result).map_err(CopyError::read)? {
                 Answer::Chunk(chunk) if chunk.is_last => return self.batches.add_chunk(key, chunk),
                 Answer::Chunk(chunk) => {
                     let offset = chunk.end();
@@ -150,7 +150,7 @@ impl Exporter<'_, '_> {
                     Unit {
                         watched: result.observed,
                         observed: vec![key.clone()],
-                        ..unit(key, Request::Dump { offset })
+                        ..build_unit(key, Request::Dump { offset })
                     }
                 }
                 Answer::Absent => return Ok(()),
@@ -174,6 +174,6 @@ impl Exporter<'_, '_> {
 fn first_dump(key: &Bytes) -> Unit {
     Unit {
         observed: vec![key.clone()],
-        ..unit(key, Request::Dump { offset: 0 })
+        ..build_unit(key, Request::Dump { offset: 0 })
     }
 }

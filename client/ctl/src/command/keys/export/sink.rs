@@ -13,7 +13,7 @@ pub(super) enum Sink {
     /// A pipe or a device.
     Special(File),
     /// A temporary file in the directory of `path`, renamed when complete.
-    Growing {
+    Temporary {
         file: NamedTempFile,
         path: PathBuf,
         replace: bool,
@@ -30,7 +30,7 @@ impl Sink {
             Ok(metadata) if !metadata.is_file() => {
                 return Ok(Sink::Special(File::options().write(true).open(path)?));
             }
-            Ok(_) if !replace => return Err(exists()),
+            Ok(_) if !replace => return Err(already_exists_error()),
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error),
@@ -39,8 +39,8 @@ impl Sink {
         let file = tempfile::Builder::new()
             .prefix(".export-")
             .permissions(Permissions::from_mode(0o666))
-            .tempfile_in(folder(path))?;
-        Ok(Sink::Growing {
+            .tempfile_in(parent_dir(path))?;
+        Ok(Sink::Temporary {
             file,
             path: path.to_owned(),
             replace,
@@ -52,7 +52,7 @@ impl Sink {
         match self {
             Sink::Stdout(mut stdout) => stdout.flush(),
             Sink::Special(_) => Ok(()),
-            Sink::Growing {
+            Sink::Temporary {
                 file,
                 path,
                 replace,
@@ -63,8 +63,10 @@ impl Sink {
                     false => file.persist_noclobber(&path),
                 };
                 match named {
-                    Ok(_) => sync_folder(&path),
-                    Err(error) if error.error.kind() == ErrorKind::AlreadyExists => Err(exists()),
+                    Ok(_) => sync_parent_dir(&path),
+                    Err(error) if error.error.kind() == ErrorKind::AlreadyExists => {
+                        Err(already_exists_error())
+                    }
                     Err(error) => Err(error.error),
                 }
             }
@@ -77,7 +79,7 @@ impl Write for Sink {
         match self {
             Sink::Stdout(stdout) => stdout.write(text),
             Sink::Special(file) => file.write(text),
-            Sink::Growing { file, .. } => file.write(text),
+            Sink::Temporary { file, .. } => file.write(text),
         }
     }
 
@@ -87,7 +89,7 @@ impl Write for Sink {
     }
 }
 
-fn folder(path: &Path) -> &Path {
+fn parent_dir(path: &Path) -> &Path {
     match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
@@ -95,11 +97,11 @@ fn folder(path: &Path) -> &Path {
 }
 
 /// Syncs the directory that contains `path`, to make the file's name durable.
-fn sync_folder(path: &Path) -> io::Result<()> {
-    File::open(folder(path))?.sync_all()
+fn sync_parent_dir(path: &Path) -> io::Result<()> {
+    File::open(parent_dir(path))?.sync_all()
 }
 
-fn exists() -> io::Error {
+fn already_exists_error() -> io::Error {
     io::Error::new(
         ErrorKind::AlreadyExists,
         "exists; give --yes to replace it, or another name",

@@ -8,31 +8,31 @@ use tinykv_command::value::StoredValue;
 use tinykv_offline::{Damage, OfflineError, StoppedStore};
 use tinykv_types::portable::Chunk;
 
-use super::{Batches, CopyError, Exported, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};
+use super::{BatchWriter, CopyError, ExportSummary, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
-use crate::records::Moment;
+use crate::records::UtcTime;
 use crate::text::{Format, escaped};
 
 /// Maximum number of damaged collections that are named.
-const NAMED_MAX: u64 = 100;
+const LISTED_COLLECTIONS_MAX: u64 = 100;
 
 /// The summary of an export from a stopped store.
 #[derive(Debug, Serialize)]
 struct Summary {
     #[serde(flatten)]
-    exported: Exported,
+    exported: ExportSummary,
     /// Number of regions with a replica on the store.
     regions: usize,
     /// Number of exported log entries that are not known to be committed.
     uncertain_entries: u64,
     /// The damaged locations, where data is or may be missing.
-    damage: Vec<Place>,
+    damage: Vec<DamageLocation>,
 }
 
 #[derive(Debug, Serialize)]
-struct Place {
+struct DamageLocation {
     file: String,
     offset: u64,
     what: String,
@@ -41,10 +41,10 @@ struct Place {
     keys: Option<[String; 2]>,
 }
 
-impl Place {
-    fn new(damage: Damage, format: Format) -> Place {
+impl DamageLocation {
+    fn new(damage: Damage, format: Format) -> DamageLocation {
         let key = |key: &[u8]| String::from_utf8_lossy(&format.print(key)).into_owned();
-        Place {
+        DamageLocation {
             file: damage.path.display().to_string(),
             offset: damage.offset,
             what: damage.what,
@@ -52,7 +52,7 @@ impl Place {
         }
     }
 
-    fn sentence(&self) -> String {
+    fn describe(&self) -> String {
         let which = match &self.keys {
             None => "some records may be missing or outdated".to_owned(),
             Some([first, last]) => {
@@ -81,8 +81,8 @@ pub(super) fn copy(
     store: &StoppedStore,
     (lower, upper): (&[u8], &[u8]),
     is_transactional: bool,
-    mut batches: Batches<'_>,
-) -> Result<Exported, CopyError> {
+    mut batches: BatchWriter<'_>,
+) -> Result<ExportSummary, CopyError> {
     let flow =
         |added: Result<(), CopyError>| added.map_or_else(ControlFlow::Break, ControlFlow::Continue);
     let mut damaged_collections = 0;
@@ -90,7 +90,7 @@ pub(super) fn copy(
     let read = if is_transactional {
         let raw = store.read(lower, upper, |_, _| ControlFlow::Break(()));
         left_out.extend(
-            raw.map_err(failed)?
+            raw.map_err(copy_error)?
                 .is_break()
                 .then(|| RAW_LEFT_OUT.to_owned()),
         );
@@ -99,18 +99,18 @@ pub(super) fn copy(
         })
     } else {
         let other = store.read_transactional(lower, upper, |_, _| ControlFlow::Break(()));
-        let exists = other.map_err(failed)? != ControlFlow::Continue(0);
+        let exists = other.map_err(copy_error)? != ControlFlow::Continue(0);
         left_out.extend(exists.then(|| TRANSACTIONAL_LEFT_OUT.to_owned()));
         let read = store.read(lower, upper, |key, value| {
             let copied = copy_value(store, key, value, &mut batches).map(|loss| {
                 damaged_collections += u64::from(loss.is_some());
-                left_out.extend(loss.filter(|_| damaged_collections <= NAMED_MAX));
+                left_out.extend(loss.filter(|_| damaged_collections <= LISTED_COLLECTIONS_MAX));
             });
             flow(copied)
         });
         read.map(|flow| flow.map_continue(|()| 0))
     };
-    match read.map_err(failed)? {
+    match read.map_err(copy_error)? {
         ControlFlow::Break(error) => return Err(error),
         ControlFlow::Continue(0) => {}
         ControlFlow::Continue(undecided) => left_out.push(format!(
@@ -118,12 +118,12 @@ pub(super) fn copy(
              have their previous values"
         )),
     }
-    if store.has_keyspace_raw_keys().map_err(failed)? {
+    if store.has_keyspace_raw_keys().map_err(copy_error)? {
         left_out.push(
             "the raw keys of keyspaces; `tinykv-ctl recover` makes them readable again".to_owned(),
         );
     }
-    Ok(Exported {
+    Ok(ExportSummary {
         left_out,
         damaged_collections,
         ..batches.finish()?
@@ -135,19 +135,19 @@ fn copy_value(
     store: &StoppedStore,
     key: &[u8],
     value: &StoredValue,
-    batches: &mut Batches<'_>,
+    batches: &mut BatchWriter<'_>,
 ) -> Result<Option<String>, CopyError> {
     let Some(kind) = value.collection.map(|it| it.kind) else {
-        batches.add(key, &value.payload, value.expires_at.map(Moment::from))?;
+        batches.add(key, &value.payload, value.expires_at.map(UtcTime::from))?;
         return Ok(None);
     };
     let (mut offset, name) = (0, || format!("the {} `{}`", kind.name(), escaped(key)));
-    while let Some(chunk) = store.read_chunk(key, value, offset).map_err(failed)? {
+    while let Some(chunk) = store.read_chunk(key, value, offset).map_err(copy_error)? {
         let is_last = chunk.is_last;
         offset = chunk.end();
         batches.add_chunk(key, chunk)?;
         if is_last {
-            let is_changing = store.is_changing(key).map_err(failed)?;
+            let is_changing = store.is_changing(key).map_err(copy_error)?;
             return Ok(
                 is_changing.then(|| format!("all or part of an unfinished change to {}", name()))
             );
@@ -168,14 +168,14 @@ fn copy_value(
     )))
 }
 
-fn failed(error: OfflineError) -> CopyError {
+fn copy_error(error: OfflineError) -> CopyError {
     CopyError::Read(Failure::Refused(error.to_string()))
 }
 
 /// Prints the summary and any damage. Fails with exit code 1 if there is damage.
-pub(super) fn conclude(
+pub(super) fn print_summary(
     store: &StoppedStore,
-    exported: Exported,
+    exported: ExportSummary,
     sentence: &str,
     global: &Global,
     to_file: bool,
@@ -183,17 +183,17 @@ pub(super) fn conclude(
     let damage = store.damage().into_iter();
     let summary = Summary {
         exported,
-        regions: store.regions(),
+        regions: store.region_count(),
         uncertain_entries: store.uncertain_entries(),
         damage: damage
-            .map(|damage| Place::new(damage, global.format))
+            .map(|damage| DamageLocation::new(damage, global.format))
             .collect(),
     };
     if global.output() == Output::Json && to_file {
-        output::json(&summary);
+        output::print_json(&summary);
     } else {
         for place in &summary.damage {
-            eprintln!("damaged: {}", place.sentence());
+            eprintln!("damaged: {}", place.describe());
         }
         eprintln!("exported {sentence}, of {} regions", summary.regions);
         if summary.uncertain_entries > 0 {

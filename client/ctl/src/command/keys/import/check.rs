@@ -7,23 +7,23 @@ use tokio::sync::mpsc;
 
 use super::read::{Batch, ReaderEvent};
 use crate::output::{self, Output};
-use crate::progress::{Moved, Progress, records};
-use crate::records::{Moment, Problem, WrittenRecord};
+use crate::progress::{Progress, TransferStats, format_records};
+use crate::records::{Problem, UtcTime, WrittenRecord};
 
 /// Maximum number of records in the preview.
-const SHOWN_MAX: usize = 10;
+const PREVIEW_RECORDS_MAX: usize = 10;
 
 /// Maximum number of characters per record in the table preview.
-const SHOWN_CHARACTERS: usize = 100;
+const PREVIEW_CHARACTERS_MAX: usize = 100;
 
 /// Maximum number of distinct problems to report. Further problems are only counted.
 const PROBLEMS_MAX: usize = 20;
 
 /// The result of validating a file.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Checked {
+pub(super) struct CheckReport {
     #[serde(flatten)]
-    moved: Moved,
+    moved: TransferStats,
     /// Number of expired records, which are not written.
     expired: u64,
     /// A description of the format in which the file was read.
@@ -33,7 +33,7 @@ pub(super) struct Checked {
     pub(super) warnings: Vec<String>,
     /// The first records.
     first: Vec<WrittenRecord>,
-    problems: Vec<Found>,
+    problems: Vec<ProblemCount>,
     /// Number of lines that are not valid records.
     wrong: u64,
     /// The first records, formatted for table output.
@@ -46,7 +46,7 @@ pub(super) struct Checked {
 
 /// A problem, with its first location and its number of occurrences.
 #[derive(Debug, Serialize)]
-struct Found {
+struct ProblemCount {
     line: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     column: Option<u64>,
@@ -54,14 +54,14 @@ struct Found {
     times: u64,
 }
 
-impl Checked {
+impl CheckReport {
     /// Consumes the reader's messages until the end of the input.
     pub(super) async fn read(
         mut events: mpsc::Receiver<ReaderEvent>,
         progress: &Progress,
-    ) -> Checked {
-        let mut checked = Checked::default();
-        let now = Moment::now();
+    ) -> CheckReport {
+        let mut checked = CheckReport::default();
+        let now = UtcTime::now();
         while let Some(event) = events.recv().await {
             match event {
                 ReaderEvent::Batch(batch) => {
@@ -77,7 +77,7 @@ impl Checked {
         checked
     }
 
-    fn add(&mut self, batch: &Batch, now: Moment) {
+    fn add(&mut self, batch: &Batch, now: UtcTime) {
         self.text_bytes += batch.text_bytes;
         for record in &batch.records {
             if record.expires_at.is_some_and(|at| at <= now) {
@@ -85,7 +85,7 @@ impl Checked {
                 continue;
             }
             self.moved.add(&record.key, &record.value);
-            if self.first.len() < SHOWN_MAX {
+            if self.first.len() < PREVIEW_RECORDS_MAX {
                 let (key, value, expires_at) = (&record.key, &record.value, record.expires_at);
                 let kind = record.chunk().map(|chunk| chunk.kind.name());
                 let mut first =
@@ -97,7 +97,7 @@ impl Checked {
                 crate::records::write_line(&mut line, key, value);
                 let line = String::from_utf8_lossy(&line);
                 self.shown
-                    .push(line.chars().take(SHOWN_CHARACTERS).collect());
+                    .push(line.chars().take(PREVIEW_CHARACTERS_MAX).collect());
             }
         }
     }
@@ -110,7 +110,7 @@ impl Checked {
         if let Some(found) = self.problems.iter_mut().find(|found| found.what == what) {
             found.times += 1;
         } else if self.problems.len() < PROBLEMS_MAX {
-            self.problems.push(Found {
+            self.problems.push(ProblemCount {
                 line,
                 column,
                 what,
@@ -141,23 +141,26 @@ impl Checked {
 
     pub(super) fn print(&self, output: Output) {
         if output == Output::Json {
-            output::json(self);
+            output::print_json(self);
             return;
         }
-        output::line(&format!(
+        output::print_line(&format!(
             "would write {}, {}; read as {}",
-            records(self.moved.records),
-            output::size(self.moved.bytes),
+            format_records(self.moved.records),
+            output::format_size(self.moved.bytes),
             self.read_as
         ));
         if self.expired > 0 {
-            output::line(&format!("expired, not written: {}", records(self.expired)));
+            output::print_line(&format!(
+                "expired, not written: {}",
+                format_records(self.expired)
+            ));
         }
         for line in &self.shown {
-            output::line(&format!("  {line}"));
+            output::print_line(&format!("  {line}"));
         }
         if self.moved.records > self.shown.len() as u64 {
-            output::line("  …");
+            output::print_line("  …");
         }
     }
 }

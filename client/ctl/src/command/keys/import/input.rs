@@ -4,11 +4,11 @@ use std::path::Path;
 
 use tokio::sync::mpsc;
 
-use super::read::{self, Plan, ReaderEvent};
+use super::read::{self, ReaderEvent, ReaderOptions};
 use super::redis::{Address, Server};
 use super::source::Source;
 use crate::failure::Failure;
-use crate::records::Choices;
+use crate::records::FormatOptions;
 
 const NO_SKIP: &str = "--skip needs a file, because Redis returns its keys in no fixed order";
 
@@ -58,8 +58,8 @@ impl Input {
     /// Starts reading from the beginning.
     pub(super) fn start(
         &self,
-        choices: Choices,
-        plan: Plan,
+        choices: FormatOptions,
+        plan: ReaderOptions,
     ) -> Result<mpsc::Receiver<ReaderEvent>, Failure> {
         match self {
             Input::File { source, name } => source

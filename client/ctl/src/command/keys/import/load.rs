@@ -6,19 +6,19 @@ use bytes::Bytes;
 use tinykv_redis::units::SendError;
 use tinykv_types::portable::{Chunk, Request};
 
-use crate::command::keys::collections::{Client, answer, unit};
+use crate::command::keys::collections::{Client, build_unit, extract_answer};
 use crate::records::Record;
 
 /// Size of the chunks after which a call takes no further one. A leader runs about as much at a time.
 const CALL_BYTES: usize = 128 << 10;
 
 /// The chunks that are still to be written, encoded, with their keys.
-pub(super) struct Loads(VecDeque<(Bytes, Bytes)>);
+pub(super) struct PendingChunks(VecDeque<(Bytes, Bytes)>);
 
-impl Loads {
+impl PendingChunks {
     /// Separates records into strings and chunks. Records that a later one replaces are left out, so the
     /// two have no key in common.
-    pub(super) fn separate(records: &[Record]) -> (Vec<Record>, Loads) {
+    pub(super) fn separate(records: &[Record]) -> (Vec<Record>, PendingChunks) {
         let mut strings = BTreeMap::new();
         let mut collections = BTreeMap::<&Bytes, Vec<Bytes>>::new();
         for record in records {
@@ -38,7 +38,10 @@ impl Loads {
         let loads = collections
             .into_iter()
             .flat_map(|(key, chunks)| chunks.into_iter().map(|it| (key.clone(), it)));
-        (strings.into_values().collect(), Loads(loads.collect()))
+        (
+            strings.into_values().collect(),
+            PendingChunks(loads.collect()),
+        )
     }
 
     /// Writes the chunks in order, until one fails.
@@ -46,7 +49,7 @@ impl Loads {
         while !self.0.is_empty() {
             let (mut units, mut bytes) = (Vec::new(), 0);
             for (key, chunk) in &self.0 {
-                units.push(unit(key, Request::Load(chunk.clone())));
+                units.push(build_unit(key, Request::Load(chunk.clone())));
                 bytes += key.len() + chunk.len();
                 if bytes >= CALL_BYTES {
                     break;
@@ -54,15 +57,16 @@ impl Loads {
             }
             let (results, mut refusal) = (client.run(units).await?, None);
             let mut results = results.iter();
-            self.0
-                .retain(|(key, _)| match results.next().map(|it| answer(key, it)) {
+            self.0.retain(
+                |(key, _)| match results.next().map(|it| extract_answer(key, it)) {
                     Some(Ok(_)) => false,
                     Some(Err(failure)) => {
                         refusal.get_or_insert(failure);
                         true
                     }
                     None => true,
-                });
+                },
+            );
             if let Some(failure) = refusal {
                 return Err(failure);
             }

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use tokio::sync::mpsc;
 
-use crate::records::{Choices, Outcome, Patience, Problem, Reader, Record};
+use crate::records::{FormatOptions, Lookahead, Outcome, Problem, Reader, Record};
 
 /// Maximum number of records in a batch, which is the limit of one request to a store.
 pub(super) const BATCH_RECORDS_MAX: usize = 512;
@@ -18,7 +18,8 @@ pub(super) const BATCH_RECORDS_MAX: usize = 512;
 pub(super) const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The receiver of records. See [`Reader::run`].
-pub(super) type Each<'a> = &'a mut dyn FnMut(Result<Record, Problem>, bool) -> ControlFlow<()>;
+pub(super) type RecordSink<'a> =
+    &'a mut dyn FnMut(Result<Record, Problem>, bool) -> ControlFlow<()>;
 
 /// Records that are written together, in input order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +37,7 @@ pub(super) struct Batch {
 
 impl Batch {
     /// Creates an empty batch that follows the first `records` records.
-    fn behind(records: u64) -> Batch {
+    fn after(records: u64) -> Batch {
         Batch {
             before: records,
             end: records,
@@ -67,11 +68,11 @@ pub(super) enum ReaderEvent {
 
 /// Options for the reader thread.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Plan {
+pub(super) struct ReaderOptions {
     /// Number of leading records to skip.
     pub(super) skip: u64,
     /// Whether to continue reading after a problem.
-    pub(super) to_the_end: bool,
+    pub(super) continues_on_error: bool,
     /// Whether the records become transactional keys, which cannot expire.
     pub(super) is_transactional: bool,
 }
@@ -80,9 +81,9 @@ pub(super) struct Plan {
 /// batch in the channel, one being built, and those in flight.
 pub(super) fn start(
     input: impl Read + Send + 'static,
-    patience: Patience,
-    choices: Choices,
-    plan: Plan,
+    patience: Lookahead,
+    choices: FormatOptions,
+    plan: ReaderOptions,
 ) -> std::io::Result<mpsc::Receiver<ReaderEvent>> {
     spawn(plan, move |each| {
         match Reader::open(input, patience, &choices) {
@@ -97,8 +98,8 @@ pub(super) fn start(
 
 /// Like [`start`], for the records that `produce` passes to its argument.
 pub(super) fn spawn(
-    plan: Plan,
-    produce: impl FnOnce(Each<'_>) -> Outcome + Send + 'static,
+    plan: ReaderOptions,
+    produce: impl FnOnce(RecordSink<'_>) -> Outcome + Send + 'static,
 ) -> std::io::Result<mpsc::Receiver<ReaderEvent>> {
     let (sender, receiver) = mpsc::channel(1);
     // The thread is not joined, because a read blocked on a terminal must not keep the process from
@@ -109,7 +110,11 @@ pub(super) fn spawn(
     Ok(receiver)
 }
 
-fn read(produce: impl FnOnce(Each<'_>) -> Outcome, sender: &mpsc::Sender<ReaderEvent>, plan: Plan) {
+fn read(
+    produce: impl FnOnce(RecordSink<'_>) -> Outcome,
+    sender: &mpsc::Sender<ReaderEvent>,
+    plan: ReaderOptions,
+) {
     let mut batch = Batch::default();
     let mut count = 0;
     let send = |event| match sender.blocking_send(event) {
@@ -145,11 +150,11 @@ fn read(produce: impl FnOnce(Each<'_>) -> Outcome, sender: &mpsc::Sender<ReaderE
                 if !batch.records.is_empty() {
                     send(ReaderEvent::Batch(std::mem::replace(
                         &mut batch,
-                        Batch::behind(count),
+                        Batch::after(count),
                     )))?;
                 }
                 send(ReaderEvent::Problem(problem))?;
-                return match plan.to_the_end {
+                return match plan.continues_on_error {
                     true => ControlFlow::Continue(()),
                     false => ControlFlow::Break(()),
                 };
@@ -159,7 +164,7 @@ fn read(produce: impl FnOnce(Each<'_>) -> Outcome, sender: &mpsc::Sender<ReaderE
         if batch.is_full() || (may_wait && writer_is_idle) {
             send(ReaderEvent::Batch(std::mem::replace(
                 &mut batch,
-                Batch::behind(count),
+                Batch::after(count),
             )))?;
         }
         ControlFlow::Continue(())
@@ -177,10 +182,10 @@ mod tests {
 
     use super::*;
 
-    fn all(input: impl Into<Vec<u8>>, plan: Plan) -> (Vec<Batch>, Vec<String>) {
+    fn all(input: impl Into<Vec<u8>>, plan: ReaderOptions) -> (Vec<Batch>, Vec<String>) {
         let input = Cursor::new(input.into());
-        let choices = Choices::default();
-        let mut receiver = start(input, Patience::Whole, choices, plan).expect("a thread");
+        let choices = FormatOptions::default();
+        let mut receiver = start(input, Lookahead::Whole, choices, plan).expect("a thread");
         let (mut batches, mut problems) = (Vec::new(), Vec::new());
         while let Some(event) = receiver.blocking_recv() {
             match event {
@@ -192,9 +197,9 @@ mod tests {
         (batches, problems)
     }
 
-    const TO_THE_END: Plan = Plan {
+    const TO_THE_END: ReaderOptions = ReaderOptions {
         skip: 0,
-        to_the_end: true,
+        continues_on_error: true,
         is_transactional: false,
     };
 
@@ -238,8 +243,8 @@ mod tests {
             (lines(&batches), &problems[..]),
             (vec![1, 2, 4], &[expected.to_owned()][..])
         );
-        let stop = Plan {
-            to_the_end: false,
+        let stop = ReaderOptions {
+            continues_on_error: false,
             ..TO_THE_END
         };
         let (batches, problems) = all(input, stop);
@@ -248,7 +253,7 @@ mod tests {
 
     #[test]
     fn skipped_records_still_count_as_bytes_read() {
-        let plan = Plan {
+        let plan = ReaderOptions {
             skip: 2,
             ..TO_THE_END
         };
@@ -259,13 +264,13 @@ mod tests {
 
     #[test]
     fn an_endless_line_is_refused_before_it_exhausts_memory() {
-        let plan = Plan {
-            to_the_end: false,
+        let plan = ReaderOptions {
+            continues_on_error: false,
             ..TO_THE_END
         };
         let endless = std::io::repeat(b'x');
         let mut events =
-            start(endless, Patience::First, Choices::default(), plan).expect("a thread");
+            start(endless, Lookahead::First, FormatOptions::default(), plan).expect("a thread");
         let Some(ReaderEvent::Problem(problem)) = events.blocking_recv() else {
             panic!("no problem was reported");
         };

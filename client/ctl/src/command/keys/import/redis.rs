@@ -13,9 +13,9 @@ use tinykv_command::value::CollectionKind;
 use tinykv_keys::{Database, check_key, check_value};
 use tinykv_types::portable::{Chunk, Element};
 
-use super::read::Each;
+use super::read::RecordSink;
 use crate::failure::Failure;
-use crate::records::{Moment, Outcome, Problem, Record, kind_named};
+use crate::records::{Outcome, Problem, Record, UtcTime, kind_named};
 use crate::text::escaped;
 pub(super) use address::Address;
 use connection::{Connection, Reply};
@@ -25,7 +25,7 @@ use pages::{PAGE_BYTES, PAGE_ELEMENTS, Pages};
 const SCAN_COUNT: &[u8] = b"128";
 
 /// Maximum number of keys that a report names.
-const NAMED_MAX: usize = 10;
+const LISTED_KEYS_MAX: usize = 10;
 
 /// A server that has accepted the login.
 pub(super) struct Server {
@@ -43,14 +43,14 @@ struct Key {
     name: Bytes,
     /// The kind of collection, or `None` for a string.
     kind: Option<CollectionKind>,
-    expires_at: Option<Moment>,
+    expires_at: Option<UtcTime>,
     /// Whether the key is too large for a pipeline, or is a stream.
     needs_pages: bool,
 }
 
 /// Turns keys into records, and remembers those with problems.
 struct Output<'a> {
-    each: Each<'a>,
+    each: RecordSink<'a>,
     records: u64,
     refused: Report,
     changed: Report,
@@ -69,7 +69,7 @@ impl Server {
         let (mut pipeline, mut pager) = (Connection::open(address)?, Connection::open(address)?);
         let databases = match address.database {
             Some(database) => vec![database],
-            None => databases(&mut pipeline)?,
+            None => list_databases(&mut pipeline)?,
         };
         let mut outcome = Outcome {
             layout: address.to_string(),
@@ -81,9 +81,9 @@ impl Server {
                 .warnings
                 .push("the server is one node of a cluster; import from each primary".to_owned());
         }
-        pager.has_field_expiry = pager.knows(b"HPEXPIRETIME")?;
+        pager.has_field_expiry = pager.has_command(b"HPEXPIRETIME")?;
         Ok(Server {
-            has_expiry_times: pipeline.knows(b"PEXPIRETIME")?,
+            has_expiry_times: pipeline.has_command(b"PEXPIRETIME")?,
             pipeline,
             pager,
             databases,
@@ -93,7 +93,7 @@ impl Server {
 
     /// Passes all records to `each`. Keys that TinyKV cannot hold are skipped, and become one problem at the
     /// end.
-    pub(super) fn run(mut self, each: Each<'_>) -> Outcome {
+    pub(super) fn run(mut self, each: RecordSink<'_>) -> Outcome {
         let mut output = Output {
             each,
             records: 0,
@@ -154,7 +154,7 @@ impl Server {
     ) -> Result<Vec<Key>, Failure> {
         let (expiry, base_ms): (&[u8], _) = match self.has_expiry_times {
             true => (b"PEXPIRETIME", 0),
-            false => (b"PTTL", Moment::now().ms),
+            false => (b"PTTL", UtcTime::now().ms),
         };
         for name in &names {
             self.pipeline.send(&[b"TYPE", name]);
@@ -174,7 +174,7 @@ impl Server {
                 kind,
                 expires_at: u64::try_from(expiry_ms)
                     .ok()
-                    .map(|ms| Moment::new(base_ms + ms)),
+                    .map(|ms| UtcTime::new(base_ms + ms)),
                 needs_pages: kind
                     .is_some_and(|it| it == CollectionKind::Stream || size > PAGE_BYTES),
             };
@@ -203,7 +203,7 @@ impl Server {
             match (self.pipeline.receive()?, pages(key)) {
                 (Reply::Null, _) => {}
                 (Reply::TooLong, _) => output.refused.add(key, connection::TOO_LONG),
-                (reply, None) => output.record(key, reply.bytes()?)?,
+                (reply, None) => output.emit_record(key, reply.bytes()?)?,
                 (reply, Some(mut pages)) => match pages.on_reply(reply) {
                     Ok(elements) if pages.is_over => {
                         bytes += elements.iter().map(Element::size).sum::<usize>();
@@ -214,15 +214,15 @@ impl Server {
             }
             if bytes > PAGE_BYTES {
                 bytes = 0;
-                self.pass_whole(std::mem::take(&mut whole), output)?;
+                self.emit_whole(std::mem::take(&mut whole), output)?;
             }
         }
-        self.pass_whole(whole, output)?;
+        self.emit_whole(whole, output)?;
         long.into_iter()
-            .try_for_each(|key| self.read_long(key, output))
+            .try_for_each(|key| self.read_paged(key, output))
     }
 
-    fn pass_whole(
+    fn emit_whole(
         &mut self,
         whole: Vec<(&Key, Vec<Element>)>,
         output: &mut Output<'_>,
@@ -232,19 +232,19 @@ impl Server {
         }
         for (key, mut elements) in whole {
             pages::receive_expiries(&mut self.pager, &mut elements)?;
-            output.chunk(key, 0, elements)?;
+            output.emit_chunk(key, 0, elements)?;
         }
         Ok(())
     }
 
-    fn read_long(&mut self, key: &Key, output: &mut Output<'_>) -> Result<(), Failure> {
+    fn read_paged(&mut self, key: &Key, output: &mut Output<'_>) -> Result<(), Failure> {
         let kind = key.kind.expect("only collections have pages");
         let is_watched = self.pager.call(&[b"WATCH", &key.name])?.bytes().is_ok();
         let (mut offset, refused_before) = (0, output.refused.count);
         let mut pass = |elements: Vec<Element>| {
             let len = elements.len() as u64;
             if output.refused.count == refused_before {
-                output.chunk(key, offset, elements)?;
+                output.emit_chunk(key, offset, elements)?;
             }
             // Only a list needs exact offsets, and the pages of other types may repeat elements.
             offset = match kind {
@@ -274,7 +274,12 @@ impl Server {
 }
 
 impl Output<'_> {
-    fn chunk(&mut self, key: &Key, offset: u64, elements: Vec<Element>) -> Result<(), Failure> {
+    fn emit_chunk(
+        &mut self,
+        key: &Key,
+        offset: u64,
+        elements: Vec<Element>,
+    ) -> Result<(), Failure> {
         let Some(kind) = elements.first().map(Element::kind) else {
             return Ok(());
         };
@@ -286,14 +291,14 @@ impl Output<'_> {
             elements,
         };
         match chunk.check() {
-            Ok(()) => self.record(key, chunk.encode())?,
+            Ok(()) => self.emit_record(key, chunk.encode())?,
             Err(reason) => self.refused.add(key, reason),
         }
         Ok(())
     }
 
     /// Passes on a string or an encoded chunk. Fails once the import has stopped.
-    fn record(&mut self, key: &Key, value: Bytes) -> Result<(), Failure> {
+    fn emit_record(&mut self, key: &Key, value: Bytes) -> Result<(), Failure> {
         let Some(raw_key) = key.database.raw_key(&key.name) else {
             self.refused.add(key, "its prefix is reserved");
             return Ok(());
@@ -321,7 +326,7 @@ impl Output<'_> {
 impl Report {
     fn add(&mut self, key: &Key, remark: &str) {
         self.count += 1;
-        if self.named.len() < NAMED_MAX {
+        if self.named.len() < LISTED_KEYS_MAX {
             let name = escaped(&key.name);
             self.named.push(format!(
                 "\n  `{name:.200}` of database {}: {remark}",
@@ -336,10 +341,10 @@ impl Report {
 }
 
 /// Returns database 0 and the others that have keys.
-fn databases(connection: &mut Connection) -> Result<Vec<Database>, Failure> {
+fn list_databases(connection: &mut Connection) -> Result<Vec<Database>, Failure> {
     let info = connection.call(&[b"INFO", b"keyspace"])?.text();
     let info =
-        info.map_err(|it| it.and("name one database in the URL, as in redis://HOST:PORT/0"))?;
+        info.map_err(|it| it.with_line("name one database in the URL, as in redis://HOST:PORT/0"))?;
     let number = |line: &str| line.strip_prefix("db")?.split(':').next()?.parse().ok();
     let mut all = vec![Database::default()];
     for number in info.lines().filter_map(number).filter(|it| *it > 0) {

@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::records::{Compression, Patience};
+use crate::records::{Compression, Lookahead};
 
 /// An open input.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl Source {
         };
         let is_text = |start: &u64| {
             let mut magic = [0; 4];
-            file.read_exact_at(&mut magic, *start).is_err() || Compression::of(&magic).is_none()
+            file.read_exact_at(&mut magic, *start).is_err() || Compression::detect(&magic).is_none()
         };
         let bytes = start
             .filter(is_text)
@@ -50,12 +50,12 @@ impl Source {
 
     /// Returns a handle to the input. A file is rewound to its start; a pipe continues at its
     /// current position.
-    pub(super) fn input(&self) -> io::Result<(File, Patience)> {
+    pub(super) fn input(&self) -> io::Result<(File, Lookahead)> {
         let mut file = self.file.try_clone()?;
         let Some(start) = self.start else {
-            return Ok((file, Patience::First));
+            return Ok((file, Lookahead::First));
         };
         file.seek(SeekFrom::Start(start))?;
-        Ok((file, Patience::Whole))
+        Ok((file, Lookahead::Whole))
     }
 }

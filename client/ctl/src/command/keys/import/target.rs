@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tinykv_client::{BatchError, RawClient, TransactionClient};
 
-use super::fate::Fate;
-use super::load::Loads;
+use super::load::PendingChunks;
+use super::outcome::BatchOutcome;
 use super::read::Batch;
 use crate::command::keys::collections::Client;
-use crate::records::{Moment, Record};
+use crate::records::{Record, UtcTime};
 
 /// Maximum number of times to resend undetermined records. Each attempt may take a full call
 /// timeout.
@@ -24,12 +24,12 @@ pub(super) enum Target {
 
 impl Target {
     /// Writes a batch. With `resend`, undetermined records are sent again.
-    pub(super) async fn write(self, batch: Batch, resend: bool) -> (Batch, Fate) {
-        let mut fate = Fate::default();
+    pub(super) async fn write(self, batch: Batch, resend: bool) -> (Batch, BatchOutcome) {
+        let mut fate = BatchOutcome::default();
         self.send(&batch.records, &mut fate).await;
         if resend {
             for _ in 0..RESENDS_MAX {
-                let again = fate.to_repeat(&batch);
+                let again = fate.records_to_resend(&batch);
                 if again.is_empty() {
                     break;
                 }
@@ -41,20 +41,20 @@ impl Target {
     }
 
     /// Waits until the commits that run in the background have removed their locks.
-    pub(super) async fn settle(&self) {
+    pub(super) async fn wait_for_commits(&self) {
         if let Target::Transactional(client) = self {
             client.settle().await;
         }
     }
 
-    async fn send(&self, records: &[Record], fate: &mut Fate) {
+    async fn send(&self, records: &[Record], fate: &mut BatchOutcome) {
         match self {
             Target::Raw(client) if records.iter().any(|record| record.is_chunk) => {
-                let (strings, mut loads) = Loads::separate(records);
+                let (strings, mut loads) = PendingChunks::separate(records);
                 let (put, loaded) = tokio::join!(put(&client.raw, &strings), loads.write(client));
                 fate.on_answer(put);
                 if let Err(error) = loaded {
-                    fate.on_unloaded(loads.into_keys(), error);
+                    fate.on_load_failed(loads.into_keys(), error);
                 }
             }
             Target::Raw(client) => fate.on_answer(put(&client.raw, records).await),
@@ -76,10 +76,10 @@ async fn put(client: &RawClient, records: &[Record]) -> Result<(), BatchError> {
         let pair = |record: &Record| (record.key.clone(), record.value.clone());
         return client.batch_put(records.iter().map(pair).collect()).await;
     }
-    let now = Moment::now();
+    let now = UtcTime::now();
     let value = |record: &Record| {
         // A record that has expired since it was read gets the minimum time to live.
-        let left = |at: Moment| at.since(now).unwrap_or(Duration::from_millis(1));
+        let left = |at: UtcTime| at.since(now).unwrap_or(Duration::from_millis(1));
         let ttl = record.expires_at.map(left);
         (record.key.clone(), record.value.clone(), ttl)
     };

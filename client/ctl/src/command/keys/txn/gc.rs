@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde_json::json;
 use tinykv_client::{Timestamp, TransactionClient};
 
-use super::{Failure, Global, time};
+use super::{Failure, Global, parse_duration};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Gc {
@@ -13,7 +13,7 @@ pub(super) struct Gc {
     #[arg(long, value_name = "NAME", requires = "time")]
     hold: Option<String>,
     /// Duration of the hold, such as 30m or 1h
-    #[arg(long = "for", value_name = "TIME", value_parser = time, requires = "hold")]
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration, requires = "hold")]
     time: Option<Duration>,
     /// Release a hold before it expires
     #[arg(long, value_name = "NAME", conflicts_with = "hold")]
@@ -29,7 +29,7 @@ impl Gc {
         if let Some((name, time)) = self.hold.zip(self.time) {
             let at = client.now().await?;
             client.hold(&name, at, time).await?;
-            global.answer(&json!({ "at": at.0 }), &at.to_string());
+            global.print_result(&json!({ "at": at.0 }), &at.to_string());
             return Ok(());
         }
         let history = client.history().await?;
@@ -40,29 +40,33 @@ impl Gc {
                 )));
             }
             client.release(&name).await?;
-            global.answer(&json!({ "released": true }), "OK");
+            global.print_result(&json!({ "released": true }), "OK");
             return Ok(());
         }
         let (safe_point, cleared) = (history.safe_point, history.cleared);
         let mut text = format!(
             "safe point: {}\ncleared: {}",
-            shown(safe_point),
-            shown(cleared)
+            format_timestamp(safe_point),
+            format_timestamp(cleared)
         );
         let mut holds = Vec::new();
         for hold in history.holds {
             let seconds = hold.left.as_secs();
             let left = humantime::format_duration(Duration::from_secs(seconds));
-            text += &format!("\nhold {:?}: {}, for {left}", hold.name, shown(hold.at));
+            text += &format!(
+                "\nhold {:?}: {}, for {left}",
+                hold.name,
+                format_timestamp(hold.at)
+            );
             holds.push(json!({ "name": hold.name, "at": hold.at.0, "left_seconds": seconds }));
         }
         let all = json!({ "safe_point": safe_point.0, "cleared": cleared.0, "holds": holds });
-        global.answer(&all, &text);
+        global.print_result(&all, &text);
         Ok(())
     }
 }
 
-fn shown(at: Timestamp) -> String {
+fn format_timestamp(at: Timestamp) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(at.unix_ms());
     match at.0 {
         0 => "none".to_owned(),

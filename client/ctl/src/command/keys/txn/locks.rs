@@ -6,12 +6,12 @@ use serde::Serialize;
 use serde_json::json;
 use tinykv_client::{HeldLock, TransactionClient, TransactionState};
 
-use super::time;
+use super::parse_duration;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output;
-use crate::records::Moment;
-use crate::text::{Format, shortened};
+use crate::records::UtcTime;
+use crate::text::{Format, truncate_key};
 
 /// Default maximum number of locks to list.
 const LIMIT: usize = 1_000;
@@ -19,7 +19,7 @@ const LIMIT: usize = 1_000;
 #[derive(Debug, clap::Args)]
 pub(super) struct Locks {
     /// Only locks of transactions that started at least TIME ago, such as 10s
-    #[arg(long, value_name = "TIME", value_parser = time, default_value = "0s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "0s")]
     older_than: Duration,
     /// Maximum number of locks
     #[arg(long, value_name = "N", default_value_t = LIMIT)]
@@ -29,13 +29,13 @@ pub(super) struct Locks {
 #[derive(Debug, clap::Args)]
 pub(super) struct Resolve {
     /// Only locks of transactions that started at least TIME ago, such as 10s
-    #[arg(long, value_name = "TIME", value_parser = time, default_value = "0s")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "0s")]
     older_than: Duration,
 }
 
 /// A row of `txn locks`.
 #[derive(Debug, Serialize)]
-struct Printed {
+struct LockRow {
     key: String,
     primary: String,
     /// The start timestamp, which identifies the transaction.
@@ -46,15 +46,15 @@ struct Printed {
     state: String,
 }
 
-impl Printed {
-    fn new(format: Format, lock: &HeldLock) -> Printed {
+impl LockRow {
+    fn new(format: Format, lock: &HeldLock) -> LockRow {
         let text = |bytes: &[u8]| String::from_utf8_lossy(&format.print(bytes)).into_owned();
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        Printed {
+        LockRow {
             key: text(&lock.key),
             primary: text(&lock.primary),
             start: lock.start.0,
-            began: Moment::new(lock.start.unix_ms()).to_string(),
+            began: UtcTime::new(lock.start.unix_ms()).to_string(),
             age_ms: ms(lock.age),
             life_ms: ms(lock.life),
             state: match lock.state {
@@ -74,8 +74,8 @@ impl Locks {
         client: &TransactionClient,
     ) -> Result<(), Failure> {
         let locks = client.locks(self.older_than, self.limit).await?;
-        let printed = locks.iter().map(|lock| Printed::new(global.format, lock));
-        let printed: Vec<Printed> = printed.collect();
+        let printed = locks.iter().map(|lock| LockRow::new(global.format, lock));
+        let printed: Vec<LockRow> = printed.collect();
         let header = [
             "key",
             "primary",
@@ -88,8 +88,8 @@ impl Locks {
         output::list(global.output(), &printed, &header, |lock| {
             let seconds = |ms: u64| format!("{:.1} s", ms as f64 / 1e3);
             vec![
-                shortened(&lock.key),
-                shortened(&lock.primary),
+                truncate_key(&lock.key),
+                truncate_key(&lock.primary),
                 lock.start.to_string(),
                 lock.began.clone(),
                 seconds(lock.age_ms),
@@ -109,7 +109,7 @@ impl Resolve {
         client: &TransactionClient,
     ) -> Result<(), Failure> {
         let resolved = client.resolve_locks(self.older_than).await?;
-        global.answer(&json!({ "resolved": resolved }), &resolved.to_string());
+        global.print_result(&json!({ "resolved": resolved }), &resolved.to_string());
         Ok(())
     }
 }

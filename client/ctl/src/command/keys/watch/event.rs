@@ -8,7 +8,7 @@ use tinykv_proto::store::KeyChange;
 use crate::command::keys::data::value_text;
 use crate::failure::Failure;
 use crate::global::Global;
-use crate::records::{Moment, WrittenRecord};
+use crate::records::{UtcTime, WrittenRecord};
 use crate::text::escaped;
 
 /// A write, or the current value of a key.
@@ -16,7 +16,7 @@ pub(super) struct Event<'a> {
     key: &'a [u8],
     kind: Kind<'a>,
     commit: Option<Timestamp>,
-    pub(super) expires_at: Option<Moment>,
+    pub(super) expires_at: Option<UtcTime>,
     /// Whether this is a current value that `--values` asked for.
     pub(super) is_initial: bool,
 }
@@ -30,7 +30,7 @@ enum Kind<'a> {
 }
 
 impl<'a> Event<'a> {
-    pub(super) fn of_feed(change: &'a Change) -> Result<Event<'a>, Failure> {
+    pub(super) fn from_feed(change: &'a Change) -> Result<Event<'a>, Failure> {
         let (kind, expires_at) = match &change.kind {
             ChangeKind::Put {
                 value, expires_at, ..
@@ -53,12 +53,12 @@ impl<'a> Event<'a> {
             key: &change.key,
             kind,
             commit: change.commit,
-            expires_at: expires_at.map(Moment::from),
+            expires_at: expires_at.map(UtcTime::from),
             is_initial: false,
         })
     }
 
-    pub(super) fn of_subscription(change: &'a KeyChange) -> Event<'a> {
+    pub(super) fn from_subscription(change: &'a KeyChange) -> Event<'a> {
         let type_name = &change.collection;
         let kind = match (&change.value, &change.end_key) {
             _ if !type_name.is_empty() => Kind::Collection { type_name },

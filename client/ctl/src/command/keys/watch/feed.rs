@@ -91,7 +91,7 @@ impl<'a> Feed<'a> {
             global,
             client,
             watcher,
-            stdout: Stdout::open().map_err(|error| cannot_write(&error))?,
+            stdout: Stdout::open().map_err(|error| write_error(&error))?,
             file: file.transpose()?,
             signals: path.map(|_| Signals::listen()).transpose()?,
             is_interrupted: false,
@@ -132,7 +132,7 @@ impl<'a> Feed<'a> {
         while left > 0 {
             let was_listing = self.watcher.is_listing();
             let batch = tokio::select! {
-                batch = self.watcher.next() => batch.map_err(|error| self.flags.failure(error))?,
+                batch = self.watcher.next() => batch.map_err(|error| self.flags.explain_error(error))?,
                 _ = ticks.tick() => {
                     self.on_tick()?;
                     ticks.reset();
@@ -150,7 +150,7 @@ impl<'a> Feed<'a> {
                 let bytes = u32::try_from(left).expect("less than the changes of one batch");
                 let request = || self.flags.resume(&position).page_bytes(bytes);
                 let opened = self.client.open(request).await;
-                self.watcher = opened.map_err(|error| self.flags.failure(error))?;
+                self.watcher = opened.map_err(|error| self.flags.explain_error(error))?;
                 continue;
             }
             let offset = self.stdout.start_write(self.format(&batch, count)?);
@@ -162,7 +162,7 @@ impl<'a> Feed<'a> {
                 return end_of_output(&error);
             }
             if was_listing && !self.watcher.is_listing() && count == batch.changes.len() {
-                output::note("all current values are printed");
+                output::print_note("all current values are printed");
             }
             left = left.saturating_sub(count);
         }
@@ -173,7 +173,7 @@ impl<'a> Feed<'a> {
         let failure = self.watcher.last_failure();
         match (&failure, self.is_interrupted) {
             (Some(error), false) => report_outage(error),
-            (None, true) => output::note("the watch continues; no write was missed"),
+            (None, true) => output::print_note("the watch continues; no write was missed"),
             _ => {}
         }
         self.is_interrupted = failure.is_some();
@@ -189,7 +189,7 @@ impl<'a> Feed<'a> {
     fn format(&self, batch: &Batch, count: usize) -> Result<Vec<u8>, Failure> {
         let mut text = Vec::new();
         for (index, change) in batch.changes[..count].iter().enumerate() {
-            let mut event = Event::of_feed(change)?;
+            let mut event = Event::from_feed(change)?;
             event.is_initial = index + batch.listed >= batch.changes.len();
             // A plain watch prints the same fields on clusters with and without feeds.
             event.expires_at = event.expires_at.filter(|_| self.flags.needs_feed());
@@ -207,7 +207,7 @@ impl<'a> Feed<'a> {
     }
 }
 
-pub(super) fn cannot_write(error: &io::Error) -> Failure {
+pub(super) fn write_error(error: &io::Error) -> Failure {
     Failure::Refused(format!("cannot write the output: {error}"))
 }
 
@@ -215,7 +215,7 @@ pub(super) fn cannot_write(error: &io::Error) -> Failure {
 fn end_of_output(error: &io::Error) -> Result<(), Failure> {
     match error.kind() {
         io::ErrorKind::BrokenPipe => Ok(()),
-        _ => Err(cannot_write(error)),
+        _ => Err(write_error(error)),
     }
 }
 
@@ -239,7 +239,7 @@ fn is_outage(error: &Error) -> bool {
 fn report_outage(error: &Error) {
     let error = error.to_string();
     let reason = error.lines().next().unwrap_or_default();
-    output::note(&format!(
+    output::print_note(&format!(
         "some watched keys are unreachable ({reason}); retrying, see `tinykv-ctl status`"
     ));
 }

@@ -9,18 +9,18 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use tinykv_client::watch::{Position, WatchError};
 
-use super::feed::cannot_write;
+use super::feed::write_error;
 use super::stdout::Stdout;
 use crate::command::keys::data::prefix_end;
 use crate::command::keys::key_kind::KeyKind;
 use crate::failure::Failure;
-use crate::private::{self, Readers};
+use crate::private::{self, FileMode};
 use crate::text::escaped;
 
 /// A larger file is not read, because it cannot be a position.
 const BYTES_MAX: u64 = 256 << 20;
 
-const START_AGAIN: &str = "remove the file and start again with --values";
+const RESTART_HINT: &str = "remove the file and start again with --values";
 
 /// A position file, and the positions that wait for their output to be delivered.
 pub(super) struct PositionFile {
@@ -62,8 +62,8 @@ impl PositionFile {
     pub(super) fn maybe_save(&mut self, stdout: &Stdout) -> Result<(), Failure> {
         if let Some(due) = self.due.as_ref().filter(|it| it.position != self.saved) {
             if !stdout
-                .confirm(due.offset)
-                .map_err(|error| cannot_write(&error))?
+                .confirm_delivery(due.offset)
+                .map_err(|error| write_error(&error))?
             {
                 return Ok(());
             }
@@ -87,16 +87,16 @@ pub(super) fn read(
     range: &(Bytes, Bytes),
     kind: &KeyKind,
 ) -> Result<Option<Position>, Failure> {
-    let unreadable = |error| refusal(path, &format!("cannot be read: {error}"));
-    let damaged = || failure(path, &WatchError::DamagedPosition);
+    let unreadable = |error| file_error(path, &format!("cannot be read: {error}"));
+    let damaged = || explain_error(path, &WatchError::DamagedPosition);
     let bytes = match path.metadata() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(unreadable(error)),
         Ok(it) if !it.is_file() => {
-            return Err(refusal(path, "is not a regular file: give another path"));
+            return Err(file_error(path, "is not a regular file: give another path"));
         }
         Ok(it) if it.len() == 0 => {
-            return Err(refusal(
+            return Err(file_error(
                 path,
                 "is empty: remove it, and a new watch will create it",
             ));
@@ -114,46 +114,46 @@ pub(super) fn read(
         _ if position.range() == *range => return Ok(Some(position)),
         _ => format!(
             "{}, not {}: watch the same keys",
-            describe(&position.range()),
-            describe(range)
+            describe_range(&position.range()),
+            describe_range(range)
         ),
     };
-    Err(refusal(
+    Err(file_error(
         path,
         &format!("is for {mismatch}, or use another file"),
     ))
 }
 
 /// Describes the error of a watch that uses this file.
-pub(super) fn failure(path: &Path, error: &WatchError) -> Failure {
+pub(super) fn explain_error(path: &Path, error: &WatchError) -> Failure {
     let problem = match error {
         WatchError::DamagedPosition => {
-            format!("is damaged or holds no position: check the path, or {START_AGAIN}")
+            format!("is damaged or holds no position: check the path, or {RESTART_HINT}")
         }
         WatchError::OtherCluster { .. } => {
-            format!("is from another cluster (a clone counts as one): check -u, or {START_AGAIN}")
+            format!("is from another cluster (a clone counts as one): check -u, or {RESTART_HINT}")
         }
         WatchError::OtherKeys { position, .. } => {
             format!("is for another keyspace ({position}): correct --keyspace, or use another file")
         }
         WatchError::HistoryGone { message, .. } => {
-            format!("is too old: {message}\nchanges may have been missed: {START_AGAIN}")
+            format!("is too old: {message}\nchanges may have been missed: {RESTART_HINT}")
         }
         _ => return Failure::Refused(error.to_string()),
     };
-    refusal(path, &problem)
+    file_error(path, &problem)
 }
 
-fn refusal(path: &Path, problem: &str) -> Failure {
+fn file_error(path: &Path, problem: &str) -> Failure {
     Failure::Refused(format!("the position file {} {problem}", path.display()))
 }
 
 /// Only the owner may read the file, because a position contains keys.
 fn write(path: &Path, position: &Position) -> Result<(), Failure> {
-    private::write(path, &format!("{position}\n"), Readers::Owner)
+    private::write(path, &format!("{position}\n"), FileMode::Owner)
 }
 
-fn describe((start, end): &(Bytes, Bytes)) -> String {
+fn describe_range((start, end): &(Bytes, Bytes)) -> String {
     let first = escaped(start);
     if end.strip_suffix(&[0]) == Some(&start[..]) {
         format!("the key `{first}`")

@@ -63,7 +63,7 @@ impl Stdout {
     pub(super) async fn drain(&mut self) -> io::Result<()> {
         self.flush().await?;
         while self.file_type.is_fifo() {
-            let is_empty = self.unread()? == 0;
+            let is_empty = self.unread_bytes()? == 0;
             // This also gives a reader such as `head` the time to close the pipe.
             tokio::time::sleep(DRAIN_INTERVAL).await;
             if is_empty || self.is_closed() {
@@ -76,9 +76,9 @@ impl Stdout {
     /// Returns whether the output up to `offset` is delivered: synced to a file, taken from a pipe
     /// or written to anything else. A reader that has closed its pipe may have discarded its last
     /// read, so nothing more counts as delivered to it.
-    pub(super) fn confirm(&self, offset: u64) -> io::Result<bool> {
+    pub(super) fn confirm_delivery(&self, offset: u64) -> io::Result<bool> {
         if self.file_type.is_fifo() {
-            return Ok(offset + self.unread()? <= self.written && !self.is_closed());
+            return Ok(offset + self.unread_bytes()? <= self.written && !self.is_closed());
         }
         if self.file_type.is_file() {
             self.file.sync_data()?;
@@ -87,7 +87,7 @@ impl Stdout {
     }
 
     /// Returns the number of bytes in the pipe.
-    fn unread(&self) -> io::Result<u64> {
+    fn unread_bytes(&self) -> io::Result<u64> {
         let mut bytes: libc::c_int = 0;
         // SAFETY: the descriptor is open, and FIONREAD writes one `int`.
         match unsafe { libc::ioctl(self.file.as_raw_fd(), libc::FIONREAD, &raw mut bytes) } {

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use tinykv_env::Prng;
 
-use super::{Codec, Compressor, RATIO_MAX, TRIES, uncompress};
+use super::{Codec, Compressor, RATIO_MAX, RETRY_INTERVAL_BLOCKS, uncompress};
 use crate::Compression;
 
 /// Text of few words, so that every codec finds something to do.
@@ -66,7 +66,7 @@ fn an_incompressible_block_is_stored_uncompressed() {
 fn compression_resumes_soon_after_incompressible_blocks() {
     let random = &mut Prng::new(5);
     let (mut compressor, mut skipped) = (Compressor::default(), 0);
-    for random_blocks in 0..5 * TRIES {
+    for random_blocks in 0..5 * RETRY_INTERVAL_BLOCKS {
         for _ in 0..random_blocks {
             // A twentieth could be saved.
             let mut block = vec![0; 4000];
@@ -74,10 +74,13 @@ fn compression_resumes_soon_after_incompressible_blocks() {
             assert_eq!(compressor.compress(&block, Compression::Lz4), None);
         }
         let block = text(random, 4000);
-        let stored = (0..TRIES)
+        let stored = (0..RETRY_INTERVAL_BLOCKS)
             .position(|_| compressor.compress(&block, Compression::Zstd).is_some())
             .expect("one block is tried");
-        assert!(stored == 0 || random_blocks > TRIES, "{random_blocks}");
+        assert!(
+            stored == 0 || random_blocks > RETRY_INTERVAL_BLOCKS,
+            "{random_blocks}"
+        );
         skipped += stored;
     }
     assert!(skipped > 0);

@@ -8,8 +8,8 @@ use tinykv_command::{Condition, Conflict, Expiry, NewExpiry, Reply};
 use tinykv_keys::VALUE_BYTES_MAX;
 use tinykv_replica::{ApplyContext, NeedsKeys};
 
-use crate::apply::integer::integer;
-use crate::apply::{advance, live};
+use crate::apply::integer::parse_integer;
+use crate::apply::{advance_time, decode_live};
 
 /// The arguments of a conditional put.
 pub(super) struct Put {
@@ -26,13 +26,13 @@ pub(super) fn increment(
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
     let stored = context.get(&key)?;
-    let previous = match live(stored, now, context) {
+    let previous = match decode_live(stored, now, context) {
         Ok(previous) => previous,
         Err(error) => return Ok(Reply::Unreadable(error)),
     };
     let (number, expires_at) = match previous {
         None => (0, None),
-        Some(value) => match integer(&value.payload) {
+        Some(value) => match parse_integer(&value.payload) {
             Some(number) => (number, value.expires_at),
             None => return Ok(Reply::Conflict(Conflict::NotAnInteger)),
         },
@@ -56,7 +56,7 @@ pub(super) fn append(
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
     let stored = context.get(&key)?;
-    let previous = match live(stored, now, context) {
+    let previous = match decode_live(stored, now, context) {
         Ok(previous) => previous,
         Err(error) => return Ok(Reply::Unreadable(error)),
     };
@@ -86,7 +86,7 @@ pub(super) fn put_if(
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
     let stored = context.get(&put.key)?;
-    let previous = match live(stored, now, context) {
+    let previous = match decode_live(stored, now, context) {
         Ok(previous) => previous,
         Err(error) => return Ok(Reply::Unreadable(error)),
     };
@@ -123,7 +123,7 @@ pub(super) fn remove(
             continue;
         }
         // An undecodable value counts as removed: no client could read it, but the key exists.
-        if !matches!(live(stored, now, context), Ok(None)) {
+        if !matches!(decode_live(stored, now, context), Ok(None)) {
             removed += 1;
         }
         context.delete(key);
@@ -138,7 +138,7 @@ pub(super) fn expire(
     context: &mut ApplyContext<'_>,
 ) -> Result<Reply, NeedsKeys> {
     let stored = context.get(&key)?;
-    let previous = match live(stored, now, context) {
+    let previous = match decode_live(stored, now, context) {
         Ok(Some(previous)) => previous,
         Ok(None) => return Ok(Reply::Expiry(Expiry::NotFound)),
         Err(error) => return Ok(Reply::Unreadable(error)),
@@ -163,7 +163,7 @@ fn expires_at(
 ) -> Option<PlacementTime> {
     match ttl_ms {
         0 => None,
-        ttl_ms => Some(advance(now, context).plus_ms(ttl_ms)),
+        ttl_ms => Some(advance_time(now, context).plus_ms(ttl_ms)),
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tinykv_keys::engine;
 use tinykv_transaction::record::{Lock, Past, Value};
-use tinykv_transaction::{Reader, Seen, Timestamp, past_range};
+use tinykv_transaction::{ReadResult, Reader, Timestamp, past_range};
 
 use super::mistakes::Mistake;
 use super::recovery::Found;
@@ -110,7 +110,7 @@ impl World {
             if self.is(Mistake::AsyncPassedOver) {
                 lock = lock.filter(|lock| !lock.is_async);
             }
-            if let Seen::Locked(lock) = reader.see(key, lock.as_ref(), &newest) {
+            if let ReadResult::Locked(lock) = reader.read(key, lock.as_ref(), &newest) {
                 self.meet(key, &lock, &mut reader).await;
                 continue;
             }
@@ -173,14 +173,14 @@ impl World {
 fn look(region: &Region, key: &Bytes, reader: &Reader) -> Look {
     let mut probes = Vec::new();
     let lock = region.lock(key);
-    let mut seen = reader.see(key, lock.as_ref(), &region.newest(key));
-    if seen == Seen::Replaced {
+    let mut seen = reader.read(key, lock.as_ref(), &region.newest(key));
+    if seen == ReadResult::Replaced {
         let range = past_range(key, reader.version);
-        seen = Seen::Nothing;
+        seen = ReadResult::Nothing;
         for (at, record) in region.data.range(range) {
             let (_, start) = engine::user_key_and_start(at).expect("our own key");
             let past = Past::decode(record).expect("our own record");
-            if let Some(found) = reader.see_past(Timestamp(start), &past) {
+            if let Some(found) = reader.read_past(Timestamp(start), &past) {
                 probes.push(Probe::ReadFromPast);
                 seen = found;
                 break;
@@ -188,8 +188,8 @@ fn look(region: &Region, key: &Bytes, reader: &Reader) -> Look {
         }
     }
     match seen {
-        Seen::Locked(lock) => Err(Box::new(lock)),
-        Seen::Value { value, start, .. } => {
+        ReadResult::Locked(lock) => Err(Box::new(lock)),
+        ReadResult::Value { value, start, .. } => {
             let value = match value {
                 Value::Inline(value) => value,
                 Value::Body { .. } => {
@@ -201,6 +201,6 @@ fn look(region: &Region, key: &Bytes, reader: &Reader) -> Look {
             };
             Ok((Some(value), probes))
         }
-        Seen::Nothing | Seen::Replaced => Ok((None, probes)),
+        ReadResult::Nothing | ReadResult::Replaced => Ok((None, probes)),
     }
 }

@@ -43,7 +43,7 @@ impl World {
                 // The transaction's commit will be pushed beyond the caller's read timestamp.
                 let drawn = [check.caller, check.now]
                     .into_iter()
-                    .filter(|it| it.is_point());
+                    .filter(|it| it.is_valid());
                 let mut state = self.state();
                 drawn.for_each(|timestamp| state.regions[region].raise(timestamp));
             }

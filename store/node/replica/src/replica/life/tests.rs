@@ -1,4 +1,4 @@
-//! Runs random event sequences in search of an invalid transition, at which `become_` panics.
+//! Runs random event sequences in search of an invalid transition, at which `transition_to` panics.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -13,18 +13,18 @@ use tinykv_raft::{
     PeerId, Snapshot, SnapshotMetadata, Term,
 };
 
-use super::{Damage, Life, Origin, Stop};
+use super::{DamagedPhase, LifecycleState, Origin, StopReason};
 use crate::effects::{EntryFetch, PersistToken, SnapshotHandle};
 use crate::event::{
-    AdminAction, AdminRequest, Birth, Event, InstallError, LocalBody, LocalMessage, PeerBody,
+    AdminAction, AdminRequest, BirthParams, Event, InstallError, LocalBody, LocalMessage, PeerBody,
     PeerMessage, ReceivedSnapshot,
 };
 use crate::machine::{KeyRange, Lookup, ReadError, Reader};
-use crate::merge::Absorbed;
+use crate::merge::AbsorbedGroup;
 use crate::region::{Peer, Region, RegionEpoch, RegionState, StoreId};
 use crate::shard::Shard;
 use crate::split::SplitIds;
-use crate::testing::Map;
+use crate::testing::MapMachine;
 use crate::{Effects, ShardConfig};
 
 const HERE: StoreId = StoreId(1);
@@ -54,7 +54,7 @@ impl Reader for Nothing {
 
 /// A store and the events that its shell has yet to deliver.
 struct World {
-    shard: Shard<Map>,
+    shard: Shard<MapMachine>,
     now: Duration,
     /// The next peer of each group without one.
     next_peers: BTreeMap<GroupId, PeerId>,
@@ -71,7 +71,7 @@ impl World {
     fn new() -> World {
         let config = ShardConfig::new(HERE, 1);
         World {
-            shard: Shard::new(config, Box::new(|_| Map)),
+            shard: Shard::new(config, Box::new(|_| MapMachine)),
             now: Duration::from_secs(1),
             next_peers: BTreeMap::new(),
             ids: CHILDREN,
@@ -88,7 +88,7 @@ impl World {
         let effects = self.shard.run_once(&mut vec![event], self.now, &Nothing);
         self.take(effects);
         for group in self.shard.groups().collect::<Vec<_>>() {
-            self.seen.insert(name(self.shard.life(group)));
+            self.seen.insert(name(self.shard.lifecycle(group)));
         }
     }
 
@@ -203,7 +203,7 @@ impl World {
     fn create(&mut self, group: GroupId) {
         let peer = Peer::voter(self.here(group), HERE);
         let state = self.state(group, vec![peer]);
-        self.run(Event::Create(Birth { peer, state }));
+        self.run(Event::Create(BirthParams { peer, state }));
     }
 
     fn envelope(&mut self, group: GroupId, body: PeerBody) -> PeerMessage {
@@ -263,7 +263,7 @@ impl World {
             state.region.end = Bytes::new();
             let absorbed = self.shard.groups().filter(|it| *it != LEFT);
             state.merges.absorbed = absorbed
-                .map(|group| Absorbed {
+                .map(|group| AbsorbedGroup {
                     group,
                     version: state.region.epoch.version,
                     is_inherited: false,
@@ -403,25 +403,25 @@ fn unreadable(group: GroupId, peer: PeerId) -> Event {
     Event::EntriesFetched { request, entries }
 }
 
-fn name(life: &Life) -> &'static str {
+fn name(life: &LifecycleState) -> &'static str {
     match life {
-        Life::Creating(Origin::Bootstrap) => "founded",
-        Life::Creating(Origin::Message) => "called",
-        Life::Creating(Origin::Split) => "split off",
-        Life::AwaitingSplit => "awaiting the split",
-        Life::Initializing => "initializing",
-        Life::Uninitialized => "uninitialized",
-        Life::Active => "active",
-        Life::Installing(_) => "installing",
-        Life::Stopped(Stop::Applied) => "stopped",
-        Life::Stopped(Stop::ForSnapshot) => "stopped for a snapshot",
-        Life::PendingRemoval => "to be removed",
-        Life::Removing(_) => "removing",
-        Life::Damaged(Damage::Creating(_)) => "damaged at once",
-        Life::Damaged(Damage::Waiting) => "damaged",
-        Life::Damaged(Damage::Installing(_)) => "damaged while installing",
-        Life::Damaged(Damage::Stopped(_)) => "damaged and stopped",
-        Life::Damaged(Damage::Removing(_)) => "damaged and removing",
+        LifecycleState::Creating(Origin::Bootstrap) => "founded",
+        LifecycleState::Creating(Origin::Message) => "called",
+        LifecycleState::Creating(Origin::Split) => "split off",
+        LifecycleState::AwaitingSplit => "awaiting the split",
+        LifecycleState::Initializing => "initializing",
+        LifecycleState::Uninitialized => "uninitialized",
+        LifecycleState::Active => "active",
+        LifecycleState::Installing(_) => "installing",
+        LifecycleState::Stopped(StopReason::Applied) => "stopped",
+        LifecycleState::Stopped(StopReason::ForSnapshot) => "stopped for a snapshot",
+        LifecycleState::PendingRemoval => "to be removed",
+        LifecycleState::Removing(_) => "removing",
+        LifecycleState::Damaged(DamagedPhase::Creating(_)) => "damaged at once",
+        LifecycleState::Damaged(DamagedPhase::Waiting) => "damaged",
+        LifecycleState::Damaged(DamagedPhase::Installing(_)) => "damaged while installing",
+        LifecycleState::Damaged(DamagedPhase::Stopped(_)) => "damaged and stopped",
+        LifecycleState::Damaged(DamagedPhase::Removing(_)) => "damaged and removing",
     }
 }
 

@@ -43,7 +43,7 @@ impl Leader {
             self.log.on_append(last, 1 << 20);
             self.log.flushed = last;
             let floor = self.log.leader_floor(&peers, &config);
-            if let Some(index) = self.log.cut(last, floor) {
+            if let Some(index) = self.log.compaction_index(last, floor) {
                 self.log.on_cut(
                     EntryId {
                         term: Term(1),

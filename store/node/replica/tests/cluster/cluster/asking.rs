@@ -5,7 +5,7 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Command, Event, Proposal, ReadRequest, RegionEpoch, WaiterId};
 
-use super::{Cluster, Figures, KEYS_PER_GROUP, Open};
+use super::{Cluster, KEYS_PER_GROUP, Open, Stats};
 use crate::history::{Ending, History};
 use crate::lists::encode_append;
 use crate::random::Random;
@@ -94,7 +94,7 @@ pub(super) fn lease_read(
     clock: Duration,
     history: &mut History,
     random: &mut Random,
-    figures: &mut Figures,
+    stats: &mut Stats,
     founded: u64,
 ) {
     let cells: Vec<_> = store.leases.values().collect();
@@ -110,7 +110,7 @@ pub(super) fn lease_read(
     if clock >= cell.valid_until || !is_covered {
         return;
     }
-    figures.lease_reads += 1;
+    stats.lease_reads += 1;
     let operation = history.invoke(&key, None);
     history.end(operation, Ending::Saw(store.list(key.as_bytes())));
 }

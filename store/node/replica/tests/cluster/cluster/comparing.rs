@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tinykv_raft::GroupId;
-use tinykv_replica::{AdminAction, AdminCommand, AdminRequest, Check, Event, Merges, Region};
+use tinykv_replica::{
+    AdminAction, AdminCommand, AdminRequest, ChecksumRequest, Event, MergeState, Region,
+};
 
 use super::Cluster;
 use crate::store::Checked;
@@ -50,7 +52,7 @@ impl Cluster {
                 assert_eq!(first.check.entry, check.entry, "{what}");
                 assert_eq!(shared(&first.check), shared(check), "{what}");
                 assert_eq!(&first.data, data, "{what} (F3)");
-                self.figures.compared += usize::from(!std::ptr::eq(first, checked));
+                self.stats.compared += usize::from(!std::ptr::eq(first, checked));
             }
         }
     }
@@ -58,7 +60,7 @@ impl Cluster {
 
 /// Returns the state that replicas must share. The machine's data is excluded, because after a
 /// restart [`crate::lists::Lists`] continues counting from the last value that it stored.
-fn shared(check: &Check) -> (&Region, bool, &Merges) {
+fn shared(check: &ChecksumRequest) -> (&Region, bool, &MergeState) {
     let state = &check.state;
     (&state.region, state.open, &state.merges)
 }

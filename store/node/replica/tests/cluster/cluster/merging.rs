@@ -153,7 +153,7 @@ impl Cluster {
             let mut peers = status.raft.peers.values();
             peers.all(|it| it.matched == last)
         });
-        is_complete && self.figures.frozen > 0
+        is_complete && self.stats.frozen > 0
     }
 
     /// Heals the cluster and checks that it converges, whatever the merge's outcome.
@@ -192,7 +192,7 @@ fn adjacent_regions_merge_in_either_direction() {
         for key in ["g1k1", "g2k1"] {
             cluster.append_until_acked(target, key);
         }
-        assert_eq!((cluster.figures.frozen, cluster.figures.thawed), (1, 0));
+        assert_eq!((cluster.stats.frozen, cluster.stats.thawed), (1, 0));
         cluster.conclude();
     }
 }
@@ -372,8 +372,8 @@ fn a_source_with_an_unreachable_peer_rolls_back_its_freeze() {
         cluster.stores[away as usize - 1].paused_until = u64::MAX;
         let (before, other) = (cluster.region_of(source), cluster.region_of(target));
         cluster.ask_merge(source, target);
-        cluster.until("it is frozen", |it| it.figures.frozen == 1);
-        let took = cluster.until("it thaws", |it| it.figures.thawed == 1);
+        cluster.until("it is frozen", |it| it.stats.frozen == 1);
+        let took = cluster.until("it thaws", |it| it.stats.thawed == 1);
         assert!(took < 8_000, "{took} ms");
         let thawed = cluster.region_of(source);
         let expected = RegionEpoch {
@@ -405,9 +405,9 @@ fn a_target_that_splits_declines_the_pending_merge() {
         cluster.run_for(100);
         let leader = cluster.leader_store(source).expect("it is led");
         cluster.administrate(leader, source, action);
-        cluster.until("it is frozen", |it| it.figures.frozen == 1);
-        cluster.until("it thaws", |it| it.figures.thawed == 1);
-        assert_eq!(cluster.figures.merged, 0);
+        cluster.until("it is frozen", |it| it.stats.frozen == 1);
+        cluster.until("it thaws", |it| it.stats.thawed == 1);
+        assert_eq!(cluster.stats.merged, 0);
         cluster.conclude();
     }
 }
@@ -438,9 +438,9 @@ fn only_one_of_two_concurrent_merges_into_a_target_commits() {
     cluster.ask_merge(LEFT, RIGHT);
     cluster.ask_merge(GroupId(3), RIGHT);
     cluster.until("both are decided", |cluster| {
-        cluster.figures.merged + cluster.figures.thawed == 2
+        cluster.stats.merged + cluster.stats.thawed == 2
     });
-    assert_eq!(cluster.figures.merged, 1, "the other named an older epoch");
+    assert_eq!(cluster.stats.merged, 1, "the other named an older epoch");
     cluster.conclude();
 }
 
@@ -450,8 +450,8 @@ fn regions_merging_into_each_other_both_roll_back() {
     let mut cluster = Cluster::with_leaders(3, 2, None);
     cluster.ask_merge(LEFT, RIGHT);
     cluster.ask_merge(RIGHT, LEFT);
-    cluster.until("both are frozen", |it| it.figures.frozen == 2);
-    cluster.until("both thaw", |it| it.figures.thawed == 2);
+    cluster.until("both are frozen", |it| it.stats.frozen == 2);
+    cluster.until("both thaw", |it| it.stats.thawed == 2);
     cluster.conclude();
 }
 
@@ -459,7 +459,7 @@ fn regions_merging_into_each_other_both_roll_back() {
 fn hibernating_regions_wake_to_merge() {
     let mut cluster = Cluster::with_leaders(3, 2, Some(2));
     cluster.until("all sleep", |cluster| {
-        let hibernating = |store: &Store| store.shard.as_ref().map(|it| it.hibernating());
+        let hibernating = |store: &Store| store.shard.as_ref().map(|it| it.hibernating_count());
         cluster
             .stores
             .iter()
@@ -475,7 +475,7 @@ fn hibernating_regions_wake_to_merge() {
 fn regions_merge_on_retry_after_a_long_hibernation() {
     let mut cluster = Cluster::with_leaders(3, 2, Some(2));
     cluster.until("all sleep", |cluster| {
-        let hibernating = |store: &Store| store.shard.as_ref().map(|it| it.hibernating());
+        let hibernating = |store: &Store| store.shard.as_ref().map(|it| it.hibernating_count());
         cluster
             .stores
             .iter()
@@ -548,14 +548,14 @@ fn overtaken_source(source: GroupId, target: GroupId, crash_after: u64, is_slow:
         it.has_freeze_everywhere(source)
     });
     if is_slow {
-        cluster.until("the others merge", |it| it.figures.merged > 0);
+        cluster.until("the others merge", |it| it.stats.merged > 0);
         cluster.run_for(200);
     }
     for other in [1, 2] {
         cluster.cut.insert((3, other), u64::MAX);
         cluster.cut.insert((other, 3), u64::MAX);
     }
-    cluster.until("the others merge", |it| it.figures.merged > 0);
+    cluster.until("the others merge", |it| it.stats.merged > 0);
     cluster.run_for(600);
     for number in 0..60 {
         cluster.append_until_acked(target, &format!("g{target}k{}", number % 5));
@@ -566,7 +566,7 @@ fn overtaken_source(source: GroupId, target: GroupId, crash_after: u64, is_slow:
         cluster.crash(3);
     }
     cluster.conclude();
-    cluster.figures.overtaken
+    cluster.stats.overtaken
 }
 
 /// On one store, the target is not yet split from its parent when the others have merged. The
@@ -627,7 +627,7 @@ fn a_source_without_a_target_learns_of_the_merge() {
             cluster.cut.insert((3, other), u64::MAX);
             cluster.cut.insert((other, 3), u64::MAX);
         }
-        cluster.until("the others merge", |it| it.figures.merged > 0);
+        cluster.until("the others merge", |it| it.stats.merged > 0);
         cluster.run_for(600);
         let older = cluster
             .region_of(target)
@@ -772,7 +772,7 @@ fn disturbed(what: Disturbance, turns: u64, way: (GroupId, GroupId), leaders: (u
     }
     cluster.run_for(700);
     cluster.conclude();
-    cluster.figures.merged > 0
+    cluster.stats.merged > 0
 }
 
 /// Checks that a merge either completes or is rolled back, whatever the disturbance and its timing.

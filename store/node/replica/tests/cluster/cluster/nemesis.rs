@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     pub(super) fn crash(&mut self, victim: u64) {
-        self.figures.crashes += 1;
+        self.stats.crashes += 1;
         if self.random.chance(4) {
             self.stop(victim);
         }
@@ -120,7 +120,7 @@ impl Cluster {
             (1 | 2, Some(learner), Some(peer))
                 if peer.role == PeerRole::Voter && voters >= 3 && self.random.chance(2) =>
             {
-                self.figures.joint += 1;
+                self.stats.joint += 1;
                 let other = match self.random.chance(2) {
                     true => PeerChange::Demote(peer.id),
                     false => PeerChange::Remove(peer.id),

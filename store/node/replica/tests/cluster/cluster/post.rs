@@ -1,7 +1,7 @@
 //! A script's message rules, which hold back, copy or drop messages.
 
 use tinykv_raft::{GroupId, MessageBody};
-use tinykv_replica::{MergeWord, PeerBody, PeerMessage};
+use tinykv_replica::{MergeMessage, PeerBody, PeerMessage};
 
 use super::Packet;
 
@@ -177,8 +177,8 @@ fn kind(message: &PeerMessage) -> &'static str {
         PeerBody::Probe => "probe",
         PeerBody::AskedBy(_) => "asked-by",
         PeerBody::Hibernation(_) => "rest",
-        PeerBody::Merge(MergeWord::MergeRequest { .. }) => "merge-request",
-        PeerBody::Merge(MergeWord::Declined { .. }) => "declined",
-        PeerBody::Merge(MergeWord::Merged { .. }) => "merged",
+        PeerBody::Merge(MergeMessage::MergeRequest { .. }) => "merge-request",
+        PeerBody::Merge(MergeMessage::Declined { .. }) => "declined",
+        PeerBody::Merge(MergeMessage::Merged { .. }) => "merged",
     }
 }

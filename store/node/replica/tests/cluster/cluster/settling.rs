@@ -71,7 +71,7 @@ impl Cluster {
                 let newest = self.newest(group);
                 let is_member = newest.is_some_and(|it| it.region.peer(peer).is_some());
                 if is_merged || !is_member {
-                    self.figures.gone += 1;
+                    self.stats.gone += 1;
                     self.stores[index]
                         .inbox
                         .push(Event::Destroy { group, peer });
@@ -117,8 +117,8 @@ impl Cluster {
 
     pub(super) fn append_until_acked(&mut self, group: GroupId, key: &str) {
         let deadline = self.now + 4_000;
-        let before = self.figures.acked;
-        while self.figures.acked == before {
+        let before = self.stats.acked;
+        while self.stats.acked == before {
             assert!(
                 self.now < deadline,
                 "{group} does not take writes after healing\n{}",
@@ -199,7 +199,7 @@ impl Cluster {
     /// overlapping regions.
     pub(super) fn check_regions(&mut self) {
         let overtaken = self.stores.iter().map(|store| store.overtaken);
-        self.figures.overtaken = overtaken.sum();
+        self.stats.overtaken = overtaken.sum();
         for store in &self.stores {
             for (_, state) in store.regions.values() {
                 let region = &state.region;
@@ -207,17 +207,17 @@ impl Cluster {
                 let first = self.seen.entry(at).or_insert_with(|| {
                     let told = self.acked_children.contains(&region.id);
                     let is_child = region.id.0 > 100;
-                    self.figures.split_under_fire += usize::from(is_child && !told);
-                    self.figures.joint_seen += usize::from(region.is_joint());
+                    self.stats.split_under_fire += usize::from(is_child && !told);
+                    self.stats.joint_seen += usize::from(region.is_joint());
                     let (id, version) = (region.id, region.epoch.version);
                     let last = state.merges.absorbed.last();
                     let is_merged = last.is_some_and(|it| it.version == version);
-                    self.figures.merged += usize::from(is_merged);
+                    self.stats.merged += usize::from(is_merged);
                     if state.merges.freeze().is_some() {
-                        self.figures.frozen += 1;
+                        self.stats.frozen += 1;
                         self.frozen.insert((id, version));
                     } else if self.frozen.contains(&(id, version - 1)) {
-                        self.figures.thawed += 1;
+                        self.stats.thawed += 1;
                     }
                     region.clone()
                 });

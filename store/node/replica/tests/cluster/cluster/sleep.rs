@@ -21,7 +21,7 @@ impl Cluster {
 
     fn all_sleep(&self) -> bool {
         let mut stores = self.stores.iter().filter_map(|store| store.shard.as_ref());
-        stores.all(|shard| shard.hibernating() == shard.groups().count())
+        stores.all(|shard| shard.hibernating_count() == shard.groups().count())
     }
 
     fn sleeps(&self, store: u64, group: GroupId) -> bool {
@@ -77,9 +77,9 @@ impl Cluster {
 fn idle_groups_hibernate_and_send_no_messages() {
     let mut cluster = Cluster::hibernating();
     cluster.pass(1_000);
-    let before = cluster.figures.messages;
+    let before = cluster.stats.messages;
     cluster.pass(10_000);
-    assert_eq!(cluster.figures.messages, before, "sleeping groups talk");
+    assert_eq!(cluster.stats.messages, before, "sleeping groups talk");
     assert!(cluster.all_sleep());
     for group in (1..=GROUPS).map(GroupId) {
         let leader = cluster.leader_store(group).expect("it sleeps in office");
@@ -107,7 +107,7 @@ fn the_first_read_of_a_hibernating_group_takes_one_round() {
             cluster.holds_lease(leader, group)
         });
     }
-    assert_eq!(cluster.figures.reads, GROUPS as usize);
+    assert_eq!(cluster.stats.reads, GROUPS as usize);
     cluster.until("all groups sleep again", Cluster::all_sleep);
 }
 

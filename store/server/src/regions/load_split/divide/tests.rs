@@ -33,7 +33,7 @@ fn point(number: u64) -> Span {
 }
 
 /// Returns the boundary chosen for a load on the region of all raw keys.
-fn chosen(request: impl FnMut(u64, &mut Random) -> Span) -> Result<String, NotDivided> {
+fn chosen(request: impl FnMut(u64, &mut Random) -> Span) -> Result<String, DivideError> {
     chosen_in(&Bounds::ALL, REQUESTS, request)
 }
 
@@ -41,7 +41,7 @@ fn chosen_in(
     bounds: &Bounds<'_>,
     requests: u64,
     mut request: impl FnMut(u64, &mut Random) -> Span,
-) -> Result<String, NotDivided> {
+) -> Result<String, DivideError> {
     let mut random = Random(7);
     let mut reservoir = Reservoir::new(512, 1);
     for number in 0..requests {
@@ -95,13 +95,13 @@ fn zipfian_load_is_split_into_equally_busy_parts() {
 #[test]
 fn a_hot_key_cannot_be_divided() {
     let refused = chosen(|_, _| point(5)).expect_err("one key");
-    assert_eq!(refused, NotDivided::OneKey { percent: 100 });
+    assert_eq!(refused, DivideError::OneKey { percent: 100 });
     let refused = chosen(|_, random| match random.below(10) {
         0 => point(random.below(1_000)),
         _ => point(500),
     });
     let refused = refused.expect_err("nine of ten");
-    assert!(matches!(refused, NotDivided::OneKey { percent: 90..=100 }));
+    assert!(matches!(refused, DivideError::OneKey { percent: 90..=100 }));
     assert!(refused.to_string().contains("a key is hot"), "{refused}");
     // Two hot keys can.
     let two = chosen(|number, _| point(number % 2 + 5));
@@ -110,9 +110,12 @@ fn a_hot_key_cannot_be_divided() {
 
 #[test]
 fn sequential_inserts_alone_do_not_cause_a_split() {
-    assert_eq!(chosen(|number, _| point(number)), Err(NotDivided::Moves));
+    assert_eq!(
+        chosen(|number, _| point(number)),
+        Err(DivideError::MovingHotspot)
+    );
     let downwards = chosen(|number, _| point(REQUESTS - number));
-    assert_eq!(downwards, Err(NotDivided::Moves));
+    assert_eq!(downwards, Err(DivideError::MovingHotspot));
     // With as many reads of what is there, a boundary helps.
     let mixed = chosen(|number, random| match number % 2 {
         0 => point(100_000 + number),
@@ -129,7 +132,10 @@ fn scans_that_cross_every_boundary_prevent_a_split() {
         Span::range(&key(first), &key(990 + random.below(10)))
     });
     let refused = long.expect_err("nothing lies in one part");
-    assert!(matches!(refused, NotDivided::ScansSpan { .. }), "{refused}");
+    assert!(
+        matches!(refused, DivideError::ScansSpan { .. }),
+        "{refused}"
+    );
     let short = chosen(|_, random| {
         let first = random.below(1_000);
         Span::range(&key(first), &key(first + 50))
@@ -142,18 +148,18 @@ fn scans_that_cross_every_boundary_prevent_a_split() {
         Span::range(&Space::Plain.lower_bound(b""), &end)
     });
     let refused = all.expect_err("everything is asked for");
-    assert_eq!(refused, NotDivided::ScansSpan { percent: 100 });
+    assert_eq!(refused, DivideError::ScansSpan { percent: 100 });
 }
 
 #[test]
 fn a_split_needs_enough_samples_and_a_key_inside_the_region() {
     let few = chosen_in(&Bounds::ALL, 99, |_, random| point(random.below(1_000)));
-    assert_eq!(few, Err(NotDivided::TooFewSamples(99)));
+    assert_eq!(few, Err(DivideError::TooFewSamples(99)));
     // All requests go to the first key of the region: there is nothing below it.
     let bounds = Bounds::new(b"k000005", b"k000007");
     let first = chosen_in(&bounds, REQUESTS, |_, _| point(5));
-    assert_eq!(first, Err(NotDivided::OneKey { percent: 100 }));
+    assert_eq!(first, Err(DivideError::OneKey { percent: 100 }));
     // Samples from before a split may lie outside: they are no boundaries.
     let outside = chosen_in(&bounds, REQUESTS, |number, _| point(number % 2 * 100));
-    assert_eq!(outside, Err(NotDivided::OneKey { percent: 100 }));
+    assert_eq!(outside, Err(DivideError::OneKey { percent: 100 }));
 }

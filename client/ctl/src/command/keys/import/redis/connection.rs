@@ -16,7 +16,7 @@ use super::Address;
 use crate::failure::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const IO_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Limits of one reply.
 const REPLY_BYTES_MAX: usize = 512 << 20;
@@ -54,7 +54,10 @@ pub(super) enum Reply {
 impl Connection {
     pub(super) fn open(address: &Address) -> Result<Connection, Failure> {
         let mut connection = Connection {
-            socket: BufReader::with_capacity(64 << 10, connect(address).map_err(broken)?),
+            socket: BufReader::with_capacity(
+                64 << 10,
+                connect(address).map_err(connection_failure)?,
+            ),
             unsent: Vec::new(),
             has_field_expiry: false,
         };
@@ -77,7 +80,7 @@ impl Connection {
     }
 
     /// Returns whether the server has a command, which must need arguments.
-    pub(super) fn knows(&mut self, name: &[u8]) -> Result<bool, Failure> {
+    pub(super) fn has_command(&mut self, name: &[u8]) -> Result<bool, Failure> {
         let reply = self.call(&[name])?;
         Ok(matches!(reply, Reply::Error(error) if error.contains("wrong number of arguments")))
     }
@@ -103,10 +106,10 @@ impl Connection {
             socket
                 .write_all(&self.unsent)
                 .and_then(|()| socket.flush())
-                .map_err(broken)?;
+                .map_err(connection_failure)?;
             self.unsent.clear();
         }
-        self.read(0, &mut 0).map_err(broken)
+        self.read(0, &mut 0).map_err(connection_failure)
     }
 
     /// Reads a reply, and adds its size in memory to `bytes`.
@@ -169,7 +172,7 @@ impl Reply {
     }
 
     pub(super) fn number<T: FromStr>(self) -> Result<T, Failure> {
-        self.text()?.parse().map_err(|_| unexpected())
+        self.text()?.parse().map_err(|_| unexpected_reply())
     }
 
     pub(super) fn array(self) -> Result<Vec<Reply>, Failure> {
@@ -180,7 +183,7 @@ impl Reply {
     }
 
     pub(super) fn tuple<const N: usize>(self) -> Result<[Reply; N], Failure> {
-        self.array()?.try_into().map_err(|_| unexpected())
+        self.array()?.try_into().map_err(|_| unexpected_reply())
     }
 
     pub(super) fn strings(self) -> Result<Vec<Bytes>, Failure> {
@@ -203,18 +206,18 @@ impl Reply {
         match self {
             Reply::Error(error) => Failure::Refused(error),
             Reply::TooLong => Failure::Refused(TOO_LONG.to_owned()),
-            _ => unexpected(),
+            _ => unexpected_reply(),
         }
     }
 }
 
-pub(super) fn unexpected() -> Failure {
+pub(super) fn unexpected_reply() -> Failure {
     Failure::Refused("a reply does not have the expected form".to_owned())
 }
 
-fn broken(error: io::Error) -> Failure {
+fn connection_failure(error: io::Error) -> Failure {
     Failure::Unreachable(match error.kind() {
-        ErrorKind::WouldBlock => format!("no answer for {} s", SILENCE_MAX.as_secs()),
+        ErrorKind::WouldBlock => format!("no answer for {} s", IO_TIMEOUT.as_secs()),
         ErrorKind::UnexpectedEof => "the server closed the connection".to_owned(),
         _ => error.to_string(),
     })
@@ -228,8 +231,8 @@ fn connect(address: &Address) -> io::Result<Box<dyn Socket>> {
     }
     let socket = socket?;
     socket.set_nodelay(true)?;
-    socket.set_read_timeout(Some(SILENCE_MAX))?;
-    socket.set_write_timeout(Some(SILENCE_MAX))?;
+    socket.set_read_timeout(Some(IO_TIMEOUT))?;
+    socket.set_write_timeout(Some(IO_TIMEOUT))?;
     if !address.uses_tls {
         return Ok(Box::new(socket));
     }

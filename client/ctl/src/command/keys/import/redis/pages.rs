@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tinykv_command::value::{CollectionKind, PlacementTime};
 use tinykv_types::portable::{Element, EntryId};
 
-use super::connection::{Connection, Reply, unexpected};
+use super::connection::{Connection, Reply, unexpected_reply};
 use crate::failure::Failure;
 
 /// Maximum number of elements to ask for at once.
@@ -14,7 +14,7 @@ pub(super) const PAGE_ELEMENTS: usize = 512;
 pub(super) const PAGE_BYTES: usize = 1 << 20;
 
 /// The receiver of pages.
-pub(super) type Pass<'a> = &'a mut dyn FnMut(Vec<Element>) -> Result<(), Failure>;
+pub(super) type PageSink<'a> = &'a mut dyn FnMut(Vec<Element>) -> Result<(), Failure>;
 
 /// A position in a collection.
 pub(super) struct Pages {
@@ -44,7 +44,7 @@ impl Pages {
     pub(super) fn read_all(
         mut self,
         connection: &mut Connection,
-        pass: Pass<'_>,
+        pass: PageSink<'_>,
     ) -> Result<(), Failure> {
         while !self.is_over {
             self.request(connection);
@@ -83,7 +83,7 @@ impl Pages {
         }
         let (mut items, mut elements) = (reply.array()?.into_iter(), Vec::new());
         while let Some(item) = items.next() {
-            let mut second = || items.next().ok_or_else(unexpected);
+            let mut second = || items.next().ok_or_else(unexpected_reply);
             elements.push(match self.kind {
                 CollectionKind::List => Element::Item(item.bytes()?),
                 CollectionKind::Set => Element::Member(item.bytes()?),
@@ -99,7 +99,7 @@ impl Pages {
                 CollectionKind::Stream => {
                     let [id, words] = item.tuple()?;
                     Element::Entry {
-                        id: entry_id(id)?,
+                        id: parse_entry_id(id)?,
                         words: words.strings()?,
                     }
                 }
@@ -153,8 +153,8 @@ pub(super) fn receive_expiries(
     Ok(())
 }
 
-pub(super) fn entry_id(reply: Reply) -> Result<EntryId, Failure> {
-    EntryId::parse(&reply.text()?).ok_or_else(unexpected)
+pub(super) fn parse_entry_id(reply: Reply) -> Result<EntryId, Failure> {
+    EntryId::parse(&reply.text()?).ok_or_else(unexpected_reply)
 }
 
 fn may_expire(connection: &Connection, elements: &[Element]) -> bool {

@@ -5,20 +5,20 @@ use tinykv_command::value::{CollectionKind, PlacementTime};
 use tinykv_types::portable::{Element, EntryId};
 
 use super::connection::{Connection, Reply};
-use super::pages::{PAGE_ELEMENTS, Pages, Pass, entry_id};
+use super::pages::{PAGE_ELEMENTS, PageSink, Pages, parse_entry_id};
 use crate::failure::Failure;
-use crate::records::Moment;
+use crate::records::UtcTime;
 
 pub(super) fn read(
     connection: &mut Connection,
     key: &Bytes,
-    pass: Pass<'_>,
+    pass: PageSink<'_>,
 ) -> Result<(), Failure> {
     let info = connection.call(&[b"XINFO", b"STREAM", key])?;
     // Redis 6 lacks `max-deleted-entry-id`, `entries-added` and `entries-read`.
     pass(vec![Element::Stream {
-        last_id: entry_id(info.field("last-generated-id"))?,
-        max_deleted_id: entry_id(info.field("max-deleted-entry-id")).unwrap_or_default(),
+        last_id: parse_entry_id(info.field("last-generated-id"))?,
+        max_deleted_id: parse_entry_id(info.field("max-deleted-entry-id")).unwrap_or_default(),
         entries_added: info
             .field("entries-added")
             .number()
@@ -29,7 +29,7 @@ pub(super) fn read(
         let name = group.field("name").bytes()?;
         let mut elements = vec![Element::Group {
             name: name.clone(),
-            last_id: entry_id(group.field("last-delivered-id"))?,
+            last_id: parse_entry_id(group.field("last-delivered-id"))?,
             entries_read: group.field("entries-read").number().ok(),
         }];
         for consumer in connection
@@ -39,7 +39,7 @@ pub(super) fn read(
             elements.push(Element::Consumer {
                 group: name.clone(),
                 name: consumer.field("name").bytes()?,
-                seen_at: ago(consumer.field("idle"))?,
+                seen_at: idle_since(consumer.field("idle"))?,
             });
         }
         pass(elements)?;
@@ -52,7 +52,7 @@ fn read_pending(
     connection: &mut Connection,
     key: &Bytes,
     group: &Bytes,
-    pass: Pass<'_>,
+    pass: PageSink<'_>,
 ) -> Result<(), Failure> {
     let (mut next, count) = (Some(EntryId::default()), PAGE_ELEMENTS.to_string());
     while let Some(start) = next.take().map(|id| id.to_string()) {
@@ -67,13 +67,13 @@ fn read_pending(
         let mut elements = Vec::new();
         for pending in page.array()? {
             let [id, consumer, idle, deliveries] = pending.tuple()?;
-            let id = entry_id(id)?;
+            let id = parse_entry_id(id)?;
             next = id.successor();
             elements.push(Element::Pending {
                 group: group.clone(),
                 id,
                 consumer: consumer.bytes()?,
-                delivered_at: ago(idle)?,
+                delivered_at: idle_since(idle)?,
                 deliveries: deliveries.number()?,
             });
         }
@@ -83,8 +83,8 @@ fn read_pending(
 }
 
 /// Converts an idle time in milliseconds to the time at which it began.
-fn ago(idle: Reply) -> Result<PlacementTime, Failure> {
+fn idle_since(idle: Reply) -> Result<PlacementTime, Failure> {
     Ok(PlacementTime(
-        Moment::now().ms.saturating_sub(idle.number()?),
+        UtcTime::now().ms.saturating_sub(idle.number()?),
     ))
 }

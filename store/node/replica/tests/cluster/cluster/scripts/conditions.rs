@@ -34,9 +34,9 @@ impl Cluster {
             [id, "lives"] => self.lives_anywhere(group(id)),
             [id, "led"] => self.leader_store(group(id)).is_some(),
             ["held", pattern @ ..] => self.post.waiting(&pattern_of(pattern)) > 0,
-            ["frozen", count] => self.figures.frozen as u64 == number(count),
-            ["thawed", count] => self.figures.thawed as u64 == number(count),
-            ["merged", count] => self.figures.merged as u64 == number(count),
+            ["frozen", count] => self.stats.frozen as u64 == number(count),
+            ["thawed", count] => self.stats.thawed as u64 == number(count),
+            ["merged", count] => self.stats.merged as u64 == number(count),
             [id, rest @ ..] => {
                 let state = self.newest(group(id));
                 state.is_some_and(|state| describes(&state, rest))

@@ -1,0 +1,271 @@
+//! Logic shared by the balancers: the eligible stores, and the choice of the next source and
+//! target.
+//!
+//! Leaders or regions move one at a time from the store with the most to a store with the fewest,
+//! and only while the difference exceeds a tolerance (hysteresis). A store is eligible if it is up,
+//! has sent heartbeats without a gap for `leader_settle`, and is neither busy nor shutting down.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tinykv_raft::GroupId;
+use tinykv_replica::StoreId;
+
+use super::ClusterModel;
+use super::Decision;
+use super::cluster::Cluster;
+use super::operator::Operator;
+use super::reason::{RejectedStore, Rejection, Rule};
+use super::step::Step;
+use crate::state::STORE_HEARTBEAT_INTERVAL_MS;
+use crate::view::{Counts, StoreState, StoreStats};
+
+/// A store that is silent for longer than this, just over two heartbeats, is excluded from
+/// balancing. Transferring a leader to a store that has just died would stall a healthy region.
+const SILENCE_MAX: Duration = Duration::from_millis(2 * STORE_HEARTBEAT_INTERVAL_MS as u64 + 200);
+
+/// Collects decisions from `next` until it returns `None`. Takes at most `room`, and at most `max`
+/// including the rule's running operators.
+pub(super) fn collect_decisions(
+    cluster: Cluster<'_>,
+    rule: Rule,
+    max: usize,
+    room: usize,
+    next: impl FnMut() -> Option<Decision>,
+) -> Vec<Decision> {
+    let operators = cluster.view.operators.values();
+    let running = operators
+        .filter(|operator| operator.reason.rule == rule)
+        .count();
+    let room = room.min(max.saturating_sub(running));
+    std::iter::from_fn(next).take(room).collect()
+}
+
+/// The number of peers being added to each store, checked against each store's limit.
+pub(super) struct PendingAdditions<'a> {
+    cluster: Cluster<'a>,
+    counts: BTreeMap<StoreId, u32>,
+}
+
+impl<'a> PendingAdditions<'a> {
+    /// Counts the additions that running operators have yet to complete.
+    pub(super) fn new(cluster: Cluster<'a>) -> PendingAdditions<'a> {
+        let counts = BTreeMap::new();
+        let mut additions = PendingAdditions { cluster, counts };
+        for step in cluster
+            .view
+            .operators
+            .values()
+            .flat_map(Operator::remaining_steps)
+        {
+            if let Step::AddLearner { store, .. } = step {
+                additions.add(*store);
+            }
+        }
+        additions
+    }
+
+    /// Counts one more addition to the store.
+    pub(super) fn add(&mut self, store: StoreId) {
+        *self.counts.entry(store).or_default() += 1;
+    }
+
+    /// Returns whether the store has reached its limit of concurrent additions.
+    pub(super) fn is_at_limit(&self, store: StoreId) -> bool {
+        self.why_at_limit(store).is_some()
+    }
+
+    /// Returns the reason if the store has reached its limit of concurrent additions.
+    pub(super) fn why_at_limit(&self, store: StoreId) -> Option<Rejection> {
+        let additions = self.counts.get(&store).copied().unwrap_or_default();
+        let (known, settings) = (self.cluster.view.stores.get(&store)?, self.cluster.settings);
+        let is_full = additions >= known.addition_limit.additions_max(settings);
+        is_full.then(|| match known.addition_limit.is_reduced(settings) {
+            true => Rejection::Slow(known.stats.slow_score),
+            false => Rejection::AdditionLimit,
+        })
+    }
+}
+
+/// Returns the reason why a store cannot take new peers or leaders, according to its own
+/// statistics.
+pub(super) fn why_ineligible(stats: &StoreStats) -> Option<Rejection> {
+    if stats.is_out_of_space {
+        Some(Rejection::NoSpace)
+    } else if stats.stalled_ms.is_some() {
+        Some(Rejection::Stalled)
+    } else if stats.is_busy || stats.is_stopping {
+        Some(Rejection::Busy)
+    } else {
+        None
+    }
+}
+
+/// A store with its count or load.
+pub(super) type StoreLoad = (StoreId, u32);
+
+/// The count or load of each eligible store, including the effect of planned decisions.
+pub(super) struct StoreLoads {
+    /// The count or load of each eligible store.
+    pub(super) counts: BTreeMap<StoreId, u32>,
+    /// The ineligible stores, each with its reason.
+    pub(super) excluded: Vec<RejectedStore>,
+}
+
+impl StoreLoads {
+    /// Measures all stores. `count` selects the quantity to balance.
+    pub(super) fn new(cluster: Cluster<'_>, count: impl Fn(&Counts) -> u32) -> StoreLoads {
+        StoreLoads::from_counts(cluster, &cluster.view.store_counts(), count)
+    }
+
+    /// Measures all stores by the counts in `held`.
+    pub(super) fn from_counts(
+        cluster: Cluster<'_>,
+        held: &BTreeMap<StoreId, Counts>,
+        count: impl Fn(&Counts) -> u32,
+    ) -> StoreLoads {
+        let mut scales = StoreLoads {
+            counts: BTreeMap::new(),
+            excluded: Vec::new(),
+        };
+        let out_of_reach = cluster
+            .view
+            .reachability
+            .unreachable_stores(cluster.view.regions.values(), cluster.now);
+        for (store, known) in &cluster.view.stores {
+            let silent = known.silence(cluster.now) > SILENCE_MAX;
+            let why = if silent || cluster.state(*store) != StoreState::Up {
+                Some(Rejection::NotUp)
+            } else if out_of_reach.contains(store) {
+                Some(Rejection::Unreachable)
+            } else if let Some(why) = why_ineligible(&known.stats) {
+                Some(why)
+            } else if !known.is_steady(cluster.settings, cluster.now) {
+                Some(Rejection::NotSteady)
+            } else {
+                None
+            };
+            match why {
+                Some(why) => scales.excluded.push(RejectedStore { store: *store, why }),
+                None => {
+                    scales
+                        .counts
+                        .insert(*store, held.get(store).map_or(0, &count));
+                }
+            }
+        }
+        scales
+    }
+
+    /// Counts the leaders per store as they will be once the running transfers finish. Stores whose
+    /// leaders are being evicted are excluded.
+    pub(super) fn from_leader_counts(cluster: Cluster<'_>) -> StoreLoads {
+        let mut scales = StoreLoads::new(cluster, |held| held.leaders);
+        scales.exclude_evicted(cluster.view);
+        for (region, operator) in cluster.view.operators.iter() {
+            scales.apply_leader_steps(cluster.view, *region, operator.remaining_steps());
+        }
+        scales
+    }
+
+    /// Excludes the stores whose leaders are being evicted.
+    pub(super) fn exclude_evicted(&mut self, view: &ClusterModel) {
+        for store in &view.evicted {
+            if self.counts.remove(store).is_some() {
+                let (store, why) = (*store, Rejection::Evicted);
+                self.excluded.push(RejectedStore { store, why });
+            }
+        }
+    }
+
+    /// Applies the effect of the remaining `steps` to the leader counts.
+    pub(super) fn apply_leader_steps(&mut self, view: &ClusterModel, id: GroupId, steps: &[Step]) {
+        for step in steps {
+            if let Step::TransferLeader { to, .. } = step {
+                if let Some(leader) = view.regions.get(&id).and_then(|known| known.leader) {
+                    self.remove(leader.store);
+                }
+                self.add(*to);
+            }
+        }
+    }
+
+    /// Applies the effect of the remaining `steps` to the peer counts.
+    pub(super) fn apply_peer_steps(&mut self, view: &ClusterModel, id: GroupId, steps: &[Step]) {
+        let there = |peer| {
+            let region = view.regions.get(&id);
+            region.is_some_and(|region| region.region.peer(peer).is_some())
+        };
+        for step in steps {
+            match step {
+                Step::AddLearner { peer, store } => {
+                    if !there(*peer) {
+                        self.add(*store);
+                    }
+                }
+                Step::Remove { peer, store } => {
+                    if there(*peer) {
+                        self.remove(*store);
+                    }
+                }
+                Step::Promote { .. }
+                | Step::Exchange { .. }
+                | Step::TransferLeader { .. }
+                | Step::Split { .. }
+                | Step::Merge(_) => {}
+            }
+        }
+    }
+
+    /// Returns the pairs of source and target that differ by more than `tolerance`. The fullest
+    /// source and the emptiest target come first.
+    pub(super) fn imbalanced_pairs(&self, tolerance: u32) -> Vec<(StoreLoad, StoreLoad)> {
+        let mut donors: Vec<StoreLoad> = self.counts.iter().map(|(s, n)| (*s, *n)).collect();
+        donors.sort_by_key(|(store, count)| (std::cmp::Reverse(*count), *store));
+        let mut takers = donors.clone();
+        takers.sort_by_key(|(store, count)| (*count, *store));
+        let uneven = |from: StoreLoad| {
+            let differ = move |to: &&StoreLoad| from.1.saturating_sub(to.1) > tolerance;
+            takers.iter().take_while(differ).map(move |to| (from, *to))
+        };
+        donors.iter().copied().flat_map(uneven).collect()
+    }
+
+    /// Returns the average over the eligible stores.
+    pub(super) fn average(&self) -> u32 {
+        let total: u32 = self.counts.values().sum();
+        total / u32::try_from(self.counts.len().max(1)).unwrap_or(u32::MAX)
+    }
+
+    /// Increments the store's count, if the store is eligible.
+    pub(super) fn add(&mut self, store: StoreId) {
+        if let Some(count) = self.counts.get_mut(&store) {
+            *count += 1;
+        }
+    }
+
+    /// Decrements the store's count, if the store is eligible.
+    pub(super) fn remove(&mut self, store: StoreId) {
+        if let Some(count) = self.counts.get_mut(&store) {
+            *count = count.saturating_sub(1);
+        }
+    }
+
+    /// Returns the stores that were not chosen: the ineligible ones, and all others except `from`
+    /// and `to`, with the reason that `why` gives.
+    pub(super) fn rejected_stores(
+        &self,
+        from: StoreId,
+        to: StoreId,
+        why: impl Fn(StoreId, u32) -> Rejection,
+    ) -> Vec<RejectedStore> {
+        let others = self.counts.iter();
+        let others = others.filter(|(store, _)| **store != from && **store != to);
+        let mut losers = self.excluded.clone();
+        losers.extend(others.map(|(store, count)| RejectedStore {
+            store: *store,
+            why: why(*store, *count),
+        }));
+        losers
+    }
+}
