@@ -1,6 +1,6 @@
 """Checks how the modules of a crate depend on each other. `check_workspace.py` runs it.
 
-* The folders of the store are layers: each imports only from the layers below it.
+* The folders of the server and of the Redis port are layers: each imports only from those below it.
 * No import cycle joins two top-level modules of the crates in `ACYCLIC`.
 * An inherent `impl` is in the top-level module of its type. A method needs no import, so an `impl`
   in a higher layer would let a lower one call upwards unseen.
@@ -13,6 +13,7 @@ from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 STORE = Path("store/server/src")
+REDIS = Path("store/redis/src")
 
 # From the bottom up. The folders of one layer do not import each other.
 STORE_LAYERS = [
@@ -25,8 +26,20 @@ STORE_LAYERS = [
     {"process"},
 ]
 
+REDIS_LAYERS = [
+    {"limits", "protocol"},
+    {"pubsub"},
+    {"cluster"},
+    {"notifications"},
+    {"plan"},
+    {"execute"},
+    {"connection"},
+    {"server"},
+]
+
 ACYCLIC = [
     STORE,
+    REDIS,
     Path("store/node/src"),
     Path("store/process/src"),
     Path("placement/src"),
@@ -36,6 +49,7 @@ ACYCLIC = [
 SOURCES = ["client", "placement", "proto", "store", "tests"]
 
 USE = re.compile(r"\buse ((?:crate|super)::[^;]*);")
+EXPORT = re.compile(r"^pub use (\w+)::([^;]*);", re.MULTILINE)
 PATH = re.compile(r"\b(?:crate|super)(?:::\w+)+")
 TYPE = re.compile(r"^(?:pub(?:\([\w: ]+\))? )?(?:struct|enum|trait) (\w+)", re.MULTILINE)
 INHERENT_IMPL = re.compile(r"^impl(?!.* for )(?:<[^{]*?>)? (?:dyn )?(\w+)(?:<[^{]*>)? \{", re.MULTILINE)
@@ -65,28 +79,35 @@ def sources(root: Path) -> Iterator[tuple[list[str], str]]:
 
 
 def imports(root: Path) -> dict[str, set[str]]:
-    """Returns the other top-level modules that each top-level module names."""
+    """Returns the other top-level modules that each top-level module names, also through the crate root."""
     graph: dict[str, set[str]] = {module[0]: set() for module, _ in sources(root)}
+    exported = {
+        name: module
+        for module, names in EXPORT.findall((root / "lib.rs").read_text())
+        for name in re.findall(r"(\w+)(?=[,}]|$)", names)
+        if name not in graph
+    }
     for module, code in sources(root):
         paths = [path for tree in USE.findall(code) for path in use_paths(tree)] + PATH.findall(code)
         for path in paths:
             parts = re.findall(r"\w+", path)
             base = [] if parts[0] == "crate" else module[: len(module) - parts.count("super")]
             target = base + [part for part in parts if part not in ("crate", "super")]
-            if target and target[0] in graph and target[0] != module[0]:
-                graph[module[0]].add(target[0])
+            top = exported.get(target[0], target[0]) if target else module[0]
+            if top in graph and top != module[0]:
+                graph[module[0]].add(top)
     return graph
 
 
-def check_layers() -> Iterator[str]:
-    layer = {folder: number for number, folders in enumerate(STORE_LAYERS) for folder in folders}
-    for folder, imported in imports(STORE).items():
+def check_layers(root: Path, layers: list[set[str]]) -> Iterator[str]:
+    layer = {folder: number for number, folders in enumerate(layers) for folder in folders}
+    for folder, imported in imports(root).items():
         if folder not in layer:
-            yield f"{STORE}/{folder} is in no layer"
+            yield f"{root}/{folder} is in no layer"
             continue
         for other in sorted(imported & layer.keys()):
             if layer[other] >= layer[folder]:
-                yield f"{STORE}/{folder} may not import {other}"
+                yield f"{root}/{folder} may not import {other}"
 
 
 def check_cycles(root: Path) -> Iterator[str]:
@@ -106,7 +127,8 @@ def check_impls(root: Path) -> Iterator[str]:
 
 def breaches() -> Iterator[str]:
     """Yields one line for each violation."""
-    yield from check_layers()
+    yield from check_layers(STORE, STORE_LAYERS)
+    yield from check_layers(REDIS, REDIS_LAYERS)
     for root in ACYCLIC:
         yield from check_cycles(root)
         yield from check_impls(root)
