@@ -18,6 +18,7 @@
 
 mod archive;
 mod cluster;
+mod examples;
 mod flags;
 mod standalone;
 
