@@ -3,15 +3,14 @@
 use std::error::Error;
 use std::time::Duration;
 
+use tinykv_client::ClientBuilder;
 use tinykv_client::watch::Cache;
-use tinykv_client::{Options, PlacementAddresses, RawClient};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let placement = std::env::var("TINYKV_PLACEMENT");
     let placement = placement.as_deref().unwrap_or("127.0.0.1:2379");
-    let placement: PlacementAddresses = placement.parse()?;
-    let client = RawClient::connect(&placement, Options::default()).await?;
+    let client = ClientBuilder::new(placement).connect().await?;
     let flags = client.cache("flags/").await?;
     loop {
         if let Some(error) = flags.error() {

@@ -2,14 +2,13 @@
 
 use std::error::Error;
 
-use tinykv_client::{Options, PlacementAddresses, RawClient, Scan};
+use tinykv_client::{ClientBuilder, RawClient, Scan};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let placement = std::env::var("TINYKV_PLACEMENT");
     let placement = placement.as_deref().unwrap_or("127.0.0.1:2379");
-    let placement: PlacementAddresses = placement.parse()?;
-    let client = RawClient::connect(&placement, Options::default()).await?;
+    let client = ClientBuilder::new(placement).connect().await?;
     first_steps(&client).await?;
     Ok(())
 }

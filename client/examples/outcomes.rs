@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
-use tinykv_client::{Error, Options, PlacementAddresses, RawClient};
+use tinykv_client::{ClientBuilder, Error, RawClient};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let placement = std::env::var("TINYKV_PLACEMENT");
     let placement = placement.as_deref().unwrap_or("127.0.0.1:2379");
-    let placement: PlacementAddresses = placement.parse()?;
-    let deadline = Duration::from_secs(3);
-    let client = RawClient::connect(&placement, Options { deadline }).await?;
+    let builder = ClientBuilder::new(placement).deadline(Duration::from_secs(3));
+    let client = builder.connect().await?;
     match store_order(&client, 7, "two apples").await {
         Ok(()) => println!("order 7 is stored"),
         Err(Error::DefinitelyNot { reason, .. }) => {
-            println!("it is not, and will not be: {reason}")
+            println!("order 7 is not stored: {reason}")
         }
-        Err(Error::Undetermined { doubt, .. }) => println!("it may be, or may be yet: {doubt}"),
+        Err(Error::Undetermined { doubt, .. }) => {
+            println!("order 7 may or may not be stored: {doubt}")
+        }
     }
     Ok(())
 }

@@ -3,16 +3,15 @@
 use std::error::Error;
 use std::time::Duration;
 
-use tinykv_client::{
-    PlacementAddresses, Transaction, TransactionClient, TransactionError, TransactionOptions,
-};
+use tinykv_client::{ClientBuilder, Transaction, TransactionClient, TransactionError};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let placement = std::env::var("TINYKV_PLACEMENT");
     let placement = placement.as_deref().unwrap_or("127.0.0.1:2379");
-    let placement: PlacementAddresses = placement.parse()?;
-    let client = TransactionClient::connect(&placement, TransactionOptions::default()).await?;
+    let client = ClientBuilder::new(placement)
+        .connect_transactional()
+        .await?;
 
     let gift = client.transaction(async |transaction| {
         transaction.put("account/alice", "100");

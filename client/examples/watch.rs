@@ -6,14 +6,13 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use tinykv_client::watch::{Change, Watch};
-use tinykv_client::{Options, PlacementAddresses, RawClient};
+use tinykv_client::{ClientBuilder, RawClient};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let placement = std::env::var("TINYKV_PLACEMENT");
     let placement = placement.as_deref().unwrap_or("127.0.0.1:2379");
-    let placement: PlacementAddresses = placement.parse()?;
-    let client = RawClient::connect(&placement, Options::default()).await?;
+    let client = ClientBuilder::new(placement).connect().await?;
     let print = |change: Change| println!("{:?}: {:?}", change.key, change.kind);
     follow_orders(&client, Path::new("orders.position"), print).await
 }

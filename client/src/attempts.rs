@@ -66,6 +66,7 @@ pub enum Tried {
 
 impl AttemptLog {
     /// Creates the log of a call with the given start time and time limit.
+    #[doc(hidden)]
     pub fn new(started: Duration, limit: Duration) -> AttemptLog {
         AttemptLog {
             started,
@@ -83,6 +84,7 @@ impl AttemptLog {
     }
 
     /// Records an attempt with its start and end times.
+    #[doc(hidden)]
     pub fn add(&mut self, began: Duration, ended_at: Duration, tried: Tried, ended: String) {
         self.count += 1;
         let at = began.saturating_sub(self.started);
@@ -112,6 +114,7 @@ impl AttemptLog {
 
     /// The former name of [`AttemptLog::attempts`].
     #[deprecated(note = "use `attempts`")]
+    #[doc(hidden)]
     pub fn chapters(&self) -> &[Attempt] {
         &self.entries
     }

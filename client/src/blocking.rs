@@ -1,12 +1,8 @@
 //! The client for programs without an async runtime: every call blocks until its result is ready.
 //!
 //! ```no_run
-//! use tinykv_client::blocking::RawClient;
-//! use tinykv_client::{Options, PlacementAddresses};
-//!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let placement: PlacementAddresses = "127.0.0.1:2379".parse()?;
-//! let client = RawClient::connect(&placement, Options::default())?;
+//! let client = tinykv_client::ClientBuilder::new("127.0.0.1:2379").connect_blocking()?;
 //! client.put("name", "value")?;
 //! assert_eq!(client.get("name")?.as_deref(), Some(&b"value"[..]));
 //! # Ok(())
@@ -29,7 +25,7 @@ mod worker;
 use crate::{Error, Options};
 use worker::Worker;
 
-pub use scan::Pairs;
+pub use scan::{ExpiryPages, Pairs};
 pub use watch::{Cache, Watcher};
 
 /// A blocking client for raw keys. Cloning is cheap. Clones share connections, routes and the
@@ -42,7 +38,7 @@ pub struct RawClient {
 
 impl RawClient {
     /// Connects to a cluster, given the `host:port` addresses of some or all placement members.
-    /// [`PlacementAddresses`](crate::PlacementAddresses) validates them in advance.
+    /// [`ClientBuilder`](crate::ClientBuilder) is the usual way to connect.
     ///
     /// # Errors
     /// Fails if no member responds before the deadline, or if the network thread cannot be started.
@@ -54,6 +50,7 @@ impl RawClient {
     ///
     /// # Errors
     /// Fails like [`RawClient::connect`], or if the identity is rejected.
+    #[doc(hidden)]
     pub fn connect_with(
         placements: &[String],
         options: Options,
@@ -73,6 +70,11 @@ impl RawClient {
             client: self.client.with_options(options),
             worker: self.worker.clone(),
         }
+    }
+
+    /// See [`crate::RawClient::placement_leader`].
+    pub fn placement_leader(&self) -> Result<String, Error> {
+        self.call(|client| async move { client.placement_leader().await })
     }
 
     /// Makes a call on the worker and waits for its result.

@@ -3,15 +3,23 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use tinykv_client::{Options, PlacementAddresses, RawClient};
-//!
-//! let placement: PlacementAddresses = "127.0.0.1:2379".parse()?;
-//! let client = RawClient::connect(&placement, Options::default()).await?;
+//! let client = tinykv_client::ClientBuilder::new("127.0.0.1:2379").connect().await?;
 //! client.put("name", "value").await?;
 //! assert_eq!(client.get("name").await?.as_deref(), Some(&b"value"[..]));
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! | task | start at |
+//! | --- | --- |
+//! | set addresses, TLS and deadlines | [`ClientBuilder`] |
+//! | read, write and [scan](Scan) keys | [`RawClient`] |
+//! | the same without an async runtime | [`blocking`] |
+//! | read and write several keys in a transaction | [`TransactionClient`] |
+//! | follow changes, or keep a local copy | [`watch`] |
+//!
+//! Keys and values are owned: pass a literal, a `String`, a `Vec<u8>` or [`Bytes`]. For a local
+//! variable, write `get(key.clone())` instead of `get(&key)`. Cloning `Bytes` copies nothing.
 //!
 //! Every call ends in one of three ways:
 //!
@@ -22,42 +30,35 @@
 //! Until the call's deadline, the client retries reads, and writes that provably were not applied.
 //! It never resends a write whose outcome is unknown. Errors list the attempts, and each call has a
 //! [`tracing`] span.
-//!
-//! [`blocking`] is the same client for programs without an async runtime.
-//!
-//! The components are listed from the core outwards. All but the last five use no I/O, clock or
-//! randomness, so the simulator drives them unchanged:
-//!
-//! * [`routing`]: the cache of regions and stores.
-//! * [`retry`]: the state machine of one call to a region, including its retries.
-//! * [`batch`], [`walk`] and [`range`]: multi-region calls, split into single-region calls.
-//! * the attempt log, the errors, and addresses.
-//! * [`wire`]: the messages of stores and placement, and the classification of responses.
-//! * [`RouteFallback`]: locally known routes, used when placement does not respond.
-//! * the shell: connections, the batch stream to each store, and the driver of a call.
-//! * [`placement`]: the link to the placement driver, public only for TinyKV's own programs.
-//! * [`RawClient`], and [`blocking`] around it.
-//! * [`TransactionClient`], for transactions over all keys.
-//! * [`watch`]: change feeds and caches.
+
+// The modules are listed from the core outwards. Those above `shell` use no I/O, clock or randomness, so
+// the simulator drives them unchanged. Hidden items serve TinyKV's own programs, and programs written
+// against earlier releases.
 
 pub mod routing;
 
+#[doc(hidden)]
 pub mod retry;
 
+#[doc(hidden)]
 pub mod batch;
+#[doc(hidden)]
 pub mod range;
+#[doc(hidden)]
 pub mod walk;
 
 mod address;
 mod attempts;
 mod error;
 
+#[doc(hidden)]
 pub mod wire;
 
 mod route_fallback;
 
 mod shell;
 
+#[doc(hidden)]
 pub mod placement;
 
 mod raw;
@@ -68,6 +69,8 @@ mod transaction;
 pub mod watch;
 
 pub mod blocking;
+
+mod builder;
 
 #[doc(hidden)]
 pub mod simulation;
@@ -81,30 +84,39 @@ pub mod commit {
 
 pub use address::{Address, AddressError, PlacementAddresses};
 pub use attempts::{Attempt, AttemptLog, Tried};
+pub use builder::ClientBuilder;
+#[doc(no_inline)]
 pub use bytes::Bytes;
 pub use error::{BatchError, Conflict, Doubt, Error, FailedPart, RangeError, Reason};
-pub use leader_calls::LeaderCalls;
-pub use range::{Checksum, Scan};
 #[doc(hidden)]
-pub use raw::Scope;
+pub use leader_calls::LeaderCalls;
+#[doc(inline)]
+pub use range::{Checksum, Scan};
 pub use raw::{
-    Condition, EncodedSteps, Expired, Expiring, Expiry, ExpiryScan, Location, Options, PutOptions,
-    RawClient, ScanStream, StepsError, Swap, WriteBatch,
+    Condition, Expired, Expiring, Expiry, ExpiryScan, Location, Options, PutOptions, RawClient,
+    ScanStream, Swap, WriteBatch,
 };
+#[doc(hidden)]
+pub use raw::{EncodedSteps, Scope, StepsError};
+#[doc(hidden)]
 pub use route_fallback::{DirectStore, OwnStore, RouteFallback};
+#[doc(inline)]
 pub use tinykv_tls::{Credentials, Timeouts, Tls, TlsError};
 pub use transaction::{
     HeldLock, History, Hold, Snapshot, Timestamp, Transaction, TransactionClient, TransactionError,
     TransactionOptions, TransactionScan, TransactionState,
 };
+#[doc(inline)]
 pub use walk::Direction;
 
 /// The former name of [`AttemptLog`].
 #[deprecated(note = "use `AttemptLog`")]
+#[doc(hidden)]
 pub type Story = AttemptLog;
 
 /// The former name of [`Attempt`].
 #[deprecated(note = "use `Attempt`")]
+#[doc(hidden)]
 pub type Chapter = Attempt;
 
 // Traits have no aliases, so this former name cannot carry a deprecation warning.
@@ -113,6 +125,7 @@ pub use route_fallback::RouteFallback as Whereabouts;
 
 /// The former name of [`EncodedSteps`].
 #[deprecated(note = "use `EncodedSteps`")]
+#[doc(hidden)]
 pub type EncodedTransaction = EncodedSteps;
 
 // The variants of an enum cannot be imported through a type alias.

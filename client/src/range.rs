@@ -190,14 +190,47 @@ pub struct Scan {
 }
 
 impl Scan {
+    /// Creates an ascending scan of all keys.
+    pub fn all() -> Scan {
+        Scan::default()
+    }
+
     /// Creates an ascending scan of all keys that begin with `prefix`.
     pub fn prefix(prefix: impl Into<Bytes>) -> Scan {
         let lower = prefix.into();
+        let upper = prefix_end(&lower);
+        Scan::range(lower, upper)
+    }
+
+    /// Creates an ascending scan from `lower` up to `upper`, exclusive. An empty `upper` means
+    /// unbounded.
+    pub fn range(lower: impl Into<Bytes>, upper: impl Into<Bytes>) -> Scan {
         Scan {
-            upper: prefix_end(&lower),
-            lower,
+            lower: lower.into(),
+            upper: upper.into(),
             ..Scan::default()
         }
+    }
+
+    /// Scans the same keys in descending order.
+    #[must_use]
+    pub fn reverse(mut self) -> Scan {
+        self.direction = Direction::Reverse;
+        self
+    }
+
+    /// Ends the scan after this many pairs.
+    #[must_use]
+    pub fn limit(mut self, pairs: u64) -> Scan {
+        self.limit = Some(pairs);
+        self
+    }
+
+    /// Leaves all values empty.
+    #[must_use]
+    pub fn keys_only(mut self) -> Scan {
+        self.keys_only = true;
+        self
     }
 }
 

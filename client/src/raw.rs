@@ -80,13 +80,14 @@ pub struct Location {
 
 impl RawClient {
     /// Connects to a cluster, given the `host:port` addresses of some or all placement members.
-    /// [`PlacementAddresses`](crate::PlacementAddresses) validates them in advance. Fails if no
+    /// [`ClientBuilder`](crate::ClientBuilder) is the usual way to connect. Fails if no
     /// member responds before the deadline.
     pub async fn connect(placements: &[String], options: Options) -> Result<RawClient, Error> {
         RawClient::connect_with(placements, options, Credentials::default()).await
     }
 
     /// Like `connect`, but with TLS and an identity.
+    #[doc(hidden)]
     pub async fn connect_with(
         placements: &[String],
         options: Options,
@@ -98,11 +99,13 @@ impl RawClient {
     }
 
     /// Like [`RawClient::connect`], but connects lazily, on the first call.
+    #[doc(hidden)]
     pub fn new(placements: &[String], options: Options) -> RawClient {
         RawClient::new_with(placements, options, Credentials::default())
     }
 
     /// Like `new`, but with TLS and an identity.
+    #[doc(hidden)]
     pub fn new_with(
         placements: &[String],
         options: Options,
@@ -116,6 +119,7 @@ impl RawClient {
 
     /// Like [`RawClient::new`], but falls back on locally known routes when placement does not
     /// respond.
+    #[doc(hidden)]
     pub fn beside(
         known: Arc<dyn RouteFallback>,
         placements: &[String],
@@ -125,6 +129,7 @@ impl RawClient {
     }
 
     /// Like `beside`, but with TLS and an identity.
+    #[doc(hidden)]
     pub fn beside_with(
         known: Arc<dyn RouteFallback>,
         placements: &[String],

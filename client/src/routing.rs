@@ -1,16 +1,18 @@
-//! The routing table: the regions and stores that this client knows.
+//! The regions, peers and stores that errors and [`Location`](crate::Location) name.
 //!
-//! Bounds here use the raw view (see `tinykv-keys`): plain bytes that are compared directly with
-//! keys. They come from placement, and from stores' epoch errors.
+//! Bounds are plain bytes that compare directly with keys. They come from placement, and from
+//! stores' epoch errors.
 //!
 //! Any entry may be stale. A store rejects a request that was sent on a stale route, and returns a
-//! correction. Routes are therefore only hints: a wrong one costs a round trip and nothing else
-//! (K6).
+//! correction. Routes are therefore only hints: a wrong one costs a round trip and nothing else.
 
 mod route;
 mod routes;
 
-pub use route::{Epoch, Peer, PeerId, Point, RegionId, Route, StoreId};
+#[doc(hidden)]
+pub use route::Point;
+pub use route::{Epoch, Peer, PeerId, RegionId, Route, StoreId};
+#[doc(hidden)]
 pub use routes::{ROUTES_MAX, Routes};
 
 #[cfg(test)]

@@ -115,7 +115,7 @@ pub struct TransactionClient {
 
 impl TransactionClient {
     /// Connects to a cluster, given the `host:port` addresses of some or all placement members.
-    /// [`PlacementAddresses`](crate::PlacementAddresses) validates them in advance. Fails if no
+    /// [`ClientBuilder`](crate::ClientBuilder) is the usual way to connect. Fails if no
     /// member responds before the deadline.
     pub async fn connect(
         placements: &[String],

@@ -104,6 +104,32 @@ fn every_page_is_reached_from_the_readme() {
     }
 }
 
+#[test]
+fn the_blocking_client_has_every_documented_call() {
+    let (mut blocking, mut asynchronous) = (BTreeSet::new(), BTreeSet::new());
+    let sources = top().join("client/src");
+    for file in files(&sources) {
+        let is_blocking = file
+            .with_extension("")
+            .starts_with(sources.join("blocking"));
+        let calls = if is_blocking {
+            &mut blocking
+        } else {
+            &mut asynchronous
+        };
+        let source = read(&file)
+            .replace("pub async fn", "pub fn")
+            .replace("#[doc(hidden)]\n    pub", "");
+        for block in source.split("\nimpl RawClient {").skip(1) {
+            let (block, _) = block.split_once("\n}").expect("the block ends");
+            let methods = block.split("pub fn ").skip(1);
+            calls.extend(methods.filter_map(|it| Some(it.split_once(['(', '<'])?.0.to_owned())));
+        }
+    }
+    assert!(blocking.len() > 25, "{blocking:?}");
+    assert_eq!(blocking, asynchronous);
+}
+
 /// Returns the id that a line of `docs/guarantees.md` explains, from a row's first cell or a
 /// heading.
 fn explained_id(line: &str) -> Option<String> {

@@ -129,6 +129,14 @@ impl RawClient {
         self.call(|client| async move { client.batch_put_with_ttl(pairs, ttl).await })
     }
 
+    /// See [`crate::RawClient::batch_put_with_ttls`].
+    pub fn batch_put_with_ttls(
+        &self,
+        values: Vec<(Bytes, Bytes, Option<Duration>)>,
+    ) -> Result<(), BatchError> {
+        self.call(|client| async move { client.batch_put_with_ttls(values).await })
+    }
+
     /// See [`crate::RawClient::batch_delete`].
     pub fn batch_delete(&self, keys: Vec<Bytes>) -> Result<(), BatchError> {
         self.call(|client| async move { client.batch_delete(keys).await })

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::RawClient;
 use super::worker::Worker;
-use crate::{Error, Scan, ScanStream};
+use crate::{Error, Expiring, ExpiryScan, Scan, ScanStream};
 
 /// An iterator over the pairs of a range, in scan order. It reads pages on demand and has the same
 /// guarantees as [`ScanStream`].
@@ -18,12 +18,28 @@ pub struct Pairs {
     stream: Option<ScanStream>,
 }
 
+/// An iterator over the pages of an [`ExpiryScan`]. It treats errors like [`Pairs`].
+#[derive(Debug)]
+pub struct ExpiryPages {
+    worker: Worker,
+    /// `None` only while a page is being read.
+    scan: Option<ExpiryScan>,
+}
+
 impl RawClient {
     /// Starts a scan. Nothing is read until the first pair is requested.
     pub fn scan(&self, scan: Scan) -> Pairs {
         Pairs {
             worker: self.worker.clone(),
             stream: Some(self.client.scan(scan)),
+        }
+    }
+
+    /// Starts a scan that also returns expiries. Nothing is read until the first page is requested.
+    pub fn scan_with_expiry(&self, scan: Scan) -> ExpiryPages {
+        ExpiryPages {
+            worker: self.worker.clone(),
+            scan: Some(self.client.scan_with_expiry(scan)),
         }
     }
 }
@@ -43,5 +59,18 @@ impl Iterator for Pairs {
         }
         self.stream = Some(stream);
         next
+    }
+}
+
+impl Iterator for ExpiryPages {
+    type Item = Result<Vec<Expiring>, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let mut scan = self.scan.take()?;
+        let (page, scan) = self
+            .worker
+            .wait(async move { (scan.next_page().await, scan) });
+        self.scan = Some(scan);
+        page.transpose()
     }
 }

@@ -24,7 +24,7 @@ impl Worker {
     /// Starts the thread.
     pub(super) fn start() -> Result<Worker, Error> {
         Worker::try_start().map_err(|error| {
-            let cause = format!("the thread for it cannot be started: {error}");
+            let cause = format!("cannot start the client's thread: {error}");
             Error::unsent(Reason::PlacementUnreachable { cause })
         })
     }

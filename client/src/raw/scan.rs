@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::stream::{self, Stream, StreamExt, TryStreamExt};
 use tinykv_proto::kvrpcpb::KvPair;
 
 use super::{Expiry, RawClient};
@@ -155,6 +155,24 @@ impl ScanStream {
     pub(crate) fn next_of_page(&mut self) -> Option<(Bytes, Bytes)> {
         let pair = self.page.pop_front()?;
         Some((pair.key, pair.value))
+    }
+
+    /// Converts the scan into a [`Stream`], which ends after the first error.
+    ///
+    /// ```no_run
+    /// # async fn example(client: tinykv_client::RawClient) -> Result<(), tinykv_client::Error> {
+    /// use futures::TryStreamExt;
+    /// use tinykv_client::Scan;
+    ///
+    /// let newest = client.scan(Scan::prefix("orders/").reverse().limit(10));
+    /// let orders: Vec<_> = newest.into_stream().map_ok(|(_, order)| order).try_collect().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn into_stream(self) -> impl Stream<Item = Result<(Bytes, Bytes), Error>> + Send + Unpin {
+        Box::pin(stream::try_unfold(Box::new(self), |mut scan| async {
+            Ok(scan.next().await?.map(|pair| (pair, scan)))
+        }))
     }
 
     /// Collects all remaining pairs.

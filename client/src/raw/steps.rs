@@ -97,6 +97,7 @@ impl RawClient {
 
     /// Like [`RawClient::transact`], but keys without a keyspace may span regions if the cluster
     /// version is 4 or higher.
+    #[doc(hidden)]
     pub async fn transact_anywhere(&self, steps: EncodedSteps) -> Result<Bytes, StepsError> {
         let ends = steps.keys.first().zip(steps.keys.last());
         let Some((first, last)) =
@@ -131,6 +132,7 @@ impl RawClient {
 
     /// Sends a step list to the leader of the region that contains all its keys, and returns the
     /// encoded outcome.
+    #[doc(hidden)]
     pub async fn transact(&self, steps: EncodedSteps) -> Result<Bytes, StepsError> {
         let Some(first) = steps.keys.first() else {
             return Err(Error::bad_request("a transaction must name at least one key").into());

@@ -75,11 +75,13 @@ pub struct Route {
 
 impl Route {
     /// Returns the region's bounds.
+    #[doc(hidden)]
     pub fn bounds(&self) -> Bounds<'_> {
         Bounds::new(&self.start, &self.end)
     }
 
     /// Returns whether the region contains the point.
+    #[doc(hidden)]
     pub fn contains(&self, point: &Point) -> bool {
         match point {
             Point::At(key) => self.bounds().contains(key),

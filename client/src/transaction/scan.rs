@@ -1,6 +1,7 @@
 //! Scans of a transaction or a snapshot.
 
 use bytes::Bytes;
+use futures::stream::{self, Stream};
 use tinykv_proto::kvrpcpb;
 
 use super::snapshot::Snapshot;
@@ -62,6 +63,15 @@ impl TransactionScan {
                 Next::Read => self.read().await?,
             }
         }
+    }
+
+    /// Converts the scan into a [`Stream`], which ends after the first error.
+    pub fn into_stream(
+        self,
+    ) -> impl Stream<Item = Result<(Bytes, Bytes), TransactionError>> + Send + Unpin {
+        Box::pin(stream::try_unfold(Box::new(self), |mut scan| async {
+            Ok(scan.next().await?.map(|pair| (pair, scan)))
+        }))
     }
 
     /// Collects all remaining pairs.

@@ -1,15 +1,17 @@
 //! Tests the client against a fake cluster over real sockets: its normal behaviour and its errors.
 
+mod blocking_client;
+mod builder;
 mod cancellation;
 mod fake;
 mod in_process;
 mod members;
 mod page;
+mod scans;
 mod spans;
 mod splits;
 mod streams;
 mod updates;
-mod waiting;
 mod watches;
 
 #[expect(dead_code, reason = "the test makes a client of its own")]
@@ -215,7 +217,7 @@ async fn a_timed_out_batch_reports_its_unsent_keys() {
 }
 
 #[tokio::test]
-async fn scans_go_both_ways_over_pages_and_regions() {
+async fn forward_and_reverse_scans_cross_pages_and_regions() {
     let fake = four_regions().await;
     let client = fake.client(LONG);
     let all = pairs(0, 3_000);
@@ -236,7 +238,7 @@ async fn scans_go_both_ways_over_pages_and_regions() {
 }
 
 #[tokio::test]
-async fn scans_keep_to_bounds_and_limit_and_leave_out_values() {
+async fn scans_respect_bounds_limit_and_keys_only() {
     let fake = four_regions().await;
     let client = fake.client(LONG);
     fake.world().data = pairs(0, 100).into_iter().collect();

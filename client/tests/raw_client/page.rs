@@ -1,4 +1,4 @@
-//! `docs/client.md` says what is so: its programs are the examples, which work, and its figures are
+//! `docs/rust-client.md` says what is so: its programs are the examples, which work, and its figures are
 //! the client's.
 
 use tinykv_client::batch::{PART_BYTES_MAX, PART_KEYS_MAX};
@@ -9,13 +9,13 @@ use tinykv_keys::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::{Fake, Fault, LONG, bytes, first_steps, outcomes};
 
-const PAGE: &str = include_str!("../../../docs/client.md");
+const PAGE: &str = include_str!("../../../docs/rust-client.md");
 
 #[test]
 fn documented_programs_match_the_examples() {
     for program in [
         include_str!("../../examples/first_steps.rs"),
-        include_str!("../../examples/waiting.rs"),
+        include_str!("../../examples/blocking.rs"),
         include_str!("../../examples/outcomes.rs"),
         include_str!("../../examples/transactions.rs"),
     ] {

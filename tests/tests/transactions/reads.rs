@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use futures::TryStreamExt;
 use tinykv_client::{
-    Bytes, Direction, Scan, TransactionClient, TransactionError, TransactionOptions,
+    Bytes, ClientBuilder, Direction, Scan, TransactionClient, TransactionError, TransactionOptions,
 };
 
-use super::{connect, key, with_cluster};
+use super::{PATIENCE, connect, key, with_cluster};
 
 /// Number of keys: enough to cover all regions and to exceed the initial page size of a scan.
 const KEYS: u32 = 190;
@@ -38,6 +39,8 @@ fn a_past_snapshot_is_unaffected_by_later_writes() {
         assert_eq!(ago.batch_get(keys.clone()).await?, old);
         let now = client.snapshot().await?;
         assert_eq!(now.scan(all()).collect().await?, new);
+        let last = now.scan(all().reverse().limit(1)).into_stream();
+        assert_eq!(last.try_collect::<Vec<_>>().await?, new[1..]);
         assert_eq!(now.batch_get(keys).await?, new);
         Ok(())
     });
@@ -48,8 +51,8 @@ fn a_transaction_sees_its_own_writes_in_scans() {
     with_cluster(async |cluster, client| {
         scans(&client).await?;
         // The same key names refer to different keys inside a keyspace.
-        let options = TransactionOptions::default().keyspace("DEFAULT");
-        let inside = connect(cluster, options).await?;
+        let builder = ClientBuilder::new(cluster.placements().join(",")).deadline(PATIENCE);
+        let inside = builder.keyspace("DEFAULT").connect_transactional().await?;
         assert_eq!(inside.get(key(7)).await?, None);
         scans(&inside).await?;
         let everything = inside.snapshot().await?.scan(Scan::default());

@@ -57,6 +57,8 @@ fn every_call_waits_for_its_result() {
     client.put_with_ttl("k", "5", LONG).expect("put");
     let leader = client.locate("k").expect("locate").route.leader;
     assert!(leader.is_some());
+    let leader = client.placement_leader().expect("a leader");
+    assert!(cluster.fake.placement_addresses().contains(&leader));
     client.delete("k").expect("delete");
 
     let all = pairs(0, 3_000);
@@ -82,7 +84,20 @@ fn every_call_waits_for_its_result() {
 }
 
 #[test]
-fn it_works_and_can_be_dropped_where_tasks_run() {
+fn times_to_live_are_written_and_scanned_in_batches() {
+    let cluster = Apart::start();
+    let client = cluster.client();
+    let records = vec![
+        (bytes("a"), bytes("1"), Some(LONG)),
+        (bytes("b"), bytes("2"), None),
+    ];
+    client.batch_put_with_ttls(records.clone()).expect("put");
+    let pages: Result<Vec<_>, _> = client.scan_with_expiry(Scan::all()).collect();
+    assert_eq!(pages.expect("scan").concat(), records);
+}
+
+#[test]
+fn the_blocking_client_works_and_drops_inside_an_async_runtime() {
     let cluster = Apart::start();
     for mut runtime in [Builder::new_current_thread(), Builder::new_multi_thread()] {
         let runtime = runtime.worker_threads(1).enable_all().build();

@@ -2,14 +2,12 @@
 
 use std::error::Error;
 
-use tinykv_client::blocking::RawClient;
-use tinykv_client::{Options, PlacementAddresses, Scan};
+use tinykv_client::{ClientBuilder, Scan};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let placement = std::env::var("TINYKV_PLACEMENT");
     let placement = placement.as_deref().unwrap_or("127.0.0.1:2379");
-    let placement: PlacementAddresses = placement.parse()?;
-    let client = RawClient::connect(&placement, Options::default())?;
+    let client = ClientBuilder::new(placement).connect_blocking()?;
 
     client.put("fruit/apple", "red")?;
     for pair in client.scan(Scan::prefix("fruit/")) {
