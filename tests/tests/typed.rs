@@ -1,9 +1,9 @@
-//! Runs the `tinykv-ctl` commands of the README and the backup page verbatim.
+//! Runs the `tinykv-ctl` commands of the README, the tutorial and the backup page verbatim.
 
 use std::path::Path;
 use std::process::Command;
 
-use tinykv_cluster::Cluster;
+use tinykv_cluster::{Cluster, Node};
 
 /// Returns the commands of a page's console blocks, each with the output that is shown below it.
 fn commands(page: &str) -> Vec<(String, String)> {
@@ -13,52 +13,74 @@ fn commands(page: &str) -> Vec<(String, String)> {
     let entries =
         blocks.flat_map(|block| block.split("```").next().unwrap_or_default().split("\n$ "));
     let entries = entries.map(|entry| entry.split_once('\n').unwrap_or((entry, "")));
-    // Skip the playground and build commands, because the test has its own cluster and a built
-    // program.
-    let is_typed = |line: &str| line.contains("tinykv-ctl ") && !line.contains("playground");
-    let typed = entries.filter(|(line, _)| is_typed(line));
-    typed
+    entries
+        .filter(|(line, _)| !line.is_empty())
         .map(|(line, shown)| (line.to_owned(), shown.trim().to_owned()))
         .collect()
 }
 
-#[test]
-fn the_commands_of_the_readme_and_the_backup_page_work() {
-    let mut cluster = Cluster::new(crate::binary(), 1, 3).expect("a plan");
-    cluster.start_stores(3);
-    cluster.ctl_ok(&["put", "orders/1", "tea"]);
+/// Plans a cluster like a playground's, but on free ports. Its directory stands in for the clone.
+fn planned() -> Cluster {
+    let cluster = Cluster::new(crate::binary(), 1, 3).expect("a plan");
     let programs = cluster.log_dir().join("target/release");
     std::fs::create_dir_all(&programs).expect("a directory");
     std::os::unix::fs::symlink(cluster.binary(), programs.join("tinykv-ctl")).expect("a link");
-    let path = format!(
-        "{}:{}",
-        programs.display(),
-        std::env::var("PATH").unwrap_or_default()
+    cluster
+}
+
+/// Runs a line in a shell, and checks its exit code and any output that the page shows.
+fn run(cluster: &Cluster, line: &str, shown: &str) {
+    let output = Command::new("timeout")
+        .args(["120", "sh", "-c"])
+        .arg(format!("export PATH=$PWD/target/release:$PATH; {line}"))
+        .current_dir(cluster.log_dir())
+        .env("XDG_CONFIG_HOME", cluster.log_dir())
+        .env("TINYKV_PLACEMENT", cluster.placements().join(","))
+        .output()
+        .expect("a shell");
+    let code = i32::from(line.contains("# exits with 1"));
+    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        shown.is_empty() || printed.trim() == shown,
+        "{line}: {printed}"
     );
+}
+
+#[test]
+fn the_commands_of_the_readme_and_the_backup_page_work() {
+    let mut cluster = planned();
+    cluster.start_stores(3);
+    cluster.ctl_ok(&["put", "orders/1", "tea"]);
     let backups = cluster.log_dir().join("backups");
 
     let mut all = [commands("README.md"), commands("docs/backup.md")].concat();
+    // The test has its own cluster and a built program.
+    all.retain(|(line, _)| line.contains("tinykv-ctl ") && !line.contains("playground"));
     // Skip the clone commands, which use fixed ports. The guide test in `security` runs them in a
     // network namespace.
     all.retain(|(line, _)| !line.contains(" clone "));
     assert!(all.len() >= 12, "{all:?}");
     for (line, shown) in all {
-        let output = Command::new("sh")
-            .args([
-                "-c",
-                &line.replace("/mnt/backups", &backups.to_string_lossy()),
-            ])
-            .current_dir(cluster.log_dir())
-            .env("PATH", &path)
-            .env("XDG_CONFIG_HOME", cluster.log_dir())
-            .env("TINYKV_PLACEMENT", cluster.placements().join(","))
-            .output()
-            .expect("a shell");
-        assert!(output.status.success(), "{line}: {output:?}");
-        let printed = String::from_utf8_lossy(&output.stdout);
-        assert!(
-            shown.is_empty() || printed.trim() == shown,
-            "{line}: {printed}"
-        );
+        let line = line.replace("/mnt/backups", &backups.to_string_lossy());
+        run(&cluster, &line, &shown);
+    }
+}
+
+#[test]
+fn the_commands_of_the_tutorial_print_what_it_shows() {
+    let mut cluster = planned();
+    let all = commands("docs/tutorial.md");
+    assert!(all.len() >= 15, "{all:?}");
+    for (line, shown) in all {
+        if let Some(data) = line.strip_prefix("tinykv-ctl playground --data-dir ") {
+            std::fs::create_dir_all(cluster.log_dir().join(data)).expect("a directory");
+            cluster.kill_all().expect("stopped");
+            cluster.start_stores(3);
+        } else if line == "kill -9 PID" {
+            cluster.kill(Node::Store(2)).expect("killed");
+        } else {
+            run(&cluster, &line, &shown);
+        }
     }
 }
