@@ -105,6 +105,14 @@ fn every_page_is_reached_from_the_readme() {
 }
 
 #[test]
+fn the_changelog_begins_with_the_current_version() {
+    let changelog = read(&top().join("CHANGELOG.md"));
+    let mut headings = changelog.lines().filter_map(|it| it.strip_prefix("## "));
+    let newest = headings.find_map(|it| Some(it.split_once(" (")?.0));
+    assert_eq!(newest, Some(env!("CARGO_PKG_VERSION")));
+}
+
+#[test]
 fn the_blocking_client_has_every_documented_call() {
     let (mut blocking, mut asynchronous) = (BTreeSet::new(), BTreeSet::new());
     let sources = top().join("client/src");
