@@ -39,6 +39,23 @@ fn rq_django_redis_and_limits_work() {
     assert_success(&output.expect("it ran a moment ago"), &cluster);
 }
 
+#[test]
+fn sidekiq_runs_queued_scheduled_and_failing_jobs() {
+    let probe = Command::new("sidekiq").arg("--version").output();
+    if !probe.is_ok_and(|output| output.stdout.starts_with(b"Sidekiq 6.")) {
+        return skip("Sidekiq", "version 6 is not on the PATH; run .ci/install");
+    }
+    let cluster = cluster();
+    // Each push is then a transaction across regions, on `queue:default` and `queues`.
+    within_limit(split(&cluster.placements(), &["queues"], SPLIT_LIMIT));
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/foreign/sidekiq_jobs.rb");
+    let output = Command::new("ruby")
+        .arg(script)
+        .args(cluster.resp())
+        .output();
+    assert_success(&output.expect("Sidekiq needs Ruby"), &cluster);
+}
+
 fn run_jobs(queue: JobQueue) {
     if !within_limit(async { Ok(queue.is_installed().await) }) {
         let how =
