@@ -9,9 +9,11 @@ use std::path::{Path, PathBuf};
 const SOURCES: [&str; 5] = ["client", "placement", "proto", "store", "tests"];
 
 /// Pages outside of `docs`.
-const OTHER_PAGES: [&str; 4] = [
+const OTHER_PAGES: [&str; 6] = [
     "README.md",
     "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "SECURITY.md",
     "tests/mutants/README.md",
     "store/raft/tests/PARITY.md",
 ];
