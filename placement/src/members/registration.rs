@@ -65,10 +65,6 @@ impl Registration {
         if let Some(birth) = self.initial_state.take() {
             self.group.platform().create(birth);
         }
-        if self.is_joining && !self.known_members.has_participated() {
-            // The other members do not contact a joining member until it has registered.
-            self.register(stop).await?;
-        }
         if !self.known_members.has_participated() {
             if !self.await_first_entry(stop).await? {
                 return Ok(());
@@ -83,20 +79,31 @@ impl Registration {
     }
 
     /// Waits until an entry of the group is applied locally. Returns false if `stop` is requested.
-    /// A joining member re-registers periodically, because it may be removed first and its peer
-    /// would then never be created.
+    ///
+    /// The others do not contact a joining member until it has registered. It does so periodically,
+    /// because it may be removed first and its peer would then never be created.
     async fn await_first_entry(&self, stop: &Stop) -> Result<bool, Failure> {
-        let mut asked_at = self.group.now();
-        while self.group.state().read().cluster_id().is_none() {
-            if !self.pause(RETRY_INTERVAL, stop).await {
-                return Ok(false);
+        let applied = async {
+            while self.group.state().read().cluster_id().is_none() {
+                self.group.sleep(RETRY_INTERVAL).await;
             }
-            if self.is_joining && self.group.now() >= asked_at + REMOVAL_POLL_INTERVAL {
-                asked_at = self.group.now();
-                self.register(stop).await?;
+        };
+        let registering = async {
+            loop {
+                if self.is_joining {
+                    self.register(stop).await?;
+                }
+                if !self.pause(REMOVAL_POLL_INTERVAL, stop).await {
+                    return Ok(false);
+                }
             }
+        };
+        // A registration takes effect even if its response is lost with a silent host.
+        tokio::select! {
+            biased;
+            () = applied => Ok(true),
+            ended = registering => ended,
         }
-        Ok(true)
     }
 
     /// Marks the data directory so that it rejects programs without the active cluster version. A
