@@ -83,7 +83,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         ));
     }
     let first_of_stores = problems.len();
-    for status in &overview.stores {
+    for status in overview.stores.iter().filter(|it| it.state != "tombstone") {
         let probe = probes.get(&id_of(status));
         let mut own = store_problems(status, is_running(status, overview, probe));
         if own.is_empty() {

@@ -94,6 +94,17 @@ fn a_store_problem_is_reported_with_its_remedy() {
 }
 
 #[test]
+fn the_last_reports_about_a_drained_store_are_not_problems() {
+    let mut stores = vec![
+        store(1, "up", Some(10)),
+        store(2, "tombstone", Some(60_000)),
+    ];
+    stores[1].unreachable_from = vec![1];
+    stores[1].maintenance_failure = "permission denied".to_owned();
+    assert_eq!(Overview::of(&answer(stores, 6, 6)).problems, [""; 0]);
+}
+
+#[test]
 fn failing_compactions_are_a_problem_while_the_store_reports_them() {
     let mut stores: Vec<StoreStatus> = (1..=3).map(|id| store(id, "up", Some(10))).collect();
     stores[0].maintenance_failure = "permission denied".to_owned();
