@@ -55,6 +55,15 @@ fn a_store_serves_around_a_broken_link_and_doctor_names_it() {
             id_of(cluster, 1)
         );
         diagnosis::until_printed(cluster, "doctor", &sentence);
+        let lagging = id_of(cluster, 1);
+        until(cluster, || {
+            let output = cluster.ctl(&["status"]).stdout;
+            let status: serde_json::Value = serde_json::from_slice(&output).expect("JSON");
+            let stores = status["network"]["stores"].as_array().expect("a list");
+            stores
+                .iter()
+                .any(|it| it["id"] == lagging && it["lag_bytes"].as_u64() > Some(0))
+        });
         assert_eq!([0, 1, 2].map(|it| page(cluster, it, "/readyz")), [200; 3]);
     });
 }

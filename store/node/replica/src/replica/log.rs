@@ -132,8 +132,24 @@ impl LogExtent {
         floor
     }
 
+    /// Estimates the bytes of the entries after `matched`, up to `commit`.
+    pub(super) fn bytes_between(&self, matched: LogIndex, commit: LogIndex) -> u64 {
+        let by_marks = self
+            .bytes_after(matched)
+            .saturating_sub(self.bytes_after(commit));
+        // A lag between two adjacent marks is estimated from the mean size of an entry.
+        let entries_after = |index: LogIndex| commit.0.saturating_sub(index.0);
+        let mean = self
+            .bytes()
+            .div_ceil(entries_after(self.truncated.index).max(1));
+        by_marks.max(
+            mean.saturating_mul(entries_after(matched))
+                .min(MARK_INTERVAL_BYTES),
+        )
+    }
+
     /// Returns the bytes of the entries after an index, rounded up to a mark.
-    pub(super) fn bytes_after(&self, index: LogIndex) -> u64 {
+    fn bytes_after(&self, index: LogIndex) -> u64 {
         let marks_before = self.marks.partition_point(|(at, _)| *at <= index);
         match marks_before.checked_sub(1) {
             Some(last) => self.appended_bytes - self.marks[last].1,

@@ -78,10 +78,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn lag_bytes(&self, peer: &PeerStatus) -> u64 {
-        let uncommitted = self.log.bytes_after(self.raft.commit());
-        self.log
-            .bytes_after(peer.matched)
-            .saturating_sub(uncommitted)
+        self.log.bytes_between(peer.matched, self.raft.commit())
     }
 
     pub(crate) fn status(&self, now: Duration, config: &ShardConfig) -> GroupStatus {

@@ -73,3 +73,22 @@ fn a_snapshot_that_never_ends_does_not_keep_the_log_for_ever() {
     assert_eq!(leader.write(768, 0), 10);
     assert!(leader.write(1, 0) > 10);
 }
+
+#[test]
+fn the_estimated_lag_is_close_and_is_zero_only_without_missing_entries() {
+    for size in [1, 100, 10_000, 1 << 20] {
+        let mut log = Leader::sending().log;
+        for index in 11..=1_000 {
+            log.on_append(LogIndex(index), size);
+        }
+        for missing in 0..=980 {
+            let estimate = log.bytes_between(LogIndex(990 - missing), LogIndex(990));
+            assert_eq!(estimate == 0, missing == 0, "{missing} of {size} bytes");
+            let error = estimate.abs_diff(missing * size as u64);
+            assert!(
+                error <= MARK_INTERVAL_BYTES,
+                "{missing} of {size} bytes: {estimate}"
+            );
+        }
+    }
+}
