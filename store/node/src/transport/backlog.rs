@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{Append, EntryId, LogIndex, Message, MessageBody};
-use tinykv_replica::{PeerBody, PeerMessage};
+use tinykv_replica::{HibernationMessage, PeerBody, PeerMessage};
 
 /// Time for which a lane must have been unable to send everything before messages overtake it.
 const BACKLOG_AFTER: Duration = Duration::from_millis(50);
@@ -59,6 +59,10 @@ pub fn is_backlog(wait: Duration) -> bool {
 /// Divides a message for a lane with a backlog. Returns the message for the control lane, and the one
 /// that stays in order.
 pub fn split_for_control_lane(message: PeerMessage) -> (PeerMessage, Option<PeerMessage>) {
+    if let PeerBody::Hibernation(HibernationMessage::Sleep { .. }) = message.body {
+        // The overtaken heartbeats wake the followers, who would then replace their hibernating leader.
+        return (message.clone(), Some(message));
+    }
     let PeerBody::Raft(
         raft @ Message {
             body: MessageBody::Append(append),
