@@ -33,6 +33,9 @@ impl<S: StateMachine> Replica<S> {
             Some(number) => self.await_durable(AwaitedRecord::Ready(number), run),
             None => {}
         }
+        if let Some(timed) = &mut self.timed_entry {
+            timed.writes += 1;
+        }
         self.set_leader_priority(run.config.leader_priority, run);
         if !self.raft.is_hibernating() {
             self.want_support(run);

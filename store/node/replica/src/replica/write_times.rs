@@ -16,6 +16,8 @@ pub(super) struct TimedEntry {
     index: LogIndex,
     appended_at: Duration,
     committed_after: Option<Duration>,
+    /// The number of log writes that the entry has waited for. Each move to another shard adds one.
+    pub(super) writes: u32,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -32,7 +34,7 @@ impl<S: StateMachine> Replica<S> {
             if self.raft.commit() >= timed.index {
                 timed.committed_after.get_or_insert(own);
             }
-            let others = timed.committed_after.unwrap_or(own);
+            let others = timed.committed_after.unwrap_or(own) * timed.writes;
             if durable < timed.index {
                 return run
                     .stall
@@ -48,6 +50,7 @@ impl<S: StateMachine> Replica<S> {
                 index,
                 appended_at: run.now,
                 committed_after: None,
+                writes: 1,
             });
         }
     }
