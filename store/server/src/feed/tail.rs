@@ -13,6 +13,7 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use tinykv_command::journal::{JournalId, Mark, Record};
 use tinykv_machine::journal::page::{Cursor, Page, ReadEnd};
+use tinykv_machine::journal::signal::JournalSignal;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::hooks::Hooks;
 use tinykv_raft::GroupId;
@@ -179,7 +180,10 @@ impl Hooks for Tails {
     }
 
     fn on_observed(&self, observed: &ObservedEntry) {
-        if let Some(tails) = self.by_region.get(&observed.group) {
+        if observed.events.contains(&JournalSignal::Ended.into()) {
+            // A journal has ended. Its buffered records would give readers cursors that are gone.
+            self.invalidate(observed.group);
+        } else if let Some(tails) = self.by_region.get(&observed.group) {
             tails.iter().for_each(|tail| tail.changed.notify_one());
         }
     }

@@ -6,6 +6,7 @@ use tinykv_env::OsEnv;
 use tinykv_lsm::{Lsm, LsmOptions, WriteBatch};
 use tinykv_machine::journal::page::Selection;
 use tinykv_machine::journal::record_key;
+use tinykv_raft::EntryId;
 
 use super::*;
 
@@ -129,4 +130,24 @@ fn a_tail_stops_if_its_last_record_is_gone() {
     let read = |after| Chunk::read(&lsm.snapshot(), &journal, mark(after)).expect("readable");
     assert_eq!(read(5).map(|it| it.records), Some(chunk(5, &["n"]).records));
     assert!(read(3).is_none());
+}
+
+#[test]
+fn the_end_of_a_journal_removes_its_tail_at_once() {
+    let (tails, group, cursor) = (Tails::default(), GroupId(1), page(1).cursor);
+    tails
+        .by_region
+        .insert(group, vec![Arc::new(Tail::new(&cursor))]);
+    for (signal, remains) in [
+        (JournalSignal::Appended, true),
+        (JournalSignal::Ended, false),
+    ] {
+        tails.on_observed(&ObservedEntry {
+            group,
+            entry: EntryId::default(),
+            events: vec![signal.into()],
+            writes: Vec::new(),
+        });
+        assert_eq!(tails.get(group, &cursor.journal).is_some(), remains);
+    }
 }
