@@ -32,6 +32,9 @@ use super::units::UnitSettings;
 /// Delay until the other side detects a broken connection.
 pub(super) const DISCONNECT_DELAY: Duration = Duration::from_millis(5);
 
+/// The time after which a client's connect and ping timeouts end a call to a vacant address.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// An event in the simulator's schedule.
 #[derive(Debug)]
 pub(super) enum SimEvent {
@@ -331,7 +334,12 @@ impl Context {
     /// Sends a client's request to the address that it knows for a store. The network may drop it.
     pub(super) fn call(&mut self, client: usize, to: StoreId, packet: Packet) {
         let Some(listener) = self.addresses.route_call(client, to) else {
-            return;
+            let broken = SimEvent::Broken {
+                client,
+                attempt: packet.mark.attempt,
+                sent: false,
+            };
+            return self.schedule.after(UNREACHABLE_TIMEOUT, broken);
         };
         let delays = self.network.send(
             client_address(client),

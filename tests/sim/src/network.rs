@@ -13,6 +13,10 @@ use super::setup::Setup;
 /// The number of a machine, which stays the same when its process gets another address.
 pub type Address = u64;
 
+/// Maximum wait for a thin link. Healing does not advance scheduled deliveries, so a longer queue would
+/// keep the link thin throughout the check of liveness.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(10);
+
 /// Network conditions: fault rates and delays.
 #[derive(Clone, Copy, Debug)]
 pub struct Conditions {
@@ -195,7 +199,7 @@ impl Network {
         };
         let busy_until = self.busy_until.entry(link).or_default();
         *busy_until = now.max(*busy_until) + Duration::from_micros(micros);
-        *busy_until - now
+        (*busy_until - now).min(QUEUE_TIME_MAX)
     }
 
     /// Returns whether the link from `from` to `to` is cut.
