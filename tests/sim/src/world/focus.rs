@@ -24,6 +24,8 @@ pub(super) enum Focus {
     DeposedCoordinator,
     /// Regions split and merge again while watchers are still reading their earlier journals.
     HandOvers,
+    /// Placement's only voter is removed while its successor is still joining.
+    Succession,
 }
 
 /// Returns whether the seed's clients send Redis's commands.
@@ -55,6 +57,7 @@ impl Focus {
             8 | 38 => Some(Focus::HandOvers),
             20 => Some(Focus::CommitAfterMerge),
             40 => Some(Focus::SnapshotAfterSplit),
+            49 => Some(Focus::Succession),
             _ => None,
         }
     }
@@ -67,10 +70,18 @@ impl Focus {
             Focus::SnapshotAfterSplit => (0, 16),
             Focus::DeposedCoordinator => (1, 5),
             Focus::HandOvers => (1, 4),
+            Focus::Succession => (1, 1),
+        };
+        let members_max = match self {
+            // One replacement at a time. A third process could lose every member that it knows, and
+            // would then never hear of its own removal.
+            Focus::Succession => 2,
+            _ => size.members_max,
         };
         Size {
             stores: 3,
             members,
+            members_max,
             keys_multiplier: 1,
             first_regions: 1,
             regions_max,
@@ -86,6 +97,7 @@ impl Focus {
                 "split", "split", "split", "merge", "merge", "merge", "merge", "merge",
             ],
             Focus::SnapshotAfterSplit => &["split", "split", "crash"],
+            Focus::Succession => &["add_member", "remove_member", "remove_member"],
             Focus::DeposedCoordinator => &[
                 "transfer_leader",
                 "transfer_leader",

@@ -15,8 +15,6 @@ use super::super::host::Host;
 use super::super::placement::{GROUP, Member, Question, url_of};
 use super::{World, index_of};
 
-/// Maximum number of members. More would slow down every entry without reaching any rarer case.
-const MEMBERS_MAX: usize = 5;
 /// The retry interval for a new process's join request, and for the administrator's request to add
 /// it.
 const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(300);
@@ -56,7 +54,8 @@ impl World {
     /// Starts adding a member, unless one is being added or the group is full.
     pub(super) fn add_member(&mut self) -> bool {
         let is_busy = self.newcomers.iter().any(|it| !it.is_done);
-        if self.members.is_empty() || is_busy || self.living_members().count() >= MEMBERS_MAX {
+        let is_full = self.living_members().count() >= self.size.members_max;
+        if self.members.is_empty() || is_busy || is_full {
             return false;
         }
         let newcomer = self.newcomers.len();

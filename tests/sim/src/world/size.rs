@@ -6,12 +6,17 @@ use tinykv_env::Prng;
 
 use super::super::setup::Profile;
 
+/// Maximum number of members. More would slow down every entry without reaching any rarer case.
+const MEMBERS_MAX: usize = 5;
+
 /// The numbers of stores, members, keys and regions in a run, and related settings.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Size {
     pub(super) stores: usize,
     /// Number of placement members. With 0, the simulator does placement's work.
     pub(super) members: u64,
+    /// The number of member processes at which no more are added.
+    pub(super) members_max: usize,
     /// The multiplier for the usual number of keys.
     pub(super) keys_multiplier: u64,
     pub(super) first_regions: usize,
@@ -44,6 +49,7 @@ impl Size {
             return Size {
                 stores: 3,
                 members: 0,
+                members_max: MEMBERS_MAX,
                 keys_multiplier: 1,
                 first_regions: 1,
                 regions_max: 1,
@@ -64,7 +70,7 @@ impl Size {
             _ => 0,
         };
         let has_many_regions = random.chance(25);
-        let (keys_multiplier, first_regions, regions_max) = match has_many_regions {
+        let (keys_times, first_regions, regions_max) = match has_many_regions {
             true => (6, random.between(10, 30) as usize, 40),
             false => (1, random.between(1, 3) as usize, 8),
         };
@@ -72,7 +78,8 @@ impl Size {
         Size {
             stores,
             members,
-            keys_multiplier,
+            members_max: MEMBERS_MAX,
+            keys_multiplier: keys_times,
             first_regions,
             regions_max,
             hibernate_after,
