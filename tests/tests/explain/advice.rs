@@ -5,9 +5,10 @@ use tinykv_cluster::{Cluster, Node};
 
 use super::{items, number, planned, until};
 
-/// Waits until `status` reports exactly these problems, and runs each command that it suggests.
+/// Waits until `status` reports exactly these problems, and runs each command that it suggests. The
+/// problems must be lasting ones. Those before the last are in the order of the stores' ids, which varies.
 async fn follow_advice(cluster: &Cluster, expected: &[&str]) -> Vec<String> {
-    let mut commands = Vec::new();
+    let (mut commands, mut problems) = (Vec::new(), Vec::new());
     until(&format!("the problems {expected:?}"), async || {
         let output = cluster.ctl(&["status", "-o", "json"]);
         let Ok(status) = serde_json::from_slice::<serde_json::Value>(&output.stdout) else {
@@ -17,14 +18,17 @@ async fn follow_advice(cluster: &Cluster, expected: &[&str]) -> Vec<String> {
             let all = status[name].as_array().into_iter().flatten();
             all.filter_map(|it| Some(it.as_str()?.to_owned())).collect()
         };
-        let problems = texts("problems");
+        if problems != texts("problems") {
+            problems = texts("problems");
+            println!("{problems:?}");
+        }
         commands = texts("commands");
+        let found = problems
+            .iter()
+            .map(|text| expected.iter().find(|part| text.contains(**part)));
         output.status.success() == expected.is_empty()
-            && problems.len() == expected.len()
-            && problems
-                .iter()
-                .zip(expected)
-                .all(|(text, part)| text.contains(part))
+            && found.clone().next_back().flatten() == expected.last()
+            && sorted(found) == sorted(expected.iter().map(Some))
     })
     .await;
     for command in &commands {
@@ -35,6 +39,12 @@ async fn follow_advice(cluster: &Cluster, expected: &[&str]) -> Vec<String> {
         cluster.ctl_ok(&words.collect::<Vec<_>>());
     }
     commands
+}
+
+fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut items = Vec::from_iter(items);
+    items.sort();
+    items
 }
 
 #[tokio::test]
