@@ -13,6 +13,9 @@ use tokio::time::Instant;
 
 use super::{PATIENCE, client, items, number, planned, size, until};
 
+/// Length of the loaded values, which are random and do not compress.
+const VALUE_BYTES: u64 = 96;
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn scheduling_is_explained_through_a_load_a_join_and_a_drain() {
     let keys = size("TINYKV_TEST_KEYS", 30_000);
@@ -58,11 +61,17 @@ async fn scheduling_is_explained_through_a_load_a_join_and_a_drain() {
     })
     .await;
 
-    // The forecast depends on the sizes that the leaders have reported.
+    // Sizes count flushed data only, and a move flushes its stores. Creating a clone flushes them
+    // beforehand, so that no region grows between the forecast and its move.
+    cluster.json("clone create flush");
+    cluster.json("clone delete flush --yes");
     until("sizes are reported", async || {
         let regions = cluster.json("region list");
-        let counts = items(&regions).iter().map(|it| &it["approximate_keys"]);
-        counts.map(number).sum::<u64>() >= keys * 98 / 100
+        let count = |region: &Value| number(&region["approximate_keys"]);
+        let flushed = items(&regions)
+            .iter()
+            .filter(|it| number(&it["approximate_size"]) >= count(it) * VALUE_BYTES);
+        flushed.map(count).sum::<u64>() >= keys * 98 / 100
     })
     .await;
 
@@ -179,7 +188,7 @@ async fn load(client: tinykv_client::RawClient, keys: u64) {
     let write = |batch: u64| {
         let (client, mut random) = (client.clone(), Prng::new(batch));
         let mut value = || {
-            (0..12)
+            (0..VALUE_BYTES / 8)
                 .flat_map(|_| random.next_u64().to_le_bytes())
                 .collect::<Bytes>()
         };
