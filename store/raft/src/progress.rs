@@ -20,6 +20,8 @@ pub(crate) struct Progress {
     pub(crate) echoed: Seq,
     /// The last round that was sent to the peer.
     pub(crate) round_sent: Seq,
+    /// The last round that was sent before the latest snapshot transfer ended.
+    snapshot_round: Seq,
     /// The epoch to which the peer is bound, while its store is known to renew it.
     pub(crate) support: Option<SupportEpoch>,
     /// The commit index sent to the peer, capped at the last entry sent to it.
@@ -49,6 +51,7 @@ impl Progress {
             next,
             echoed: Seq(0),
             round_sent: Seq(0),
+            snapshot_round: Seq(0),
             support: None,
             commit_sent: LogIndex(0),
             probing: false,
@@ -99,6 +102,12 @@ impl Progress {
         }
     }
 
+    /// Returns whether a reply that echoes `seq` may describe the peer before its latest snapshot.
+    /// Snapshots have their own connection, so the end of a transfer can overtake such a reply.
+    pub(crate) fn predates_snapshot(&self, seq: Seq) -> bool {
+        self.state == PeerState::Snapshot || (Seq(1)..=self.snapshot_round).contains(&seq)
+    }
+
     /// Switches to probing, one append at a time, from `next` or from just after `matched`,
     /// whichever is later.
     pub(crate) fn probe(&mut self, next: LogIndex) {
@@ -111,6 +120,9 @@ impl Progress {
     }
 
     fn restart(&mut self, state: PeerState, next: LogIndex) {
+        if self.state == PeerState::Snapshot {
+            self.snapshot_round = self.round_sent;
+        }
         self.state = state;
         self.next = next;
         self.probing = false;

@@ -56,7 +56,7 @@ impl Raft {
         match reply.outcome {
             AppendOutcome::Accepted { matched, durable } => {
                 let is_usable = matched >= self.log.truncated().index;
-                if progress.state != PeerState::Snapshot || is_usable {
+                if is_usable || !progress.predates_snapshot(reply.seq) {
                     progress.on_accepted(matched, durable);
                 }
             }
@@ -68,7 +68,7 @@ impl Raft {
                 progress.probe(agreed.index.next());
             }
             AppendOutcome::NeedsSnapshot
-                if progress.state != PeerState::Snapshot && self.log.applied() > LogIndex(0) =>
+                if !progress.predates_snapshot(reply.seq) && self.log.applied() > LogIndex(0) =>
             {
                 progress.await_snapshot();
                 let at_least = self.log.id(self.log.applied());
