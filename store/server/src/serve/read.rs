@@ -11,6 +11,7 @@ use tinykv_command::Operation;
 use tinykv_command::locking::Serial;
 use tinykv_command::value::PlacementTime;
 use tinykv_lsm::Snapshot;
+use tinykv_machine::apply::MachineState;
 use tinykv_machine::raw::read::{ReadTier, View, ViewError};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::directory::RegionEntry;
@@ -25,7 +26,7 @@ use super::{Calls, ServeError};
 use crate::context::background::published_state;
 
 /// Maximum number of times a read advances the region's time before it gives up. Once is enough
-/// unless more values expire meanwhile.
+/// unless the read also waits for a lock.
 const TIME_ADVANCES_MAX: usize = 3;
 
 /// Maximum number of regions returned to a client with a stale epoch.
@@ -92,17 +93,22 @@ impl Calls {
         count: impl FnOnce(&T, &Traffic),
     ) -> Result<T, ServeError> {
         let (mut time_moves, mut waiter) = (0, Waiter::default());
+        // The time to which this read has advanced the region. With a later one, further values could
+        // expire during every attempt.
+        let mut advanced_to: Option<PlacementTime> = None;
         while time_moves < TIME_ADVANCES_MAX {
             let patience = deadline.saturating_sub(self.shared.platform.now());
             let room = self.shared.admission.admit_read(patience).await?;
             let entry = self.check_local_leader(target)?;
             // Read this before taking the snapshot, which may contain a lock that is cleared a
             // moment later.
-            let cleared = published_state(&entry).cleared;
+            let MachineState { cleared, time, .. } = published_state(&entry);
             let granted = self
                 .leader_snapshot(&entry, target, deadline, &inside)
                 .await?;
-            let now = self.time();
+            let now = advanced_to
+                .take()
+                .map_or_else(|| self.time(), |it| it.max(time));
             let work = work.clone();
             let look = move |depth| work(&granted.view(cleared, now, depth));
             let answer = self.read_snapshot(first, look).await;
@@ -111,7 +117,7 @@ impl Calls {
             match answer {
                 Err(ViewError::TimeBehind(now)) => {
                     Box::pin(self.advance_time(target, now, deadline)).await?;
-                    time_moves += 1;
+                    (advanced_to, time_moves) = (Some(now), time_moves + 1);
                 }
                 Err(ViewError::Blocked(blocker)) => {
                     waiter.wait(self, target, &blocker, deadline).await?
