@@ -34,6 +34,27 @@ impl RawClient {
         Ok(called.await?.0.response)
     }
 
+    /// Like [`RawClient::units`], for a request that only reads and never waits for a change. If it starts
+    /// within `patience`, it may take `overtime` longer.
+    #[doc(hidden)]
+    pub async fn read_units(
+        &self,
+        home: Bytes,
+        request: Bytes,
+        patience: Duration,
+        overtime: Duration,
+    ) -> Result<Bytes, Error> {
+        let mut request = |_: &Target| {
+            Ok(RawUnitsRequest {
+                context: None,
+                request: request.clone(),
+            })
+        };
+        let times = (self.driver.now() + patience, overtime);
+        let called = Box::pin(self.driver.read_units(Point::At(home), times, &mut request));
+        Ok(called.await?.response)
+    }
+
     /// Returns the route of a key's region, which may be outdated.
     #[doc(hidden)]
     pub async fn route_of(&self, key: Bytes) -> Result<Arc<Route>, Error> {

@@ -15,8 +15,9 @@ use crate::routing::{Epoch, Peer, PeerId, Point, RegionId, Route, Routes, StoreI
 /// election; a member that takes longer is not going to respond.
 pub const LOOKUP_TIMEOUT_MAX: Duration = Duration::from_millis(2_500);
 
-/// Timeout of a read's first attempt; it doubles after each attempt that times out. A write is
-/// never retried after a timeout, so its attempt may use all the remaining time.
+/// Timeout of a read's first attempt; it doubles after each attempt that times out. A read outlasts
+/// it while its store is responsive and leads the region. A write is never retried after a timeout, so
+/// its attempt may use all the remaining time.
 pub const READ_TIMEOUT_FIRST: Duration = Duration::from_millis(700);
 
 /// Maximum number of consecutive retries without a wait.
@@ -188,6 +189,12 @@ impl Call {
 
     pub(crate) fn access(&self) -> Access {
         self.access
+    }
+
+    /// Returns the time from the start of the attempt in flight to the deadline.
+    pub(crate) fn time_for_attempt(&self) -> Duration {
+        let sent_at = self.sent.as_ref().map_or(self.deadline, |sent| sent.at);
+        self.deadline.saturating_sub(sent_at)
     }
 
     /// Moves the deadline by the time that a request has deliberately waited at a store.

@@ -216,6 +216,9 @@ impl Driver {
             target.timeout += wait;
             let mut context = wire::context(&target, self.placement.cluster_id());
             context.task_id = id;
+            if self.host.is_none() && messages.overtime().is_some() {
+                context.max_execution_duration_ms = call.time_for_attempt().as_millis() as u64;
+            }
             messages.prepare(&target, context)?;
             *last = LastAttempt {
                 number: last.number + 1,

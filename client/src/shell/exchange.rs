@@ -7,7 +7,6 @@ use std::time::Duration;
 use tinykv_proto::TOO_MANY_CONNECTIONS;
 use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_tls::Recipient;
-use tokio::time::timeout_at;
 use tonic::{Code, Status};
 
 use super::Driver;
@@ -26,14 +25,17 @@ pub(super) async fn exchange(
     let (connections, own, clock) = (&driver.connections, driver.own.as_ref(), driver.clock);
     let began = clock.now();
     let deadline = began + target.timeout;
+    let overtime = messages
+        .overtime()
+        .filter(|_| call.access() == Access::Read);
+    let latest = overtime.map_or(deadline, |it| call.deadline().saturating_add(it));
     if let Some(own) = own.filter(|own| own.id() == target.peer.store) {
-        let sent = messages.send(Transport::InProcess(own), target.timeout);
-        return match timeout_at(clock.instant(deadline), sent).await {
-            Ok(Ok(verdict)) => verdict,
-            Ok(Err(status)) => Err(classify(&status, target.timeout)),
-            Err(_) => Err(Failure::TimedOut {
-                after: target.timeout,
-            }),
+        return tokio::select! {
+            biased;
+            sent = messages.send(Transport::InProcess(own), latest.saturating_sub(began)) => {
+                sent.unwrap_or_else(|status| Err(classify(&status, target.timeout)))
+            }
+            failure = driver.give_up_read(target, None, (deadline, latest)) => Err(failure),
         };
     }
     let pool = messages.pool();
@@ -48,9 +50,14 @@ pub(super) async fn exchange(
     let give_up = pin!(async {
         match call.access() {
             Access::Write => driver.give_up_write(target, &connection, deadline).await,
+            Access::Read if overtime.is_some() => {
+                driver
+                    .give_up_read(target, Some(&connection), (deadline, latest))
+                    .await
+            }
             Access::Read => {
                 driver
-                    .give_up_read(target, &connection, (deadline, call.deadline()))
+                    .give_up_long_poll(target, &connection, (deadline, call.deadline()))
                     .await
             }
         }
@@ -65,7 +72,7 @@ pub(super) async fn exchange(
         return messages.on_command_answered(answer);
     }
     let via = Transport::Channel(connection.store_channel(cluster).clone());
-    let sent = messages.send(via, deadline.saturating_sub(clock.now()));
+    let sent = messages.send(via, latest.saturating_sub(clock.now()));
     let outcome = tokio::select! {
         biased;
         answer = sent => Ok(answer),

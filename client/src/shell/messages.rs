@@ -43,6 +43,12 @@ pub(super) trait Messages: Send {
         Duration::ZERO
     }
 
+    /// Returns how long a read may outlast the call's deadline while its store works on it. With `None`,
+    /// each attempt ends at its own timeout, which suits a request that waits on purpose.
+    fn overtime(&self) -> Option<Duration> {
+        None
+    }
+
     /// Builds the request of the next attempt. An error ends the call.
     fn prepare(&mut self, target: &Target, context: kvrpcpb::Context) -> Result<(), Error>;
 
@@ -75,14 +81,17 @@ pub(super) struct MessagesOf<'a, R: Rpc> {
     request: Option<R>,
     /// Set once an attempt has succeeded.
     response: Option<R::Response>,
+    /// See [`Messages::overtime`].
+    overtime: Option<Duration>,
 }
 
 impl<'a, R: Rpc> MessagesOf<'a, R> {
-    pub(super) fn new(make: MakeRequest<'a, R>) -> MessagesOf<'a, R> {
+    pub(super) fn new(make: MakeRequest<'a, R>, overtime: Option<Duration>) -> MessagesOf<'a, R> {
         MessagesOf {
             make,
             request: None,
             response: None,
+            overtime,
         }
     }
 
@@ -98,6 +107,10 @@ impl<'a, R: Rpc> MessagesOf<'a, R> {
 }
 
 impl<R: Rpc> Messages for MessagesOf<'_, R> {
+    fn overtime(&self) -> Option<Duration> {
+        self.overtime
+    }
+
     fn prepare(&mut self, target: &Target, context: kvrpcpb::Context) -> Result<(), Error> {
         let request = self.request.insert((self.make)(target)?);
         request.set_context(context);

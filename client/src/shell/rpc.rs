@@ -20,8 +20,8 @@ use crate::route_fallback::{DirectStore, OwnStore};
 use crate::routing::{Point, Route};
 use crate::wire::Ask;
 
-/// Maximum size of a response, in bytes. Pages are far smaller, and a single value has up to 8 MiB.
-pub(super) const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// Maximum size of a response, in bytes. Only a whole Redis collection comes close to it.
+pub(super) const RESPONSE_BYTES_MAX: usize = 2 << 30;
 
 /// Builds the request of one attempt for its target.
 pub(crate) type MakeRequest<'a, R> = &'a mut (dyn FnMut(&Target) -> Result<R, Error> + Send);
@@ -85,9 +85,30 @@ pub(crate) trait Rpc: Ask {
     }
 }
 
+impl Driver {
+    /// Sends Redis commands that only read. Once started, they may outlast `deadline` by `overtime`.
+    pub(crate) async fn read_units(
+        &self,
+        point: Point,
+        (deadline, overtime): (Duration, Duration),
+        request: MakeRequest<'_, store::RawUnitsRequest>,
+    ) -> Result<store::RawUnitsResponse, Error> {
+        let mut messages = MessagesOf::new(request, Some(overtime));
+        self.call_traced("raw_units", Access::Read, point, deadline, &mut messages)
+            .await?;
+        Ok(messages.into_response())
+    }
+}
+
 macro_rules! rpc {
     (@handlers $store:ident, TikvClient) => { $store.tikv };
     (@handlers $store:ident, StoreClient) => { $store.store };
+    // These wait at the store until shortly before their deadline.
+    (@overtime kv_pessimistic_lock) => { None };
+    (@overtime raw_locking) => { None };
+    (@overtime raw_units) => { None };
+    (@overtime read_feed) => { None };
+    (@overtime $method:ident) => { Some(Duration::ZERO) };
     ($request:ty, $client:ident.$method:ident $(, command: $command:ident)?) => {
         impl Rpc for $request {
             fn drive<'a>(
@@ -98,7 +119,7 @@ macro_rules! rpc {
                 request: MakeRequest<'a, Self>,
             ) -> CallFuture<'a, Self::Response> {
                 Box::pin(async move {
-                    let mut messages = MessagesOf::new(request);
+                    let mut messages = MessagesOf::new(request, rpc!(@overtime $method));
                     let name = stringify!($method);
                     let route = driver.call_traced(name, access, point, deadline, &mut messages).await?;
                     Ok((messages.into_response(), route))

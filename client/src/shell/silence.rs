@@ -1,9 +1,9 @@
 //! Decides when to stop waiting for a store that does not answer.
 //!
-//! A host that loses its power or its network resets no connection. A read then times out quickly and
-//! is repeated elsewhere. A write cannot be repeated, so it waits as long as an answer is likely: until
-//! the store has ignored a probe *and* its region has another leader. A store that is only slow answers
-//! the probe.
+//! A host that loses its power or its network resets no connection. A store that is only slow answers
+//! a probe, and repeating a request would add to its load. A read is therefore repeated once the store
+//! has ignored a probe *or* the region has another leader. A write cannot be repeated, so it waits until
+//! both have happened.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// response may be arriving.
 const PROGRESS_BYTES_MIN: u64 = 16 << 10;
 
-/// The latest probe of one connection. All waiting writes share it.
+/// The latest probe of one connection. All waiting calls share it.
 #[derive(Debug, Default)]
 pub(super) struct Probe(Mutex<ProbeState>);
 
@@ -104,8 +104,44 @@ impl Driver {
         }
     }
 
-    /// Resolves when a read should be repeated: at `deadline`, or up to `latest` while data arrives.
+    /// Resolves when a read should be repeated, between `earliest` and `latest`. The store of this process
+    /// has no connection.
     pub(super) async fn give_up_read(
+        &self,
+        target: &Target,
+        connection: Option<&Connection>,
+        (earliest, latest): (Duration, Duration),
+    ) -> Failure {
+        let received = || connection.map_or(0, |it| it.channel.traffic().received());
+        let (mut look_up_at, mut before) = (earliest, received());
+        if connection.is_none() {
+            self.sleep_until(earliest.saturating_sub(CHECK_INTERVAL))
+                .await;
+        }
+        while self.next_check(latest).await {
+            let now = self.now();
+            if connection.is_some_and(|it| it.probe().is_silent(&it.channel, now))
+                && now >= earliest
+            {
+                break;
+            }
+            if now >= look_up_at {
+                if received() < before + PROGRESS_BYTES_MIN
+                    && self.has_other_leader(target, latest).await
+                {
+                    break;
+                }
+                (look_up_at, before) = (now + target.timeout, received());
+            }
+        }
+        Failure::TimedOut {
+            after: self.now().min(latest).saturating_sub(earliest) + target.timeout,
+        }
+    }
+
+    /// Resolves when a request that waits on purpose should be repeated: at `deadline`, or up to `latest`
+    /// while data arrives.
+    pub(super) async fn give_up_long_poll(
         &self,
         target: &Target,
         connection: &Connection,
