@@ -8,7 +8,6 @@ use std::cell::RefCell;
 use bytes::Bytes;
 use tinykv_lsm::Sequence;
 
-use crate::limits::ANSWER_BYTES_MAX;
 use crate::raw::read::{ReadTier, View, ViewError};
 
 /// Maximum number of keys read at [`ReadTier::Memory`]. Each may need blocks to be verified and
@@ -39,8 +38,8 @@ impl<T> Progress<T> {
     /// a result's size in the response, in bytes.
     ///
     /// # Errors
-    /// Returns `NotCached` if `read` did for any key, `TooLong` if the results exceed
-    /// [`ANSWER_BYTES_MAX`], and the first other error of `read`.
+    /// Returns `NotCached` if `read` did for any key, and otherwise the first error of `read` or of
+    /// [`View::reserve`].
     pub fn read<'a>(
         &self,
         view: &View<'_>,
@@ -65,9 +64,7 @@ impl<T> Progress<T> {
                 };
             }
             bytes += result.as_ref().map_or(0, |result| size(key, result));
-            if bytes > ANSWER_BYTES_MAX {
-                return Err(ViewError::TooLong);
-            }
+            view.reserve(bytes)?;
         }
         if results.iter().any(Option::is_none) {
             self.0.replace(Some(Partial { sequence, results }));

@@ -41,6 +41,9 @@ pub enum RequestError {
     /// See [`ANSWER_BYTES_MAX`].
     #[error("the answer would take more than {ANSWER_BYTES_MAX} bytes; ask for fewer keys")]
     AnswerTooLong,
+    /// The call needs more than the store's share of memory for calls, which has this many bytes.
+    #[error("the call needs more than {} MiB of memory; ask for fewer keys, or raise --memory", .0 >> 20)]
+    ExceedsMemory(usize),
     /// See [`SCAN_KEYS_MAX`].
     #[error("the scan finds more than {SCAN_KEYS_MAX} keys in one region; give it a lower limit")]
     ScanTooLong,

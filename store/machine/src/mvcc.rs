@@ -14,7 +14,6 @@ use tinykv_transaction::record::{Lock, Newest, Past, Value};
 use tinykv_transaction::{Command, ReadResult, Reader, Slot, Timestamp, decide, past_range};
 
 use crate::apply::is_garbage;
-use crate::limits::ANSWER_BYTES_MAX;
 use crate::raw::read::{Order, ReadTier, View, ViewError};
 use crate::space;
 
@@ -165,9 +164,7 @@ impl View<'_> {
                 KeyRead::Value(value, _) => bytes += value.len(),
                 KeyRead::Locked(_) => {}
             }
-            if bytes > ANSWER_BYTES_MAX {
-                return Err(ViewError::TooLong);
-            }
+            self.reserve(bytes)?;
             found.push((key, shown));
         }
         Ok(found)
@@ -195,9 +192,7 @@ impl View<'_> {
                 continue;
             }
             bytes += key.len() + record.len();
-            if bytes > ANSWER_BYTES_MAX {
-                return Err(ViewError::TooLong);
-            }
+            self.reserve(bytes)?;
             found.push((key, lock));
         }
         let rest = match records.key() {

@@ -1,13 +1,14 @@
 //! The process's memory budget and its division among components.
 //!
 //! The budget comes from `--memory`, else from the container's limit, else it is half of the
-//! machine's memory. It is divided once, at startup ([`Shares`]). Memory that cannot be allotted in
-//! advance, such as responses and messages being decoded, is limited by [`MemoryMonitor`], which monitors
-//! actual usage.
+//! machine's memory. It is divided once, at startup ([`Shares`]). Running calls and their responses
+//! reserve from a [`MemoryPool`]. Memory that cannot be allotted in advance, such as messages being decoded,
+//! is limited by [`MemoryMonitor`], which monitors actual usage.
 
 mod allocator;
 mod guard;
 mod limit;
+mod pool;
 
 use std::fmt;
 
@@ -15,9 +16,13 @@ use crate::failure::Failure;
 
 pub use guard::{MemoryMonitor, MemoryPermit, resident_bytes};
 pub use limit::system_budget;
+pub use pool::{MemoryPool, Reservation};
 
 /// The message size limit that services should configure: the largest value plus overhead.
 pub const DECODE_BYTES_MAX: usize = 16 << 20;
+
+/// The size up to which a response needs no [`Reservation`]. Small calls thus never wait for large ones.
+pub const UNRESERVED_BYTES_MAX: usize = 64 << 10;
 
 /// The smallest budget with which a store can serve every valid request, in bytes.
 pub const BUDGET_MIN: u64 = 96 << 20;
@@ -41,6 +46,9 @@ pub struct Shares {
     pub log_queue: u64,
     /// The limit for the commands and responses of Redis clients.
     pub resp: u64,
+    /// The limit for running reads, Redis commands and transactions, with their unsent responses. It
+    /// overlaps the cache, which [shrinks](Shares::cache_beside) meanwhile.
+    pub calls: u64,
     /// The flow-control window of a connection.
     pub connection_window: u32,
 }
@@ -71,6 +79,7 @@ impl Shares {
             commands,
             log_queue,
             resp,
+            calls: (budget.saturating_sub(128 * MIB) / 2).clamp(32 * MIB, 2048 * MIB),
             connection_window: u32::try_from(window).expect("at most 16 MiB"),
         }
     }
@@ -103,6 +112,23 @@ impl Shares {
         Ok(shares)
     }
 
+    /// Returns the size of the cache while calls have reserved `reserved` bytes. The first eighth of their
+    /// share takes nothing from it.
+    pub fn cache_beside(&self, reserved: u64) -> u64 {
+        let taken = reserved.saturating_sub(self.calls / 8);
+        self.cache.saturating_sub(taken).max(self.cache / 4)
+    }
+
+    /// Returns the limit for each queue of Raft messages. It has room for the largest command.
+    pub fn message_queue_bytes_max(&self) -> usize {
+        (self.budget / 16).clamp(12 << 20, 64 << 20) as usize
+    }
+
+    /// Returns the limit for each of the minor caches: scripts, interpreters and recent changes.
+    pub fn minor_cache_bytes_max(&self) -> usize {
+        (self.budget / 64).clamp(2 << 20, 16 << 20) as usize
+    }
+
     /// Returns the maximum size of a client message that is decoded. It exceeds the largest valid
     /// request, so that an oversized value gets an explicit error. Some clients retry a call whose
     /// message was not read.
@@ -116,13 +142,14 @@ impl fmt::Display for Shares {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} MiB in all; cache {}, memtables {MEMTABLES} × {}, commands {}, log {}, RESP {}",
+            "{} MiB in all; cache {}, memtables {MEMTABLES} × {}, commands {}, log {}, RESP {}, calls {}",
             self.budget >> 20,
             self.cache >> 20,
             self.memtable >> 20,
             self.commands >> 20,
             self.log_queue >> 20,
-            self.resp >> 20
+            self.resp >> 20,
+            self.calls >> 20
         )
     }
 }

@@ -1,8 +1,8 @@
 //! The path of a client's call, shared by all features.
 //!
 //! Each request implements [`call::Call`], which turns its fields into its response. On the way,
-//! `access` checks the caller's grants, [`admission`] bounds the memory in use, and [`routing`] checks
-//! that this store leads the region. `read` serves a snapshot and `write` proposes a command; both
+//! `access` checks the caller's grants, [`admission`] and `memory` bound the memory in use, and [`routing`]
+//! checks that this store leads the region. `read` serves a snapshot and `write` proposes a command; both
 //! wait for locked keys (`blocked`, [`lock_waits`]). [`outcome`] and `error_fields` turn a failure into
 //! a response, and `activity`, `metrics` and `load` record the call.
 
@@ -17,6 +17,7 @@ pub(crate) mod error_fields;
 pub(crate) mod key_waits;
 pub(crate) mod load;
 pub mod lock_waits;
+pub(crate) mod memory;
 pub(crate) mod metrics;
 pub mod outcome;
 pub(crate) mod pause;

@@ -14,3 +14,9 @@ pub const TTL_MS_MAX: u64 = 1 << 62;
 /// Maximum bytes of keys and values in one response. A scan that the caller can resume is cut off
 /// well below this limit; any other response that would exceed it is rejected.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// The memory that a running call may hold. A store grants it from its budget.
+pub trait Allowance: std::fmt::Debug {
+    /// Raises the allowance to at least `bytes`, and returns whether that succeeded.
+    fn grow_to(&self, bytes: usize) -> bool;
+}

@@ -10,6 +10,7 @@
 //! first, so that no later reader on a store with a slower clock sees the value again.
 
 use bytes::Bytes;
+use tinykv_command::limits::Allowance;
 use tinykv_command::locking::Blocker;
 use tinykv_command::value::{CollectionKind, PlacementTime, StoredValue, ValueError};
 use tinykv_keys::engine;
@@ -48,6 +49,9 @@ pub enum ViewError {
     /// The response would exceed [`ANSWER_BYTES_MAX`].
     #[error("the answer would take more than {ANSWER_BYTES_MAX} bytes; ask for fewer keys")]
     TooLong,
+    /// The view's [allowance](View::memory) was refused.
+    #[error("there is no memory for the answer")]
+    NoMemory,
     /// The data at this version may have been garbage collected.
     #[error("the version is older than the garbage collection safe point")]
     BelowSafePoint,
@@ -85,6 +89,8 @@ pub struct View<'a> {
     pub depth: ReadTier,
     /// Whether raw keys of the region may be locked in the snapshot.
     pub may_have_locks: bool,
+    /// The memory for the response, or `None` if the caller bounds it.
+    pub memory: Option<&'a dyn Allowance>,
 }
 
 /// The parameters of a scan.
@@ -145,6 +151,17 @@ pub struct CountResult {
 }
 
 impl View<'_> {
+    /// Reserves memory for a response that has grown to `bytes`.
+    pub fn reserve(&self, bytes: usize) -> Result<(), ViewError> {
+        if bytes > ANSWER_BYTES_MAX {
+            Err(ViewError::TooLong)
+        } else if self.memory.is_some_and(|it| !it.grow_to(bytes)) {
+            Err(ViewError::NoMemory)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Returns a key's value, which may be the head of a collection, and its expiry.
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<StoredValue>, ViewError> {
         match self.get_stored(space, key)? {
@@ -224,8 +241,8 @@ impl View<'_> {
                 };
                 return ScanControl::Stop;
             }
-            if *bytes > ANSWER_BYTES_MAX && !scanned.pairs.is_empty() {
-                return ScanControl::TooLong;
+            if let Err(error) = self.reserve(*bytes) {
+                return ScanControl::Fail(Box::new(error));
             }
             scanned.pairs.push((Bytes::copy_from_slice(key), value));
             scanned.ttls_ms.push(ttl_ms);
@@ -291,7 +308,7 @@ impl View<'_> {
                     }
                     break;
                 }
-                ScanControl::TooLong => return Err(ViewError::TooLong),
+                ScanControl::Fail(error) => return Err(*error),
             }
         }
         self.check_unlocked(&range)
@@ -390,8 +407,8 @@ pub(super) enum ScanControl {
     Continue,
     /// Stop the scan.
     Stop,
-    /// Fail, because the response would be too large.
-    TooLong,
+    /// Fail the scan.
+    Fail(Box<ViewError>),
 }
 
 #[cfg(test)]

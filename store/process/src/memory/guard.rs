@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use crate::process::Stop;
 use crate::spawn::Tasks;
 
-use super::{Shares, allocator};
+use super::{MemoryPool, Shares, allocator};
 
 /// Minimum and maximum interval between two samples of resident memory.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
@@ -51,6 +51,7 @@ pub struct MemoryMonitor {
     /// Permits held by the requests that are served while memory is low.
     permits: Arc<Semaphore>,
     waits: Counter,
+    calls: MemoryPool,
 }
 
 /// A permit to process a request. It must be held until the request is answered.
@@ -69,7 +70,13 @@ impl MemoryMonitor {
             is_low: Arc::new(watch::Sender::new(false)),
             permits: Arc::new(Semaphore::new(UNITS_WHILE_LOW as usize)),
             waits: Counter::default(),
+            calls: MemoryPool::new(usize::try_from(shares.calls).unwrap_or(usize::MAX)),
         }
+    }
+
+    /// Returns the pool of [`Shares::calls`]. It grants less while memory is low.
+    pub fn calls(&self) -> &MemoryPool {
+        &self.calls
     }
 
     /// Returns the resident size at which requests start to wait, in bytes.
@@ -160,6 +167,7 @@ impl MemoryMonitor {
     fn record_resident(&self, resident: u64) {
         self.resident.store(resident, Ordering::Relaxed);
         let is_short = self.is_low();
+        self.calls.set_restricted(is_short);
         self.is_low
             .send_if_modified(|was| std::mem::replace(was, is_short) != is_short);
     }

@@ -56,6 +56,7 @@ impl Source {
             now: PlacementTime(0),
             depth: ReadTier::Disk,
             may_have_locks: false,
+            memory: None,
         }
     }
 

@@ -243,7 +243,9 @@ impl RawService {
 }
 
 fn timed_value(view: &View<'_>, space: Space, key: &[u8]) -> Result<TimedValue, ViewError> {
-    Ok(view.get(space, key)?.map(|value| (value, view.now)))
+    let value = view.get(space, key)?;
+    view.reserve(value.as_ref().map_or(0, |it| it.payload.len()))?;
+    Ok(value.map(|value| (value, view.now)))
 }
 
 fn count_get(traffic: &Traffic, space: Space, key: &Bytes, found: &TimedValue) {

@@ -12,7 +12,7 @@ use tinykv_command::steps::Change;
 use tinykv_command::{Operation, Percolator, Shorthand};
 use tinykv_lsm::{Lsm, Pressure, PressureCause};
 use tinykv_machine::limits::COMMAND_BYTES_MAX;
-use tinykv_process::memory::{MemoryMonitor, MemoryPermit, Shares};
+use tinykv_process::memory::{MemoryMonitor, MemoryPermit, MemoryPool, Shares};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::routing::RegionError;
@@ -33,8 +33,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Retry delay suggested in a refusal.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// The reason reported when a request is refused for lack of memory.
-const MEMORY_IS_SHORT: &str = "the store is short of memory";
+/// The refusal of a request for lack of memory.
+pub(crate) const MEMORY_IS_SHORT: RegionError = RegionError::Busy {
+    reason: "the store is short of memory",
+    wait: RETRY_DELAY,
+};
 
 /// Admission control for a store's commands and reads.
 #[derive(Debug)]
@@ -68,14 +71,14 @@ impl Admission {
         self.memory.wait_while_low(WAIT_MAX).await;
     }
 
-    /// Waits up to `patience` for enough memory to serve a read.
+    /// Waits up to `patience` for enough memory to read a page of a feed.
     pub async fn admit_read(&self, patience: Duration) -> Result<MemoryPermit, RegionError> {
         self.reserve_memory(None, patience).await
     }
 
-    /// Returns whether a read would be admitted without waiting and without a reservation.
-    pub(crate) fn admits_all_reads(&self) -> bool {
-        !self.memory.is_low()
+    /// Returns the pool from which running calls reserve their memory.
+    pub(crate) fn pool(&self) -> &MemoryPool {
+        self.memory.calls()
     }
 
     async fn reserve_memory(
@@ -84,10 +87,7 @@ impl Admission {
         patience: Duration,
     ) -> Result<MemoryPermit, RegionError> {
         let room = self.memory.acquire(bytes, patience.min(WAIT_MAX)).await;
-        room.ok_or(RegionError::Busy {
-            reason: MEMORY_IS_SHORT,
-            wait: RETRY_DELAY,
-        })
+        room.ok_or(MEMORY_IS_SHORT)
     }
 
     /// Waits up to `patience` until a command of `bytes` bytes may be proposed.

@@ -11,6 +11,9 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 /// Maximum timeout, regardless of what the client specifies.
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
+/// Maximum time for which a call waits in a queue. It bounds the backlog after an overload.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(3);
+
 /// Maximum time reserved for the response to reach the client.
 const MARGIN_MAX: Duration = Duration::from_millis(25);
 
@@ -31,6 +34,12 @@ pub(crate) fn request_timeout(metadata: &MetadataMap, max_execution_ms: u64) -> 
         (None, _) => (execution, MARGIN_MAX),
     };
     time.min(TIMEOUT_MAX) - (time / 10).min(margin_max)
+}
+
+/// Returns the latest time at which a waiting call may start. It then has half of its time left, so its
+/// work is rarely lost.
+pub(crate) fn latest_start(now: Duration, deadline: Duration) -> Duration {
+    now + (deadline.saturating_sub(now) / 2).min(QUEUE_TIME_MAX)
 }
 
 #[cfg(test)]

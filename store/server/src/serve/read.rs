@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_command::Operation;
+use tinykv_command::limits::Allowance;
 use tinykv_command::locking::Serial;
 use tinykv_command::value::PlacementTime;
 use tinykv_lsm::Snapshot;
@@ -20,6 +21,8 @@ use tinykv_node::regions::traffic::Traffic;
 use tinykv_replica::{Answer, Outcome, Region};
 
 use super::blocked::Waiter;
+use super::deadline::latest_start;
+use super::memory::CallMemory;
 use super::metrics::Kind;
 use super::routing::{LocalRegion, RegionError, Target, check_leader};
 use super::{Calls, ServeError};
@@ -53,12 +56,19 @@ struct LeaderSnapshot {
 impl LeaderSnapshot {
     /// Returns the view of the snapshot at time `now`. `cleared` is the serial up to which the
     /// region had no raw locks, as published before the snapshot was taken.
-    fn view(&self, cleared: Serial, now: PlacementTime, depth: ReadTier) -> View<'_> {
+    fn view<'a>(
+        &'a self,
+        cleared: Serial,
+        now: PlacementTime,
+        depth: ReadTier,
+        memory: &'a dyn Allowance,
+    ) -> View<'a> {
         View {
             snapshot: &self.snapshot,
             region: &self.region,
             now,
             depth,
+            memory: Some(memory),
             may_have_locks: cleared < self.locked && !planted(Mutant::RawLockOverlooked),
         }
     }
@@ -96,9 +106,10 @@ impl Calls {
         // The time to which this read has advanced the region. With a later one, further values could
         // expire during every attempt.
         let mut advanced_to: Option<PlacementTime> = None;
+        let mut refused_bytes = 0;
         while time_moves < TIME_ADVANCES_MAX {
-            let patience = deadline.saturating_sub(self.shared.platform.now());
-            let room = self.shared.admission.admit_read(patience).await?;
+            let start_by = latest_start(self.shared.platform.now(), deadline);
+            let memory = self.call_memory(refused_bytes, start_by).await?;
             let entry = self.check_local_leader(target)?;
             // Read this before taking the snapshot, which may contain a lock that is cleared a
             // moment later.
@@ -110,11 +121,11 @@ impl Calls {
                 .take()
                 .map_or_else(|| self.time(), |it| it.max(time));
             let work = work.clone();
-            let look = move |depth| work(&granted.view(cleared, now, depth));
-            let answer = self.read_snapshot(first, look).await;
-            // Release the memory first, because advancing the time is a write that needs its own.
-            drop(room);
+            let look =
+                move |depth, memory: &CallMemory| work(&granted.view(cleared, now, depth, memory));
+            let (answer, refused) = self.read_snapshot(first, memory, look).await;
             match answer {
+                Err(ViewError::NoMemory) => refused_bytes = refused,
                 Err(ViewError::TimeBehind(now)) => {
                     Box::pin(self.advance_time(target, now, deadline)).await?;
                     (advanced_to, time_moves) = (Some(now), time_moves + 1);
@@ -230,21 +241,23 @@ impl Calls {
         })
     }
 
+    /// Returns the result of `look`, and the bytes that it was refused.
     async fn read_snapshot<T: Send + 'static>(
         &self,
         first: FirstAttempt,
-        look: impl Fn(ReadTier) -> Result<T, ViewError> + Send + 'static,
-    ) -> Result<T, ViewError> {
+        memory: CallMemory,
+        look: impl Fn(ReadTier, &CallMemory) -> Result<T, ViewError> + Send + 'static,
+    ) -> (Result<T, ViewError>, usize) {
         if first == FirstAttempt::Memory {
-            match look(ReadTier::Memory) {
+            match look(ReadTier::Memory, &memory) {
                 Err(ViewError::NotCached) => {}
-                answer => return answer,
+                answer => return (answer, memory.refused_bytes()),
             }
         }
-        let patient = move || look(ReadTier::Disk);
+        let patient = move || (look(ReadTier::Disk, &memory), memory);
         match self.shared.platform.on_pool(patient).await {
-            Ok(answer) => answer,
-            Err(_closed) => Err(ViewError::ShuttingDown),
+            Ok((answer, memory)) => (answer, memory.refused_bytes()),
+            Err(_closed) => (Err(ViewError::ShuttingDown), 0),
         }
     }
 

@@ -42,12 +42,15 @@ fn read(view: &View<'_>, fetch: &Fetch) -> Result<Response, ViewError> {
         let contents = view.lookup(&id.engine_key(&fetch.key))?;
         let page = PageChange { id, contents };
         room = room.saturating_sub(page.encoded_len());
+        view.reserve(RESPONSE_BYTES_MAX - room)?;
         pages.push(page);
         if room == 0 {
             break;
         }
     }
+    let used = RESPONSE_BYTES_MAX - room;
     room = room.min(usize::try_from(fetch.ahead_bytes).unwrap_or(usize::MAX));
+    view.reserve(used + room)?;
     let mut next = fetch.ahead_from.number;
     if room > 0 {
         let id = |number| PageId {

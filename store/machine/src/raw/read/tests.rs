@@ -59,6 +59,7 @@ impl Tree {
         let snapshot = self.lsm.snapshot();
         read(&View {
             may_have_locks: true,
+            memory: None,
             snapshot: &snapshot,
             region: &self.region,
             now: NOW,

@@ -13,6 +13,7 @@ use tinykv_replica::Region;
 use crate::context::background::published_state;
 use crate::serve::Calls;
 use crate::serve::call::{Call, call_guard};
+use crate::serve::memory::Unreserved;
 use crate::serve::metrics::Kind;
 use crate::serve::routing::RegionError;
 
@@ -20,7 +21,7 @@ impl Calls {
     /// Reads the region that contains a routing key, and records the read as a call of type `C`.
     /// The closures are those of [`Calls::read`].
     ///
-    /// Returns `None` if this store has no lease on the region, if memory is short, or if `work`
+    /// Returns `None` if this store has no lease on the region, if the result is large, or if `work`
     /// does not succeed from memory.
     ///
     /// # Panics
@@ -33,9 +34,6 @@ impl Calls {
         count: impl FnOnce(&T, &Traffic),
     ) -> Option<T> {
         assert!(self.session.is_none(), "a read at once checks no grants");
-        if !self.shared.admission.admits_all_reads() {
-            return None;
-        }
         let entry = self.shared.platform.directory().find_nearest(routing_key)?;
         let target = self.target_if_leader(&entry)?;
         let begun = self.shared.platform.now();
@@ -43,7 +41,8 @@ impl Calls {
         // later.
         let cleared = published_state(&entry).cleared;
         let granted = self.lease_snapshot(&entry, &target, &inside)?;
-        let answer = work(&granted.view(cleared, self.time(), ReadTier::Memory)).ok()?;
+        let answer =
+            work(&granted.view(cleared, self.time(), ReadTier::Memory, &Unreserved)).ok()?;
         count(&answer, entry.traffic());
         self.count(Kind::Read, &Ok(()));
         if let Some(mut served) = call_guard::<C>(self, 0, target.region, begun) {
