@@ -12,8 +12,8 @@ use tinykv_process::memory::{MEMTABLES, Shares};
 pub struct NodeOptions {
     /// Number of threads that own Raft groups. Default: half of the processors, at least 1.
     pub shards: usize,
-    /// Number of threads for reads that block on the disk. Default: twice the processors, at
-    /// least 4.
+    /// Number of threads for reads that block on the disk. Default: two more than twice the
+    /// processors, at least 6.
     pub pool_threads: usize,
     /// Number of threads for flushes and compactions; one is reserved for flushes. Default: half of
     /// the processors, at least 2.
@@ -39,7 +39,7 @@ impl Default for NodeOptions {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         NodeOptions {
             shards: (processors / 2).max(1),
-            pool_threads: (processors * 2).max(4),
+            pool_threads: processors.max(2) * 2 + 2,
             maintenance_threads: (processors / 2).max(2),
             log_queue_bytes_max: 64 << 20,
             disk_reserve_bytes: 128 << 20,

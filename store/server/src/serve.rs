@@ -4,7 +4,7 @@
 //! `access` checks the caller's grants, [`admission`] and `memory` bound the memory in use, and [`routing`]
 //! checks that this store leads the region. `read` serves a snapshot and `write` proposes a command; both
 //! wait for locked keys (`blocked`, [`lock_waits`]). [`outcome`] and `error_fields` turn a failure into
-//! a response, and `activity`, `metrics` and `load` record the call.
+//! a response, and `activity`, `metrics` and `load` record the call. Heavy calls queue in `lanes`.
 
 pub(crate) mod access;
 pub(crate) mod activity;
@@ -15,6 +15,7 @@ pub mod convert;
 pub(crate) mod deadline;
 pub(crate) mod error_fields;
 pub(crate) mod key_waits;
+pub(crate) mod lanes;
 pub(crate) mod load;
 pub mod lock_waits;
 pub(crate) mod memory;
@@ -66,6 +67,7 @@ pub(crate) struct Shared {
     pub(crate) platform: Arc<dyn Platform>,
     pub(crate) clock: Arc<PlacementClock>,
     pub(crate) admission: Admission,
+    pub(crate) lanes: lanes::Lanes,
     /// The signal that ends the streams of calls.
     pub(crate) stop: Stop,
     /// The state received from placement, including the cluster version in force.
@@ -177,6 +179,7 @@ impl Calls {
             shared: Arc::new(Shared {
                 store: context.store,
                 admission: Admission::new(platform.lsm().clone(), shares, memory),
+                lanes: lanes::Lanes::new(platform.processors()),
                 platform,
                 clock: Arc::clone(&context.clock),
                 stop,

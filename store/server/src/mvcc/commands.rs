@@ -97,7 +97,7 @@ impl MvccService {
         self.read(
             &to.target,
             to.deadline,
-            FirstAttempt::Disk,
+            FirstAttempt::for_scan(keys_max),
             |_| Ok(()),
             read,
             |shown, traffic| record_read(traffic, 1, shown),

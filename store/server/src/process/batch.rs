@@ -32,6 +32,7 @@ use tonic::{Status, Streaming};
 
 use super::services::Services;
 use crate::serve::call::Service;
+use crate::serve::read::SHORT_SCAN_KEYS_MAX;
 
 /// Limit on the bytes of calls in flight on one stream. No further call starts above it.
 const BYTES_MAX: usize = 16 << 20;
@@ -197,11 +198,29 @@ impl Batch {
             let cost = cost(asked.as_ref());
             self.cost += cost;
             let answer = match asked {
+                Some(asked) if is_long_scan(&asked) => self.spawn(asked),
                 Some(asked) => Arc::clone(&self.services).execute(asked),
                 None => std::future::ready(None).boxed(),
             };
             self.running.push(RunningCall { id, cost, answer });
         }
+    }
+
+    /// Executes a call in a task of its own, which ends with the returned future. The stream is not polled
+    /// while its client reads nothing, and must not keep a slot from other clients meanwhile.
+    fn spawn(&self, asked: Asked) -> BoxFuture<'static, Option<Answer>> {
+        let shared = &self.services.calls().shared;
+        let pool = shared.admission.pool().clone();
+        let charge = move |answer: Option<Answer>| {
+            let bytes = answer.as_ref().map_or(0, Answer::encoded_len);
+            (answer, pool.charge(bytes))
+        };
+        let (task, answer) = Arc::clone(&self.services)
+            .execute(asked)
+            .map(charge)
+            .remote_handle();
+        shared.platform.spawn("scan", task.boxed());
+        answer.map(|(answer, _)| answer).boxed()
     }
 
     /// Groups `first` with the other responses that are ready.
@@ -227,6 +246,15 @@ impl Batch {
             next = self.running.next().now_or_never().flatten();
         }
         group
+    }
+}
+
+fn is_long_scan(asked: &Asked) -> bool {
+    let is_long = |limit: u32| !(1..=SHORT_SCAN_KEYS_MAX).contains(&(limit as usize));
+    match asked {
+        Asked::RawScan(scan) => is_long(scan.limit),
+        Asked::Scan(scan) => is_long(scan.limit),
+        other => matches!(other, Asked::RawBatchScan(_)),
     }
 }
 

@@ -18,6 +18,7 @@ use tinykv_replica::Region;
 use super::RawService;
 use crate::serve::blocked::Waiter;
 use crate::serve::call::{Call, Destination};
+use crate::serve::lanes::Lane;
 use crate::serve::read::FirstAttempt;
 use crate::serve::routing::RegionError;
 use crate::serve::{ServeError, load};
@@ -119,7 +120,7 @@ impl RawService {
         self.read(
             &to.target,
             to.deadline,
-            FirstAttempt::Disk,
+            FirstAttempt::for_scan(scanning.keys_max),
             |_| Ok(()),
             move |view| {
                 let scan = Scan {
@@ -148,7 +149,7 @@ impl RawService {
         self.read(
             &to.target,
             to.deadline,
-            FirstAttempt::Disk,
+            FirstAttempt::Queued(Lane::Scans),
             |_| Ok(()),
             move |view| view.batch_scan(space, &ranges, each),
             |found, traffic| load::on_scan(traffic, space, found),
@@ -167,7 +168,7 @@ impl RawService {
         self.read(
             &to.target,
             to.deadline,
-            FirstAttempt::Disk,
+            FirstAttempt::Queued(Lane::Scans),
             |_| Ok(()),
             move |view| view.checksum(space, &ranges),
             |sum, traffic| load::on_aggregate(traffic, space, &asked, sum.pairs, sum.bytes),
@@ -187,7 +188,7 @@ impl RawService {
         self.read(
             &to.target,
             to.deadline,
-            FirstAttempt::Disk,
+            FirstAttempt::Queued(Lane::Scans),
             |_| Ok(()),
             move |view| view.count(space, &range.lower, &range.upper),
             |counted, traffic| load::on_aggregate(traffic, space, &asked, counted.count, 0),

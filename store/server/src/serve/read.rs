@@ -22,6 +22,7 @@ use tinykv_replica::{Answer, Outcome, Region};
 
 use super::blocked::Waiter;
 use super::deadline::latest_start;
+use super::lanes::Lane;
 use super::memory::CallMemory;
 use super::metrics::Kind;
 use super::routing::{LocalRegion, RegionError, Target, check_leader};
@@ -35,6 +36,9 @@ const TIME_ADVANCES_MAX: usize = 3;
 /// Maximum number of regions returned to a client with a stale epoch.
 const RETURNED_REGIONS_MAX: usize = 64;
 
+/// Maximum number of keys of a scan that needs no slot.
+pub(crate) const SHORT_SCAN_KEYS_MAX: usize = 256;
+
 /// The way a read is first attempted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FirstAttempt {
@@ -42,6 +46,19 @@ pub(crate) enum FirstAttempt {
     Memory,
     /// On a thread that may block on disk I/O.
     Disk,
+    /// Like `Disk`, once a slot of this lane is free.
+    Queued(Lane),
+}
+
+impl FirstAttempt {
+    /// Returns the way to attempt a scan of up to `keys_max` keys.
+    pub(crate) fn for_scan(keys_max: usize) -> FirstAttempt {
+        if keys_max <= SHORT_SCAN_KEYS_MAX {
+            FirstAttempt::Disk
+        } else {
+            FirstAttempt::Queued(Lane::Scans)
+        }
+    }
 }
 
 /// A snapshot, and the region for which it may be read.
@@ -106,9 +123,13 @@ impl Calls {
         // The time to which this read has advanced the region. With a later one, further values could
         // expire during every attempt.
         let mut advanced_to: Option<PlacementTime> = None;
-        let mut refused_bytes = 0;
+        let (mut refused_bytes, mut slot) = (0, None);
         while time_moves < TIME_ADVANCES_MAX {
             let start_by = latest_start(self.shared.platform.now(), deadline);
+            if let (FirstAttempt::Queued(lane), None) = (first, &slot) {
+                self.check_local_leader(target)?;
+                slot = Some(Arc::new(Box::pin(self.acquire_slot(lane, start_by)).await?));
+            }
             let memory = self.call_memory(refused_bytes, start_by).await?;
             let entry = self.check_local_leader(target)?;
             // Read this before taking the snapshot, which may contain a lock that is cleared a
@@ -120,9 +141,11 @@ impl Calls {
             let now = advanced_to
                 .take()
                 .map_or_else(|| self.time(), |it| it.max(time));
-            let work = work.clone();
-            let look =
-                move |depth, memory: &CallMemory| work(&granted.view(cleared, now, depth, memory));
+            let (work, held) = (work.clone(), slot.clone());
+            let look = move |depth, memory: &CallMemory| {
+                let _held_even_if_the_caller_leaves = &held;
+                work(&granted.view(cleared, now, depth, memory))
+            };
             let (answer, refused) = self.read_snapshot(first, memory, look).await;
             match answer {
                 Err(ViewError::NoMemory) => refused_bytes = refused,
@@ -131,6 +154,7 @@ impl Calls {
                     (advanced_to, time_moves) = (Some(now), time_moves + 1);
                 }
                 Err(ViewError::Blocked(blocker)) => {
+                    slot = None;
                     waiter.wait(self, target, &blocker, deadline).await?
                 }
                 Err(ViewError::ShuttingDown) => {
