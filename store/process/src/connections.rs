@@ -9,6 +9,7 @@ mod connection;
 mod direct;
 mod gate;
 mod slots;
+mod unsent;
 
 use std::fmt;
 use std::future::ready;

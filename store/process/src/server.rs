@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, Request};
-use futures::StreamExt;
+use futures::future::OptionFuture;
+use futures::{StreamExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -279,14 +280,26 @@ async fn serve_connection(
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
     let origin = connection.origin();
     let misdirected = origin.misdirected.clone();
+    let (unsent, pool) = (
+        Arc::clone(&origin.unsent),
+        gate.memory.as_ref().map(|it| it.calls().clone()),
+    );
     let service = service_fn(move |request: Request<Incoming>| {
+        let (unsent, pool) = (
+            Arc::clone(&origin.unsent),
+            gate.memory.as_ref().map(|it| it.calls().clone()),
+        );
         gate.clone()
             .answer(Arc::clone(&origin), request.map(Body::new))
+            .map_ok(|response| response.map(|body| unsent.track(body, pool)))
     });
     let mut serving = pin!(http.serve_connection(TokioIo::new(connection), service));
     let outcome = tokio::select! {
         biased;
         outcome = &mut serving => outcome,
+        Some(()) = OptionFuture::from(pool.as_ref().map(|pool| unsent.stalls_others(pool))) => {
+            return tracing::warn!("closing a gRPC connection whose client reads nothing, to free memory");
+        }
         _ = closing.run_until_cancelled(misdirected.cancelled()) => {
             serving.as_mut().graceful_shutdown();
             serving.await

@@ -4,7 +4,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
 use axum::http::HeaderValue;
@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
+use super::unsent::Unsent;
 use super::{DirectConnection, Slot, SlotGuard};
 use crate::security::{
     AUTH_TIMEOUT, AcceptedConnection, Denial, Guard, Session, UNAUTHENTICATED_BYTES_MAX,
@@ -58,6 +59,7 @@ pub(crate) struct Origin {
     pub(crate) misdirected: CancellationToken,
     /// Number of unauthenticated calls to gRPC's health service.
     pub(super) health_calls: AtomicUsize,
+    pub(crate) unsent: Arc<Unsent>,
 }
 
 /// A connection's latest `authorization` header, with its verdict and the policy revision used.
@@ -97,6 +99,7 @@ impl Connection {
                 login: Mutex::default(),
                 misdirected: CancellationToken::new(),
                 health_calls: AtomicUsize::new(0),
+                unsent: Arc::default(),
                 identified,
             }),
             slot_guard: occupied,
@@ -123,6 +126,14 @@ impl Connection {
             stream,
             slot: Box::new((counted, self.slot_guard)),
         }
+    }
+
+    fn count_sent(&self, bytes: usize) -> usize {
+        self.origin
+            .unsent
+            .sent_bytes
+            .fetch_add(bytes as u64, Ordering::Relaxed);
+        bytes
     }
 
     /// Returns an error once the authentication deadline has passed. Writes check this too, because
@@ -198,7 +209,9 @@ impl AsyncWrite for Connection {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.check_auth_deadline(context)?;
-        Pin::new(&mut self.accepted.stream).poll_write(context, bytes)
+        Pin::new(&mut self.accepted.stream)
+            .poll_write(context, bytes)
+            .map_ok(|it| self.count_sent(it))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -217,7 +230,9 @@ impl AsyncWrite for Connection {
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.check_auth_deadline(context)?;
-        Pin::new(&mut self.accepted.stream).poll_write_vectored(context, buffers)
+        Pin::new(&mut self.accepted.stream)
+            .poll_write_vectored(context, buffers)
+            .map_ok(|it| self.count_sent(it))
     }
 
     fn is_write_vectored(&self) -> bool {
