@@ -120,7 +120,7 @@ impl<S: StateMachine> Node<S> {
     pub fn start(mut parts: NodeParts<S>) -> Result<Node<S>, Failure> {
         parts.options.validate()?;
         let other_threads = Threads::new(parts.fatal.clone());
-        let (sockets, inboxes) = open_inboxes(parts.options.shards)?;
+        let (sockets, inboxes) = open_inboxes(&parts.options)?;
         let common = SharedState::new(&parts, inboxes, &other_threads)?;
         let found = parts.storage.recover::<S>(&parts.dir)?;
         let files = found.files.clone();
@@ -266,6 +266,7 @@ impl<S: StateMachine> SharedState<S> {
             (identity, parts.dir.record().starts()),
             (Arc::clone(&parts.resolver), Arc::clone(&parts.hooks)),
             (Arc::<Shards<S>>::clone(&shards), parts.options.shards),
+            parts.options.message_queue_bytes_max,
             Tasks::new(parts.runtime.clone(), parts.fatal.clone()),
             metrics.clone(),
             Arc::clone(&env),
@@ -443,11 +444,13 @@ impl<S: StateMachine> SharedState<S> {
 
 /// Creates each shard's set of sockets, and an inbox that interrupts the wait for them.
 fn open_inboxes<S: StateMachine>(
-    shards: usize,
+    options: &NodeOptions,
 ) -> Result<(Vec<IncomingConnections>, Vec<Inbox<S>>), Failure> {
-    let open =
-        |_| IncomingConnections::new().map(|(listening, wake)| (listening, Inbox::new(wake)));
-    (0..shards)
+    let open = |_| {
+        IncomingConnections::new()
+            .map(|(listening, wake)| (listening, Inbox::new(options.message_queue_bytes_max, wake)))
+    };
+    (0..options.shards)
         .map(open)
         .collect::<Result<_, _>>()
         .map_err(socket_failure)

@@ -21,6 +21,9 @@ pub struct NodeOptions {
     /// Maximum number of bytes queued for the log thread. Above it, commands are rejected as busy
     /// and Raft messages are dropped. Default: 64 MiB.
     pub log_queue_bytes_max: usize,
+    /// Maximum bytes of Raft messages queued for a shard, or for a lane to another store. Further messages
+    /// are dropped. Default: 64 MiB.
+    pub message_queue_bytes_max: usize,
     /// Free bytes on the data directory's file system below which the disk counts as full (D8).
     /// Default: 128 MiB.
     pub disk_reserve_bytes: u64,
@@ -42,6 +45,7 @@ impl Default for NodeOptions {
             pool_threads: processors.max(2) * 2 + 2,
             maintenance_threads: (processors / 2).max(2),
             log_queue_bytes_max: 64 << 20,
+            message_queue_bytes_max: 64 << 20,
             disk_reserve_bytes: 128 << 20,
             snapshot_bytes_per_second: 400 << 20,
             evict_time_max: Duration::from_secs(3),
@@ -87,11 +91,12 @@ pub fn limit_engine(shares: &Shares, options: &mut EngineOptions) {
     options.lsm.immutable_memtables_max = MEMTABLES as usize - 1;
 }
 
-/// Applies the log queue's share of the memory budget to the node's options.
+/// Applies the queues' shares of the memory budget to the node's options.
 #[must_use]
 pub fn limit_node(shares: &Shares, options: NodeOptions) -> NodeOptions {
     NodeOptions {
         log_queue_bytes_max: usize::try_from(shares.log_queue).unwrap_or(usize::MAX),
+        message_queue_bytes_max: shares.message_queue_bytes_max(),
         ..options
     }
 }

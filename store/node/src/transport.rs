@@ -178,6 +178,8 @@ struct Shared {
     stop: CancellationToken,
     /// The number of lanes to each store.
     lanes: usize,
+    /// The limit of each lane's queue.
+    queue_bytes_max: usize,
     queues: Mutex<BTreeMap<(StoreId, u8), Arc<PeerQueue>>>,
     metrics: NodeMetrics,
     env: Arc<dyn Env>,
@@ -213,6 +215,7 @@ impl Transport {
         (identity, starts): (Identity, StartHistory),
         (resolver, hooks): (Arc<dyn Resolver>, Arc<dyn Hooks>),
         (sink, shards): (Arc<dyn Sink>, usize),
+        queue_bytes_max: usize,
         tasks: Tasks,
         metrics: NodeMetrics,
         env: Arc<dyn Env>,
@@ -230,6 +233,7 @@ impl Transport {
                 tasks,
                 stop: CancellationToken::new(),
                 lanes: shards.min(LANES_MAX),
+                queue_bytes_max,
                 queues: Mutex::default(),
                 metrics,
                 env,
@@ -359,7 +363,12 @@ impl Transport {
     fn queue(&self, store: StoreId, lane: u8) -> Arc<PeerQueue> {
         let mut queues = self.shared.queues.lock();
         let queue = queues.entry((store, lane)).or_insert_with(|| {
-            let queue = Arc::new(PeerQueue::new(store, lane, Arc::clone(&self.shared.env)));
+            let queue = Arc::new(PeerQueue::new(
+                store,
+                lane,
+                self.shared.queue_bytes_max,
+                Arc::clone(&self.shared.env),
+            ));
             let task = connection::run(self.clone(), Arc::clone(&queue));
             self.shared.tasks.spawn("connection to a peer", task);
             queue

@@ -207,7 +207,7 @@ impl Store {
         let stores = Stores::new(Arc::clone(&placement), address, Arc::clone(&env), data_dir);
         let stores = Arc::new(stores);
         let cluster = Arc::new(ClusterState::new(dir.record()));
-        let hooks = Arc::new(StoreHooks::new(&cluster));
+        let hooks = Arc::new(StoreHooks::new(&cluster, &shares));
         let node = Node::start(NodeParts {
             dir,
             storage,
@@ -238,7 +238,12 @@ impl Store {
         let memories = (&shares, memory.clone());
         let calls = Calls::new(Arc::new(platform), &context, serving.clone(), memories);
         let tails = Arc::clone(&hooks.tails);
-        let services = Services::new(calls, &context, resp::unit_options(&settings), tails);
+        let services = Services::new(
+            calls,
+            &context,
+            resp::unit_options(&settings, &shares),
+            tails,
+        );
         let probes = Probes::new(fatal, stop.clone(), readiness_check(cluster, node.handle()));
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
         let process = (listening_on, placement.credentials(), shares.budget);

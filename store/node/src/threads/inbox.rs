@@ -22,8 +22,6 @@ use tokio::sync::oneshot;
 use super::waiters::Reply;
 use crate::transport::{IncomingConnection, message_size};
 
-/// Maximum size of the Raft messages queued for one shard, in bytes.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of requests queued for one shard.
 const REQUESTS_MAX: usize = 16 << 10;
 
@@ -67,6 +65,8 @@ pub(crate) struct Inbox<S: StateMachine> {
     waiting: Mutex<InboxState<S>>,
     /// Interrupts the thread's sleep.
     wake: Box<dyn Fn() + Send + Sync>,
+    /// Maximum size of the queued Raft messages.
+    message_bytes_max: usize,
     dropped: AtomicU64,
 }
 
@@ -100,7 +100,10 @@ impl<S: StateMachine> InboxState<S> {
 }
 
 impl<S: StateMachine> Inbox<S> {
-    pub(crate) fn new(wake: impl Fn() + Send + Sync + 'static) -> Inbox<S> {
+    pub(crate) fn new(
+        message_bytes_max: usize,
+        wake: impl Fn() + Send + Sync + 'static,
+    ) -> Inbox<S> {
         Inbox {
             waiting: Mutex::new(InboxState {
                 items: Vec::new(),
@@ -114,6 +117,7 @@ impl<S: StateMachine> Inbox<S> {
                 is_asleep: false,
             }),
             wake: Box::new(wake),
+            message_bytes_max,
             dropped: AtomicU64::new(0),
         }
     }
@@ -123,7 +127,7 @@ impl<S: StateMachine> Inbox<S> {
         let mut waiting = self.waiting.lock();
         for message in messages {
             let size = message_size(&message);
-            if waiting.closed || waiting.message_bytes + size > MESSAGE_BYTES_MAX {
+            if waiting.closed || waiting.message_bytes + size > self.message_bytes_max {
                 self.dropped.fetch_add(1, Ordering::Relaxed);
                 continue;
             }

@@ -17,8 +17,6 @@ use super::backlog::{Backlog, split_for_control_lane};
 use super::outgoing::OutgoingConnection;
 use super::{CONTROL_LANE, codec, frames};
 
-/// Maximum number of bytes queued for one store. Further messages are dropped.
-const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// Size at which a frame is closed, in bytes.
 const FRAME_BYTES: usize = 1 << 20;
 
@@ -26,6 +24,8 @@ const FRAME_BYTES: usize = 1 << 20;
 pub(super) struct PeerQueue {
     store: StoreId,
     lane: u8,
+    /// Maximum number of queued bytes. Further messages are dropped.
+    bytes_max: usize,
     env: Arc<dyn Env>,
     /// The direct connection, if one is open. Lock order: this first, then `waiting`. The lock is
     /// held across writes, which never block; passing them to a task would cost a wakeup each.
@@ -94,10 +94,11 @@ pub(super) struct SendBatch {
 }
 
 impl PeerQueue {
-    pub(super) fn new(store: StoreId, lane: u8, env: Arc<dyn Env>) -> PeerQueue {
+    pub(super) fn new(store: StoreId, lane: u8, bytes_max: usize, env: Arc<dyn Env>) -> PeerQueue {
         PeerQueue {
             store,
             lane,
+            bytes_max,
             env,
             outgoing: Mutex::default(),
             waiting: Mutex::default(),
@@ -218,7 +219,7 @@ impl PeerQueue {
     fn append(&self, waiting: &mut QueueState, message: PeerMessage) {
         self.pushed.fetch_add(1, Ordering::Relaxed);
         let size = codec::accounted_bytes(&message);
-        if waiting.bytes + size > QUEUE_BYTES_MAX {
+        if waiting.bytes + size > self.bytes_max {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }

@@ -154,6 +154,7 @@ impl End {
             (identity, StartHistory::default()),
             (Arc::new(at.clone()), Arc::new(())),
             (sink, 1),
+            64 << 20,
             tasks.clone(),
             NodeMetrics::default(),
             OsEnv::shared(),
@@ -335,7 +336,7 @@ async fn unknown_stores_and_impostors_are_refused() {
 
 #[tokio::test]
 async fn a_full_queue_drops_messages() {
-    let queue = queue::PeerQueue::new(StoreId(2), 0, OsEnv::shared());
+    let queue = queue::PeerQueue::new(StoreId(2), 0, 64 << 20, OsEnv::shared());
     let size = message_size(&message(1, 2, 0));
     let fits = (64 << 20) / size;
     for group in 0..fits + 10 {

@@ -37,10 +37,10 @@ use crate::program::Program;
 /// Maximum length of a script's text in bytes.
 pub const SCRIPT_BYTES_MAX: usize = 1 << 20;
 
-/// Maximum memory of the cached texts.
+/// Default limit for the memory of the cached texts.
 const TEXTS_BYTES_MAX: usize = 16 << 20;
 
-/// Maximum memory of the idle interpreters. Each takes over 64 KiB, which also limits their number.
+/// Default limit for the idle interpreters. Each takes over 64 KiB, which also limits their number.
 const IDLE_BYTES_MAX: usize = 32 << 20;
 
 /// The budget of [`check`].
@@ -68,7 +68,7 @@ pub fn check(text: &[u8]) -> Result<(), String> {
 
 /// A store's bounded cache of script texts and of idle interpreters. Threads share it.
 ///
-/// It holds up to 16 MiB of texts and 32 MiB of interpreters, and drops the least recently used.
+/// By default it holds up to 16 MiB of texts and 32 MiB of interpreters, and drops the least recently used.
 pub struct Scripts {
     texts: Mutex<Cache<ScriptId, Bytes>>,
     idle: Mutex<Cache<IdleKey, Box<Program>>>,
@@ -108,6 +108,16 @@ impl Scripts {
         Scripts {
             clock: Some(Clock::Thread),
             ..Scripts::default()
+        }
+    }
+
+    /// Empties the cache, and limits it to `bytes` of texts and twice as much of interpreters.
+    #[must_use]
+    pub fn with_capacity(self, bytes: usize) -> Scripts {
+        Scripts {
+            texts: Mutex::new(Cache::new(bytes)),
+            idle: Mutex::new(Cache::new(2 * bytes)),
+            ..self
         }
     }
 

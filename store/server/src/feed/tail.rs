@@ -26,9 +26,8 @@ use super::waiters::{Ticket, Waiters};
 use crate::context::platform::PlatformFuture;
 use crate::serve::call::Service;
 
-/// Maximum memory for the records of one tail, and of all tails. Older records are read from the tree.
+/// Maximum memory for the records of one tail. Older records are read from the tree.
 const TAIL_BYTES_MAX: usize = 4 << 20;
-const STORE_BYTES_MAX: usize = 16 << 20;
 
 /// A tail that reads this many changes at once pauses, because larger pages cost the writers less.
 const BUSY_CHANGES_MIN: usize = 4;
@@ -37,11 +36,12 @@ const BUSY_PAUSE: Duration = Duration::from_millis(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The tails of a store. They must receive the node's events.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Tails {
     by_region: DashMap<GroupId, Vec<Arc<Tail>>>,
     /// The memory of all buffers.
     bytes: AtomicUsize,
+    bytes_max: usize,
 }
 
 #[derive(Debug)]
@@ -77,7 +77,22 @@ struct WakeUp {
 /// Removes a waiter when its read is dropped.
 struct Registration<'a>(&'a Tail, Ticket);
 
+impl Default for Tails {
+    fn default() -> Tails {
+        Tails::new(4 * TAIL_BYTES_MAX)
+    }
+}
+
 impl Tails {
+    /// Creates tails that together keep up to `bytes_max` bytes of records.
+    pub(crate) fn new(bytes_max: usize) -> Tails {
+        Tails {
+            by_region: DashMap::default(),
+            bytes: AtomicUsize::new(0),
+            bytes_max,
+        }
+    }
+
     pub(super) fn get(&self, region: GroupId, journal: &JournalId) -> Option<Arc<Tail>> {
         self.by_region
             .get(&region)?
@@ -160,7 +175,7 @@ impl Tails {
             self.bytes.fetch_sub(state.buffer.bytes, Ordering::Relaxed) - state.buffer.bytes;
         state.buffer.push(
             chunk,
-            TAIL_BYTES_MAX.min(STORE_BYTES_MAX.saturating_sub(others)),
+            TAIL_BYTES_MAX.min(self.bytes_max.saturating_sub(others)),
         );
         self.bytes.fetch_add(state.buffer.bytes, Ordering::Relaxed);
         if state.passed_bytes >= release_bytes {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tinykv_command::value::PlacementTime;
 use tinykv_keys::cluster_version::SUPPORT_FROM;
 use tinykv_node::hooks::Hooks;
+use tinykv_process::memory::Shares;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{ObservedEntry, RegionChange};
 
@@ -25,13 +26,13 @@ pub(super) struct StoreHooks {
 }
 
 impl StoreHooks {
-    pub(super) fn new(cluster: &Arc<ClusterState>) -> StoreHooks {
+    pub(super) fn new(cluster: &Arc<ClusterState>, shares: &Shares) -> StoreHooks {
         StoreHooks {
             cluster: Arc::clone(cluster),
             clock: Arc::default(),
             changed_regions: Arc::default(),
             watchers: Arc::default(),
-            tails: Arc::default(),
+            tails: Arc::new(Tails::new(shares.minor_cache_bytes_max())),
         }
     }
 }

@@ -120,10 +120,10 @@ impl ClusterSettings for ClusterState {
 }
 
 /// Returns the settings for the units that this store runs as a leader.
-pub(super) fn unit_options(settings: &Settings) -> UnitOptions {
+pub(super) fn unit_options(settings: &Settings, shares: &Shares) -> UnitOptions {
     UnitOptions {
         allows_scripts: settings.resp_scripts == Switch::On,
-        scripts: Scripts::with_thread_clock(),
+        scripts: Scripts::with_thread_clock().with_capacity(shares.minor_cache_bytes_max()),
         ..UnitOptions::default()
     }
 }

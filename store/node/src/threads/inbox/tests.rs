@@ -12,6 +12,8 @@ use tinykv_replica::{Outcome, Peer, PeerBody, PersistToken, Refusal, RegionEpoch
 use super::*;
 use crate::threads::waiters::refuse;
 
+const MESSAGE_BYTES_MAX: usize = 64 << 20;
+
 fn append(bytes: usize) -> PeerMessage {
     let (from, to) = (PeerId(1), PeerId(2));
     let entry = Entry {
@@ -52,7 +54,7 @@ fn request(inbox: &Inbox<MapMachine>, waiter: u64) -> Result<(), InboxError> {
 
 #[test]
 fn messages_over_the_limit_are_dropped_and_notices_are_not() {
-    let inbox = Inbox::<MapMachine>::new(|| ());
+    let inbox = Inbox::<MapMachine>::new(MESSAGE_BYTES_MAX, || ());
     inbox.push_messages((0..10).map(|_| append(MESSAGE_BYTES_MAX / 8)));
     assert_eq!(inbox.dropped_count(), 3);
     inbox.push_notice(Event::Persisted(PersistToken(1)));
@@ -64,7 +66,7 @@ fn messages_over_the_limit_are_dropped_and_notices_are_not() {
 
 #[test]
 fn requests_over_the_limit_are_refused() {
-    let inbox = Inbox::<MapMachine>::new(|| ());
+    let inbox = Inbox::<MapMachine>::new(MESSAGE_BYTES_MAX, || ());
     for waiter in 0..REQUESTS_MAX as u64 {
         assert_eq!(request(&inbox, waiter), Ok(()));
     }
@@ -75,7 +77,7 @@ fn requests_over_the_limit_are_refused() {
 
 #[test]
 fn closing_returns_queued_items_and_refuses_new_items() {
-    let inbox = Inbox::<MapMachine>::new(|| ());
+    let inbox = Inbox::<MapMachine>::new(MESSAGE_BYTES_MAX, || ());
     let (reply, mut outcome) = oneshot::channel();
     let pushed = inbox.push_request(Event::Tick, WaiterId(1), reply);
     assert_eq!(pushed, Ok(()));
@@ -94,7 +96,7 @@ fn closing_returns_queued_items_and_refuses_new_items() {
 
 #[test]
 fn only_proposals_are_held_back_during_a_sync() {
-    let inbox = Inbox::<MapMachine>::new(|| ());
+    let inbox = Inbox::<MapMachine>::new(MESSAGE_BYTES_MAX, || ());
     let propose = || {
         let waiter = WaiterId(1);
         let proposal = tinykv_replica::Proposal {
@@ -129,7 +131,7 @@ fn only_proposals_are_held_back_during_a_sync() {
 fn the_thread_is_woken_once_and_only_for_a_run_that_it_needs() {
     let wakes = std::sync::Arc::new(AtomicU64::new(0));
     let counted = std::sync::Arc::clone(&wakes);
-    let inbox = Inbox::<MapMachine>::new(move || {
+    let inbox = Inbox::<MapMachine>::new(MESSAGE_BYTES_MAX, move || {
         counted.fetch_add(1, Ordering::Relaxed);
     });
     let wakes_in_sleep = |awaits_log, event: Event| {

@@ -78,6 +78,7 @@ impl Bench {
             (dir.identity().expect("established"), dir.record().starts()),
             (Arc::new(Alone), Arc::new(())),
             (Arc::new(Alone), 1),
+            64 << 20,
             Tasks::new(Handle::current(), fatal.clone()),
             NodeMetrics::default(),
             env.shared(),
@@ -90,7 +91,7 @@ impl Bench {
             files: files.expect("a folder"),
             snapshots: SnapshotSender::new(&transport, pool),
             shards: Arc::new(Shards::new(
-                vec![Inbox::new(|| ())],
+                vec![Inbox::new(64 << 20, || ())],
                 Arc::new(Throttle::new(1 << 20)),
                 Arc::default(),
             )),
