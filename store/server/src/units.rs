@@ -8,6 +8,7 @@
 //! `wait` serves blocked clients, and `garbage` removes the pages of deleted collections.
 
 mod batch;
+mod budget;
 mod fetch;
 pub(crate) mod garbage;
 mod locked;
@@ -40,7 +41,10 @@ use crate::regions::splitting::Splitter;
 use crate::serve::call::{self, Destination, Service};
 use crate::serve::routing::{RegionError, Target};
 use crate::serve::{Calls, ServeError};
-use batch::{BudgetClass, Outcome, Step};
+use batch::{Outcome, Step};
+use budget::BudgetClass;
+
+pub use budget::UnitLimits;
 
 /// Number of conflicts and foreign locks after which a call takes locks itself, and so cannot starve.
 const CONFLICTS_MAX: u32 = 3;
@@ -52,6 +56,8 @@ pub struct UnitOptions {
     pub allows_scripts: bool,
     /// The cache of scripts and interpreters.
     pub scripts: Scripts,
+    /// The limits of one unit.
+    pub limits: UnitLimits,
     /// The size at which a collection's page is split.
     pub page_bytes: usize,
     /// The size above which a key's pages are staged, and the size of a staged part.
@@ -79,6 +85,10 @@ impl Default for UnitOptions {
         UnitOptions {
             allows_scripts: true,
             scripts: Scripts::default(),
+            limits: UnitLimits {
+                time_ms: 1_000,
+                memory_bytes: 64 << 20,
+            },
             page_bytes: PAGE_BYTES,
             stage_bytes: 4 << 20,
         }
@@ -184,7 +194,7 @@ impl UnitService {
                 Step::Answer(response) => return Ok(response),
                 Step::Unreadable(error) => return Err(error.into()),
                 Step::NeedsTime => return Err(time_unknown()),
-                Step::Later => {}
+                Step::Later | Step::NeedsMemory => {}
                 Step::Conflict => setbacks += 1,
                 Step::TooLong => {
                     needs_locks |= !only_reads || pace == BudgetClass::Long;

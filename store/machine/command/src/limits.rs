@@ -19,4 +19,9 @@ pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 pub trait Allowance: std::fmt::Debug {
     /// Raises the allowance to at least `bytes`, and returns whether that succeeded.
     fn grow_to(&self, bytes: usize) -> bool;
+
+    /// Returns the size that the call should wait for after a refusal, or 0.
+    fn refused_bytes(&self) -> usize {
+        0
+    }
 }

@@ -22,6 +22,9 @@ const BATCH_WORK_MAX: u64 = 16_000;
 /// The smallest batch, which keeps the cost of reading the clock low.
 const BATCH_WORK_MIN: u64 = 1_000;
 
+/// The memory that a heap reserves ahead of its growth.
+const RESERVATION_STEP_BYTES: usize = 256 << 10;
+
 /// The account of one run.
 pub(crate) struct Meter<'a> {
     host: RefCell<&'a mut dyn Host>,
@@ -39,6 +42,8 @@ pub(crate) struct Meter<'a> {
     read_at: Cell<Duration>,
     /// The time that may still pass without a charge. Counted work adds to it.
     credit_ns: Cell<u64>,
+    /// The size that the heap may reach without asking the host.
+    reserved_bytes: Cell<usize>,
 }
 
 enum StopCause {
@@ -63,6 +68,7 @@ impl<'a> Meter<'a> {
             clock,
             read_at: Cell::new(clock.map_or(Duration::ZERO, |clock| clock())),
             credit_ns: Cell::new(grace_ns),
+            reserved_bytes: Cell::new(RESERVATION_STEP_BYTES),
         }
     }
 
@@ -83,6 +89,15 @@ impl<'a> Meter<'a> {
             let work = counted.saturating_add(self.excess_ns(counted));
             self.host.borrow_mut().spend(work)
         });
+    }
+
+    /// Reserves memory for a heap that grows to `bytes`, which may stop the meter.
+    pub(crate) fn reserve_heap(&self, bytes: usize) {
+        if bytes > self.reserved_bytes.get() {
+            let bytes = bytes.saturating_add(RESERVATION_STEP_BYTES);
+            self.reserved_bytes.set(bytes);
+            self.guard(&mut || self.host.borrow_mut().reserve_heap(bytes));
+        }
     }
 
     /// Sets the size of batches, within fixed bounds.

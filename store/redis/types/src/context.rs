@@ -24,7 +24,7 @@ const KEY_OVERHEAD_BYTES: usize = 192;
 /// Everything that a command can use.
 pub(crate) struct Context<'a> {
     pub(crate) state: &'a mut State,
-    pub(crate) meter: Meter,
+    pub(crate) meter: Meter<'a>,
     pub(crate) session: Session<'a>,
     source: &'a mut dyn Source,
     /// The size of the changes before the unit.
@@ -185,7 +185,7 @@ impl<'a> Context<'a> {
     }
 
     /// Stops the unit if its changes exceed its budget.
-    pub(crate) fn check_written(&self) -> Outcome<()> {
+    pub(crate) fn check_written(&mut self) -> Outcome<()> {
         self.meter.check_written(
             self.state
                 .written_bytes

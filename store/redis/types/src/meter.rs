@@ -1,5 +1,7 @@
 //! Counts a unit's work and memory against its budget.
 
+use tinykv_command::limits::Allowance;
+
 use crate::failure::Outcome;
 use crate::reply::Reply;
 use crate::unit::{Budget, Limit, Stop};
@@ -16,9 +18,12 @@ pub(crate) const ELEMENT_WORK: u64 = 40;
 /// The number of bytes that one unit of work copies or hashes.
 const BYTES_PER_WORK: usize = 4;
 
+/// The memory that a unit may hold before it asks its allowance. Threads bound the number of such units.
+const UNRESERVED_BYTES_MAX: usize = 1 << 20;
+
 /// The resources that a unit has used.
 #[derive(Debug)]
-pub(crate) struct Meter {
+pub(crate) struct Meter<'a> {
     pub(crate) budget: Budget,
     pub(crate) work: u64,
     /// The bytes that are held until the unit ends.
@@ -27,16 +32,25 @@ pub(crate) struct Meter {
     temporary: usize,
     /// The bytes of encoded replies and of messages.
     output: usize,
+    /// The bytes of the unit's changes.
+    written: usize,
+    /// The bytes of the running script's heap.
+    heap: usize,
+    /// The limit for the sum of all these bytes.
+    pub(crate) allowance: Option<&'a dyn Allowance>,
 }
 
-impl Meter {
-    pub(crate) fn new(budget: Budget) -> Meter {
+impl Meter<'_> {
+    pub(crate) fn new(budget: Budget) -> Self {
         Meter {
             budget,
             work: 0,
             retained: 0,
             temporary: 0,
             output: 0,
+            written: 0,
+            heap: 0,
+            allowance: None,
         }
     }
 
@@ -74,6 +88,7 @@ impl Meter {
     pub(crate) fn charge_output(&mut self, len: usize) -> Outcome<()> {
         self.output = self.output.saturating_add(len);
         check(self.output <= self.budget.memory_bytes, Limit::Memory)?;
+        self.reserve()?;
         self.spend(len as u64)
     }
 
@@ -88,15 +103,42 @@ impl Meter {
     }
 
     /// Checks the growth of the workspace's changes.
-    pub(crate) fn check_written(&self, bytes: usize) -> Outcome<()> {
-        check(bytes <= self.budget.written_bytes, Limit::Written)
+    pub(crate) fn check_written(&mut self, bytes: usize) -> Outcome<()> {
+        self.written = bytes;
+        check(bytes <= self.budget.written_bytes, Limit::Written)?;
+        self.reserve()
+    }
+
+    /// Records the size of the running script's heap.
+    pub(crate) fn set_heap(&mut self, bytes: usize) -> Outcome<()> {
+        self.heap = bytes;
+        self.reserve()
+    }
+
+    fn reserve(&self) -> Outcome<()> {
+        // A reply is copied when it is encoded, and a node in memory is larger than its page.
+        let parts = [
+            self.retained,
+            self.temporary,
+            self.heap,
+            self.output,
+            self.output,
+            self.written,
+            self.written / 2,
+        ];
+        let held = parts.into_iter().fold(0, usize::saturating_add);
+        check(
+            held <= UNRESERVED_BYTES_MAX || self.allowance.is_none_or(|it| it.grow_to(held)),
+            Limit::Memory,
+        )
     }
 
     fn check_memory(&self) -> Outcome<()> {
         check(
             self.retained.saturating_add(self.temporary) <= self.budget.memory_bytes,
             Limit::Memory,
-        )
+        )?;
+        self.reserve()
     }
 }
 

@@ -58,6 +58,11 @@ pub trait Host {
     /// Charges [work](crate::unit::Budget::work) to the unit's budget.
     fn spend(&mut self, work: u64) -> Result<(), Stop>;
 
+    /// Reserves memory for a heap that grows to `bytes`, garbage included.
+    fn reserve_heap(&mut self, _bytes: usize) -> Result<(), Stop> {
+        Ok(())
+    }
+
     /// Makes later calls refuse commands that write, for the flag `no-writes`.
     fn forbid_writes(&mut self);
 

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use tinykv_command::effects::{Check, KeyChange};
+use tinykv_command::limits::Allowance;
 use tinykv_command::value::PlacementTime;
 
 use crate::commands;
@@ -77,8 +78,19 @@ impl Workspace {
 
     /// Runs a unit, which sees the writes of the earlier ones.
     pub fn run(&mut self, unit: &Unit, environment: Environment<'_>) -> Run {
+        self.run_within(unit, environment, None)
+    }
+
+    /// Like [`Workspace::run`], but the unit also stops if `allowance` refuses the memory that it holds.
+    pub fn run_within(
+        &mut self,
+        unit: &Unit,
+        environment: Environment<'_>,
+        allowance: Option<&dyn Allowance>,
+    ) -> Run {
         let savepoint = self.state.begin_unit();
         let mut cx = Context::new(&mut self.state, environment.source, environment.budget);
+        cx.meter.allowance = allowance;
         cx.session = Session {
             database: unit.database,
             protocol: unit.protocol,

@@ -57,6 +57,10 @@ pub struct Settings {
     #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::On)]
     pub resp_scripts: Switch,
 
+    /// Work after which a Redis command, transaction or script fails and changes nothing
+    #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = clap::value_parser!(u64).range(100..=25_000))]
+    pub resp_time_limit_ms: u64,
+
     /// Handling of a Redis EXEC with keys in several regions, below cluster version 6: `whole` locks
     /// them and changes them atomically; `by-region` makes it atomic only within each region
     #[arg(long, value_name = "whole|by-region", value_enum, default_value_t = MultiMode::Whole)]

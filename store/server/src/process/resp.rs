@@ -27,7 +27,7 @@ use super::services::Services;
 use crate::context::StoreContext;
 use crate::context::cluster::ClusterState;
 use crate::context::placement::Stores;
-use crate::units::UnitOptions;
+use crate::units::{UnitLimits, UnitOptions};
 
 /// The parts of a store that its Redis server uses.
 pub(super) struct RespHost<'a> {
@@ -124,6 +124,10 @@ pub(super) fn unit_options(settings: &Settings, shares: &Shares) -> UnitOptions 
     UnitOptions {
         allows_scripts: settings.resp_scripts == Switch::On,
         scripts: Scripts::with_thread_clock().with_capacity(shares.minor_cache_bytes_max()),
+        limits: UnitLimits {
+            time_ms: settings.resp_time_limit_ms,
+            memory_bytes: usize::try_from(shares.calls).unwrap_or(usize::MAX),
+        },
         ..UnitOptions::default()
     }
 }

@@ -30,17 +30,12 @@ pub(crate) struct CallMemory {
 pub(crate) struct Unreserved;
 
 impl CallMemory {
-    fn new(reservation: Reservation) -> CallMemory {
+    pub(crate) fn new(reservation: Reservation) -> CallMemory {
         CallMemory {
             granted: reservation.bytes().max(UNRESERVED_BYTES_MAX).into(),
             reservation: Mutex::new(reservation),
             refused: AtomicUsize::new(0),
         }
-    }
-
-    /// Returns the last size that was refused, or 0.
-    pub(crate) fn refused_bytes(&self) -> usize {
-        self.refused.load(Ordering::Relaxed)
     }
 }
 
@@ -60,6 +55,10 @@ impl Allowance for CallMemory {
             self.refused.store(bytes, Ordering::Relaxed);
         }
         is_granted
+    }
+
+    fn refused_bytes(&self) -> usize {
+        self.refused.load(Ordering::Relaxed)
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_command::effects::Receipt;
-use tinykv_command::limits::{ANSWER_BYTES_MAX, COMMAND_BYTES_MAX};
+use tinykv_command::limits::{Allowance, COMMAND_BYTES_MAX};
 use tinykv_command::locking::Blocker;
 use tinykv_command::value::PlacementTime;
 use tinykv_machine::probe;
@@ -13,27 +13,17 @@ use tinykv_machine::raw::read::ViewError;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_types::call::{CALL_LIFETIME_MS, Call, Response};
 use tinykv_types::source::Source;
-use tinykv_types::unit::{Budget, Ending, Limit, Stop, UnitResult};
+use tinykv_types::unit::{Ending, Limit, Stop, UnitResult};
 use tinykv_types::workspace::{Changes, Environment, Workspace};
 
 use super::UnitOptions;
+use super::budget::BudgetClass;
 
 /// Size of the writes, replies and keys after which a batch starts no further unit.
 const BYTES_MAX: usize = 512 << 10;
 
 /// The room in a log entry that is kept for headers, the primary key and the receipts' home keys.
 const ENTRY_RESERVE_BYTES: usize = BYTES_MAX + (192 << 10);
-
-/// The resources that the units of a batch may use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BudgetClass {
-    /// About 2 ms, on a thread that serves connections.
-    Inline,
-    /// About 20 ms, while other calls wait.
-    Quick,
-    /// About a second, for one call alone. A unit that needs more fails.
-    Long,
-}
 
 /// The result of one attempt at a call.
 #[derive(Debug)]
@@ -54,6 +44,8 @@ pub(super) enum Step {
     Conflict,
     /// The first unit exceeds the batch's pace.
     TooLong,
+    /// The first unit is within its limits, but other calls hold the memory that it needs.
+    NeedsMemory,
     /// The call needs keys of another region.
     NeedsLocks,
     /// The first unit needs placement's time, which this store does not know.
@@ -98,6 +90,7 @@ pub(super) struct Evaluation<'a> {
     options: &'a UnitOptions,
     records: &'a mut dyn Records,
     workspace: Workspace,
+    memory: Option<&'a dyn Allowance>,
     now: PlacementTime,
     budget_class: BudgetClass,
     /// The work spent so far.
@@ -105,21 +98,6 @@ pub(super) struct Evaluation<'a> {
     /// The size of the replies and home keys so far.
     bytes: usize,
     batch: Batch,
-}
-
-impl BudgetClass {
-    fn budget(self) -> Budget {
-        let (work, memory_bytes, written_bytes) = match self {
-            BudgetClass::Inline => (2_000_000, 1 << 20, 1 << 20),
-            BudgetClass::Quick => (20_000_000, 8 << 20, 4 << 20),
-            BudgetClass::Long => (1_000_000_000, ANSWER_BYTES_MAX, ANSWER_BYTES_MAX),
-        };
-        Budget {
-            work,
-            memory_bytes,
-            written_bytes,
-        }
-    }
 }
 
 impl From<Step> for Outcome {
@@ -150,6 +128,7 @@ impl<'a> Evaluation<'a> {
     pub(super) fn new(
         options: &'a UnitOptions,
         records: &'a mut dyn Records,
+        memory: Option<&'a dyn Allowance>,
         now: PlacementTime,
         seed: u64,
         pace: BudgetClass,
@@ -163,6 +142,7 @@ impl<'a> Evaluation<'a> {
             options,
             records,
             workspace,
+            memory,
             now,
             budget_class: pace,
             work: 0,
@@ -190,11 +170,17 @@ impl<'a> Evaluation<'a> {
     fn is_full(&self) -> bool {
         self.work
             >= self
-                .budget_class
-                .budget()
+                .options
+                .limits
+                .budget(self.budget_class.min(BudgetClass::Quick))
                 .work
-                .min(BudgetClass::Quick.budget().work)
             || self.bytes + self.workspace.written_bytes() >= BYTES_MAX
+    }
+
+    /// Returns whether memory was refused only because other calls hold it.
+    fn lacks_memory(&self) -> bool {
+        self.memory
+            .is_some_and(|it| (1..=self.options.limits.memory_bytes).contains(&it.refused_bytes()))
     }
 
     fn run_call(&mut self, call: &Call, touched: &mut Vec<Bytes>) -> Step {
@@ -259,9 +245,9 @@ impl<'a> Evaluation<'a> {
                 source: self.records,
                 interpreter: &interpreter,
                 grants: call.grants.as_ref(),
-                budget: self.budget_class.budget(),
+                budget: self.options.limits.budget(self.budget_class),
             };
-            let run = self.workspace.run(unit, environment);
+            let run = self.workspace.run_within(unit, environment, self.memory);
             self.work = self.work.saturating_add(run.work);
             if run.result.is_ok() {
                 has_written |= run.has_written;
@@ -273,7 +259,8 @@ impl<'a> Evaluation<'a> {
             touched.extend(run.touched);
             self.batch.is_runaway = self.budget_class == BudgetClass::Long
                 && results.is_empty()
-                && matches!(run.result, Err(Stop::Exceeded(_)));
+                && matches!(run.result, Err(Stop::Exceeded(_)))
+                && !self.lacks_memory();
             let result = match run.result.or_else(|stop| self.on_stop(stop)) {
                 Ok(result) => result,
                 Err(step) if results.is_empty() => return Err(step),
@@ -312,13 +299,8 @@ impl<'a> Evaluation<'a> {
             Stop::Exceeded(_) if self.budget_class != BudgetClass::Long => {
                 return Err(Step::TooLong);
             }
-            Stop::Exceeded(Limit::Work) => {
-                "the command or script exceeds its budget of about 1 s of work"
-            }
-            Stop::Exceeded(Limit::Memory) => {
-                "the command or script needs more than 64 MiB of memory"
-            }
-            Stop::Exceeded(Limit::Written) => "the command or script writes more than 64 MiB",
+            Stop::Exceeded(Limit::Memory) if self.lacks_memory() => return Err(Step::NeedsMemory),
+            Stop::Exceeded(limit) => &self.options.limits.describe(limit),
             Stop::Damaged(_) => "a collection is damaged (see `tinykv-ctl check`)",
         };
         Ok(UnitResult {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tinykv_command::limits::Allowance;
 use tinykv_keys::KEY_BYTES_MAX;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::probe;
@@ -21,7 +22,8 @@ use tinykv_types::call::Call;
 use tinykv_types::unit::Unit;
 
 use super::UnitService;
-use super::batch::{Batch, BudgetClass, Evaluation, Outcome, Step};
+use super::batch::{Batch, Evaluation, Outcome, Step};
+use super::budget::BudgetClass;
 use super::queue::{Job, NO_TURN, collect_calls, fail};
 use crate::raw::locks::KEYS_MAX;
 use crate::serve::ServeError;
@@ -71,7 +73,17 @@ impl UnitService {
 
     async fn coordinate(self, mut group: Group) {
         let mut transaction = Transaction::new(self.raw.clone());
-        let decided = self.decide(&mut transaction, &mut group).await;
+        let mut decided = self.decide(&mut transaction, &mut group, 0).await;
+        while group.budget_class == BudgetClass::Long
+            && let Err(Abort::NoMemory(refused_bytes)) = decided
+        {
+            transaction.release().await;
+            transaction.remove_record().await;
+            transaction = Transaction::new(self.raw.clone());
+            decided = self
+                .decide(&mut transaction, &mut group, refused_bytes)
+                .await;
+        }
         let jobs = std::mem::take(&mut group.jobs);
         match decided {
             Ok(outcomes) => jobs
@@ -82,7 +94,7 @@ impl UnitService {
             Err(Abort::TooLarge) if group.budget_class == BudgetClass::Long => {
                 fail(jobs, &RequestError::UnitTooLarge.into());
             }
-            Err(Abort::TooLarge) => jobs
+            Err(Abort::TooLarge | Abort::NoMemory(_)) => jobs
                 .into_iter()
                 .for_each(|job| job.end(Ok(Step::TooLong.into()))),
         }
@@ -91,19 +103,22 @@ impl UnitService {
         transaction.remove_record().await;
     }
 
-    /// Locks, evaluates and commits the calls of a group, and returns the outcome of each.
+    /// Locks, evaluates and commits the calls of a group, and returns the outcome of each. `refused_bytes`
+    /// is the memory that the previous attempt lacked.
     async fn decide(
         &self,
         transaction: &mut Transaction,
         group: &mut Group,
+        refused_bytes: usize,
     ) -> Result<Vec<Outcome>, Abort> {
         let (platform, pace) = (&self.shared.platform, group.budget_class);
         let deadline = |to: Destination| match pace {
             BudgetClass::Long => platform.now() + LONG_TIME_MAX,
             _ => to.deadline.saturating_sub(RESPONSE_MARGIN),
         };
-        self.shared.admission.wait_for_memory().await;
         let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
+        let memory = self.call_memory(refused_bytes, deadline(to)).await;
+        transaction.set_memory(memory.map_err(Abort::Failed)?);
         transaction.set_deadline(deadline(to));
         transaction
             .open(self.choose_primary_key(&to, &calls[0].home)?)
@@ -118,6 +133,9 @@ impl UnitService {
             let (mut batch, misses) = self
                 .evaluate_locked(transaction, &calls, seed, pace)
                 .await?;
+            if matches!(batch.outcomes[0].step, Step::NeedsMemory) {
+                return Err(Abort::NoMemory(transaction.allowance().refused_bytes()));
+            }
             // A script that names new keys until its budget ends fails at once. Locking them all
             // would take far longer than the budget.
             if misses.is_empty() || (batch.is_runaway && misses.keys.len() > KEYS_MAX) {
@@ -159,9 +177,18 @@ impl UnitService {
         let platform = &self.shared.platform;
         let (state, calls) = (Arc::clone(&self.state), Arc::clone(calls));
         let mut records = LockedRecords::new(transaction.held(), platform.lsm().snapshot());
+        let allowance = transaction.allowance();
         let evaluated = platform.on_pool(move || {
             let now = records.time();
-            let batch = Evaluation::new(&state.options, &mut records, now, seed, pace).run(&calls);
+            let batch = Evaluation::new(
+                &state.options,
+                &mut records,
+                Some(&allowance),
+                now,
+                seed,
+                pace,
+            )
+            .run(&calls);
             (batch, records.into_misses())
         });
         evaluated.await.map_err(|_| NO_TURN.into())

@@ -13,7 +13,8 @@ use tinykv_types::call::Call;
 use tokio::sync::oneshot;
 
 use super::UnitService;
-use super::batch::{BudgetClass, Outcome, Step};
+use super::batch::{Outcome, Step};
+use super::budget::BudgetClass;
 use crate::raw::locks::coordinator::IN_DOUBT;
 use crate::serve::ServeError;
 use crate::serve::call::Destination;

@@ -16,7 +16,8 @@ use tinykv_types::call::Call;
 use tinykv_types::source::{Source, Unavailable, ValuePart};
 use tinykv_types::unit::Unit;
 
-use super::batch::{Batch, BudgetClass, Evaluation, Outcome, Records, Step};
+use super::batch::{Batch, Evaluation, Outcome, Records, Step};
+use super::budget::BudgetClass;
 use super::{UnitOptions, UnitService};
 use crate::serve::ServeError;
 use crate::serve::call::Destination;
@@ -24,6 +25,9 @@ use crate::serve::read::FirstAttempt;
 
 /// Maximum size of a turn's checks. Every replica looks their keys up on its shard.
 const CHECK_BYTES_MAX: usize = 1 << 20;
+
+/// The replicas also load all checked values at once. This weight leaves room for the largest one.
+const VALUE_BYTES_PER_CHECK_BYTE: usize = 10;
 
 /// An evaluated turn.
 struct Turn {
@@ -41,6 +45,7 @@ struct RegionRecords<'a> {
     /// The keys that were read; a key may appear twice.
     checks: Vec<Check>,
     check_bytes: usize,
+    may_write: bool,
     /// The latest expiry of a key that was treated as expired.
     valid_from: Option<PlacementTime>,
     /// Whether a record was not in memory, so that the turn has to run on the pool.
@@ -156,15 +161,19 @@ fn evaluate(
         now,
         checks: Vec::new(),
         check_bytes: 0,
+        may_write: calls.iter().any(|call| call.may_write()),
         valid_from: None,
         needs_disk: false,
         read_failure: None,
     };
-    let mut batch = Evaluation::new(options, &mut records, now, seed, pace).run(calls);
+    let mut batch = Evaluation::new(options, &mut records, view.memory, now, seed, pace).run(calls);
     let is_too_long = |outcome: &Outcome| matches!(outcome.step, Step::TooLong);
     if records.needs_disk || (pace == BudgetClass::Inline && batch.outcomes.iter().any(is_too_long))
     {
         return Err(ViewError::NotCached);
+    }
+    if matches!(batch.outcomes[0].step, Step::NeedsMemory) {
+        return Err(ViewError::NoMemory);
     }
     // No later reader may see alive what this turn saw expired, so the region's time has to follow.
     let moves_time = records.valid_from.max(batch.changes.valid_from) > Some(reached);
@@ -234,14 +243,19 @@ impl Source for RegionRecords<'_> {
         if self.check_bytes > CHECK_BYTES_MAX {
             return Err(self.stop(Step::Later));
         }
-        self.check_bytes += key.len() + size_of::<Check>();
-        if self.check_bytes > CHECK_BYTES_MAX {
-            return Err(self.stop(Step::TooLong));
-        }
         let stored = self
             .view
             .get_stored(Space::Plain, key)
             .map_err(|it| self.fail(it))?;
+        let value_bytes = stored
+            .as_ref()
+            .filter(|_| self.may_write)
+            .map_or(0, Bytes::len);
+        self.check_bytes +=
+            key.len() + size_of::<Check>() + value_bytes / VALUE_BYTES_PER_CHECK_BYTE;
+        if self.check_bytes > CHECK_BYTES_MAX {
+            return Err(self.stop(Step::TooLong));
+        }
         let value = stored.as_ref().map(StoredValue::decode).transpose();
         let mut value = value.map_err(|it| self.fail(it.into()))?;
         if let Some(expired) = value.take_if(|value| value.expired_at(self.now)) {

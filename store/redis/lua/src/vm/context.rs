@@ -115,6 +115,7 @@ impl<'a, 'host> Context<'a, 'host> {
             if bytes > 2 * self.bytes_max {
                 self.meter.stop(Stop::Exceeded(Limit::Memory));
             } else {
+                self.meter.reserve_heap(bytes);
                 self.meter
                     .add(BLOCK_WORK + size as u64 / 4 + heap.rehash_work(size));
             }

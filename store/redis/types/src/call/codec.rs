@@ -62,7 +62,12 @@ impl Response {
     /// Encodes the response.
     pub fn encode(&self) -> Bytes {
         encode(|out| match self {
-            Response::Ran(results) => put_tagged(out, 0, results),
+            Response::Ran(results) => {
+                // A buffer that doubles would take three times the size of a large reply.
+                let replies = results.iter().flat_map(|it| &it.replies);
+                out.reserve(replies.map(|it| it.len() + 16).sum());
+                put_tagged(out, 0, results);
+            }
             Response::NeedsScript(id) => put_tagged(out, 1, id),
             Response::NeedsListing(search) => put_tagged(out, 2, search),
             Response::Moved(home) => put_tagged(out, 3, home),

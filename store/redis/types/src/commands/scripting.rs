@@ -47,6 +47,7 @@ pub(super) fn evalsha(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     cx.session.may_block = false;
     let may_write = words[0].eq_ignore_ascii_case(b"evalsha");
     let reply = interpreter.run(invocation, &mut ScriptHost { cx, may_write })?;
+    cx.meter.set_heap(0)?;
     (cx.session.database, cx.session.protocol) = outer;
     cx.session.script_keys = None;
     Ok(reply)
@@ -94,6 +95,10 @@ impl Host for ScriptHost<'_, '_> {
 
     fn spend(&mut self, work: u64) -> Result<(), Stop> {
         narrow_to_stop(self.cx.meter.spend(work))
+    }
+
+    fn reserve_heap(&mut self, bytes: usize) -> Result<(), Stop> {
+        narrow_to_stop(self.cx.meter.set_heap(bytes))
     }
 
     fn forbid_writes(&mut self) {

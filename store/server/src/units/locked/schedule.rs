@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::raw::locks::KEYS_MAX;
 use crate::serve::routing::RegionError;
-use crate::units::batch::BudgetClass;
+use crate::units::budget::BudgetClass;
 use crate::units::queue::{CALLS_MAX, HomeRegion, Job, NO_TURN, WAITING_MAX};
 
 /// Maximum number of transactions that one region coordinates at a time. Further calls wait.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use tinykv_command::effects::{KeyChange, PageChange, PageId};
-use tinykv_command::limits::ANSWER_BYTES_MAX;
+use tinykv_command::limits::Allowance;
 use tinykv_command::locking::{
     Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Status,
 };
@@ -25,14 +25,19 @@ use crate::raw::locks::{
     FINISH_TIME_MAX, LOCK_LOST, NO_RESPONSE, Participants, fitting_locks, fitting_prefix,
 };
 use crate::serve::ServeError;
+use crate::serve::memory::CallMemory;
 use crate::serve::routing::RegionError;
 use crate::units::batch::Batch;
 
 /// Maximum size of the locked keys, which the record lists.
 const KEY_BYTES_MAX: usize = 8 << 20;
 
-/// Size of the records in memory up to which more are read than are known to be needed.
-const SPECULATIVE_BYTES_MAX: usize = ANSWER_BYTES_MAX * 3 / 4;
+/// The fractions of the memory for calls up to which strings and pages are read before they are needed.
+const STRINGS_AHEAD_FRACTION: usize = 64;
+const PAGES_AHEAD_FRACTION: usize = 3;
+
+/// The memory that a locked key takes until the commit, besides its bytes and its value.
+const LOCK_OVERHEAD_BYTES: usize = 400;
 
 /// Number of fetches of one key after which each reads twice as far ahead. A path through a tree needs
 /// fewer.
@@ -52,6 +57,25 @@ pub(super) enum Abort {
     Failed(ServeError),
     /// The keys or their values exceed the limits. Nothing was changed.
     TooLarge,
+    /// This many bytes of memory were refused. Nothing was changed.
+    NoMemory(usize),
+}
+
+/// The memory of an evaluation, on top of the records that its transaction holds.
+#[derive(Debug)]
+pub(super) struct EvaluationMemory {
+    memory: Arc<CallMemory>,
+    held_bytes: usize,
+}
+
+impl Allowance for EvaluationMemory {
+    fn grow_to(&self, bytes: usize) -> bool {
+        self.memory.grow_to(self.held_bytes.saturating_add(bytes))
+    }
+
+    fn refused_bytes(&self) -> usize {
+        self.memory.refused_bytes()
+    }
 }
 
 /// A transaction that this store coordinates.
@@ -71,6 +95,7 @@ pub(super) struct Transaction {
     key_bytes: usize,
     /// The size of the values and pages in `held`.
     bytes: usize,
+    memory: Arc<CallMemory>,
 }
 
 /// The behaviour at another transaction's lock.
@@ -94,6 +119,7 @@ impl Transaction {
                 own: Some(raw.clone()),
                 deadline: Duration::ZERO,
             },
+            memory: Arc::new(CallMemory::new(raw.shared.admission.pool().charge(0))),
             raw,
             owner: None,
             status: Status::Over,
@@ -108,6 +134,17 @@ impl Transaction {
 
     pub(super) fn set_deadline(&mut self, deadline: Duration) {
         self.participants.deadline = deadline;
+    }
+
+    pub(super) fn set_memory(&mut self, memory: CallMemory) {
+        self.memory = Arc::new(memory);
+    }
+
+    pub(super) fn allowance(&self) -> EvaluationMemory {
+        EvaluationMemory {
+            memory: Arc::clone(&self.memory),
+            held_bytes: self.bytes + self.key_bytes + self.held.keys.len() * LOCK_OVERHEAD_BYTES,
+        }
     }
 
     pub(super) fn held(&self) -> Arc<LockedKeys> {
@@ -167,7 +204,7 @@ impl Transaction {
             (&keys[..], contention == Contention::Wait, true);
         while !rest.is_empty() {
             self.check_size()?;
-            speculates &= self.bytes < SPECULATIVE_BYTES_MAX / 4;
+            speculates &= self.bytes < self.memory_capacity() / STRINGS_AHEAD_FRACTION;
             let part = fitting_prefix(rest, |(key, _)| key.len());
             let claim = |(key, need): &(Bytes, ValuePart)| Claim {
                 key: key.clone(),
@@ -221,7 +258,7 @@ impl Transaction {
                 _ => return Err(NO_RESPONSE.into()),
             }
         }
-        Ok(true)
+        self.check_size().map(|()| true)
     }
 
     /// Records a key that the latest command has locked or read again.
@@ -249,7 +286,8 @@ impl Transaction {
             Arc::clone(&self.participants.platform),
             self.participants.deadline,
         );
-        let room = SPECULATIVE_BYTES_MAX.saturating_sub(self.bytes) / pages.len().max(1);
+        let room = (self.memory_capacity() / PAGES_AHEAD_FRACTION).saturating_sub(self.bytes)
+            / pages.len().max(1);
         let mut calls = Vec::new();
         for (key, pages) in pages {
             probe::hit("pages_fetched");
@@ -383,6 +421,9 @@ impl Transaction {
             return;
         };
         self.held = Arc::default();
+        self.set_memory(CallMemory::new(
+            self.raw.shared.admission.pool().charge(self.key_bytes),
+        ));
         self.extend_deadline();
         if self.status == Status::Open {
             let status = self.participants.decide(&owner, Decision::RollBack).await;
@@ -421,11 +462,16 @@ impl Transaction {
     }
 
     fn check_size(&self) -> Result<(), Abort> {
-        match self.key_bytes > KEY_BYTES_MAX
-            || self.bytes > ANSWER_BYTES_MAX + SPECULATIVE_BYTES_MAX
-        {
-            true => Err(Abort::TooLarge),
-            false => Ok(()),
+        if self.key_bytes > KEY_BYTES_MAX {
+            Err(Abort::TooLarge)
+        } else if self.allowance().grow_to(0) {
+            Ok(())
+        } else {
+            Err(Abort::NoMemory(self.memory.refused_bytes()))
         }
+    }
+
+    fn memory_capacity(&self) -> usize {
+        self.raw.shared.admission.pool().capacity()
     }
 }
