@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_command::locking::{Answer, Locking, Status};
+use tinykv_command::locking::{Answer, Claim, Locking, Status};
 use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
 use tinykv_command::{Command, CommandError, Operation, Reply};
 use tinykv_keys::cluster_version::PERCOLATOR_FROM;
 use tinykv_keys::engine;
+use tinykv_lsm::Cached;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
 use tinykv_machine::space::Space;
@@ -17,10 +18,16 @@ use tinykv_proto::store as pb;
 use tokio::sync::oneshot;
 
 use super::RawService;
-use super::locks::{KEYS_MAX, Participants, coordinator};
+use super::locks::{KEYS_MAX, NO_RESPONSE, Participants, coordinator};
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
 use crate::serve::{ServeError, request};
+
+/// Size of the values after which one command locks no further key. Every replica loads them at once.
+const CLAIMED_BYTES_MAX: usize = 1 << 20;
+
+/// Maximum number of claims that are measured on a thread that serves connections.
+const INLINE_CLAIMS_MAX: usize = 64;
 
 impl Call for pb::RawWriteRequest {
     type Service = RawService;
@@ -104,6 +111,7 @@ impl RawService {
         self.check_locks_allowed(to)?;
         let now = self.time_for(&plan::steps(to.space, transaction.clone())?)?;
         self.shared.admission.wait_for_memory().await;
+        let memory = self.call_memory(0, to.deadline).await?;
         let participants = Participants {
             platform: Arc::clone(&self.shared.platform),
             own: Some(self.clone()),
@@ -112,7 +120,7 @@ impl RawService {
         // Run the coordinator in a separate task, so that it releases the locks even if the client
         // disconnects.
         let (tell, outcome) = oneshot::channel();
-        let task = coordinator::run(participants, transaction, now, tell);
+        let task = coordinator::run(participants, transaction, now, memory, tell);
         self.shared.platform.spawn("coordinator", Box::pin(task));
         outcome.await.unwrap_or(Err(coordinator::IN_DOUBT.into()))
     }
@@ -140,12 +148,43 @@ impl RawService {
         Some(self.execute_locking(&to, command.clone()).await)
     }
 
+    /// Returns the number of leading claims whose values one command should load; at least one.
+    async fn count_fitting_claims(&self, claims: &[Claim]) -> Result<usize, RegionError> {
+        let platform = &self.shared.platform;
+        let snapshot = platform.lsm().snapshot();
+        let is_small = |claim: &Claim| match snapshot.try_get(&engine::raw(&claim.key)) {
+            Ok(Cached::Found(value)) => value.len() <= CLAIMED_BYTES_MAX / claims.len(),
+            found => matches!(found, Ok(Cached::Missing)),
+        };
+        if claims.len() <= INLINE_CLAIMS_MAX && claims.iter().all(is_small) {
+            return Ok(claims.len());
+        }
+        let claims = claims.to_vec();
+        let counted = platform.on_pool(move || {
+            let (mut count, mut bytes) = (0, 0);
+            while bytes < CLAIMED_BYTES_MAX
+                && let Some(claim) = claims.get(count)
+            {
+                // A failed read is reported when the command is applied.
+                let value = snapshot.get(&engine::raw(&claim.key)).ok().flatten();
+                (count, bytes) = (count + 1, bytes + value.map_or(0, |it| it.len()));
+            }
+            count
+        });
+        counted.await.map_err(|_| NO_RESPONSE)
+    }
+
     /// Executes a command, and wakes the requests that wait for the locks it released.
     async fn execute_locking(
         &self,
         to: &Destination,
-        command: Locking,
+        mut command: Locking,
     ) -> Result<Answer, ServeError> {
+        if let Locking::Lock { claims, .. } | Locking::TryLock { claims, .. } = &mut command
+            && claims.len() > 1
+        {
+            claims.truncate(self.count_fitting_claims(claims).await?);
+        }
         let operation = Operation::Locking(command.clone());
         let Reply::Locking(answer) = self.execute_write(to, operation).await? else {
             unreachable!("a command about locks is answered in kind");

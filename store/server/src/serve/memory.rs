@@ -37,6 +37,17 @@ impl CallMemory {
             refused: AtomicUsize::new(0),
         }
     }
+
+    /// Grows to `bytes`, or returns the refusal of a call that cannot start over by itself.
+    pub(crate) fn require(&self, bytes: usize) -> Result<(), ServeError> {
+        let capacity = self.reservation.lock().pool().capacity();
+        if bytes > capacity {
+            return Err(RequestError::ExceedsMemory(capacity).into());
+        }
+        self.grow_to(bytes)
+            .then_some(())
+            .ok_or(MEMORY_IS_SHORT.into())
+    }
 }
 
 impl Allowance for CallMemory {

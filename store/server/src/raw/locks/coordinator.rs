@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 
 use super::{FINISH_TIME_MAX, NO_RESPONSE, Participants, fitting_locks};
 use crate::serve::ServeError;
+use crate::serve::memory::CallMemory;
 use crate::serve::routing::RegionError;
 
 pub(crate) const IN_DOUBT: RegionError = RegionError::Undetermined {
@@ -37,6 +38,7 @@ pub(crate) async fn run(
     participants: Participants,
     transaction: StepList,
     now: PlacementTime,
+    memory: CallMemory,
     tell: oneshot::Sender<Result<StepsOutcome, ServeError>>,
 ) {
     let mut coordinator = Coordinator {
@@ -46,7 +48,7 @@ pub(crate) async fn run(
         locks: Vec::new(),
         claims: transaction.claims(),
     };
-    let _client_is_gone = tell.send(coordinator.decide(transaction, now).await);
+    let _client_is_gone = tell.send(coordinator.decide(transaction, now, memory).await);
     coordinator.release().await;
 }
 
@@ -55,6 +57,7 @@ impl Coordinator {
         &mut self,
         transaction: StepList,
         mut now: PlacementTime,
+        memory: CallMemory,
     ) -> Result<StepsOutcome, ServeError> {
         let (mut values, mut bytes) = (BTreeMap::new(), 0);
         while !self.claims.is_empty() {
@@ -91,6 +94,7 @@ impl Coordinator {
             if bytes > ANSWER_BYTES_MAX {
                 return Ok(StepsOutcome::TooLong);
             }
+            memory.require(bytes)?;
         }
         if let Some(kind) = find_wrong_type(&transaction, &values) {
             return Err(RequestError::WrongType(kind).into());
