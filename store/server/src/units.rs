@@ -5,10 +5,12 @@
 //! its own. A call that needs another region, keeps meeting conflicts or is too long for a turn runs
 //! under locks instead (`locked`), and reads other stores' pages through `fetch`.
 //!
+//! `budget` limits each unit, and `costs` remembers the heavy ones.
 //! `wait` serves blocked clients, and `garbage` removes the pages of deleted collections.
 
 mod batch;
 mod budget;
+mod costs;
 mod fetch;
 pub(crate) mod garbage;
 mod locked;
@@ -21,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_keys::cluster_version::UNITS_FROM;
+use tinykv_keys::cluster_version::{PROGRESS_FROM, UNITS_FROM};
 use tinykv_lua::Scripts;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::probe;
@@ -31,7 +33,6 @@ use tinykv_proto::store::{RawUnitsRequest, RawUnitsResponse};
 use tinykv_types::call::{Call, Request, Response};
 use tinykv_types::unit::{Grants, Unit};
 use tinykv_types::workspace::PAGE_BYTES;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::raw::RawService;
@@ -39,6 +40,7 @@ use crate::raw::keys::check_in_region;
 use crate::raw::keys::time_unknown;
 use crate::regions::splitting::Splitter;
 use crate::serve::call::{self, Destination, Service};
+use crate::serve::lanes::OVERLOADED;
 use crate::serve::routing::{RegionError, Target};
 use crate::serve::{Calls, ServeError};
 use batch::{Outcome, Step};
@@ -75,8 +77,8 @@ struct State {
     options: UnitOptions,
     queues: queue::Queues,
     transactions: locked::Schedule,
-    /// Admits one [long](BudgetClass::Long) evaluation at a time, which bounds their threads and memory.
-    long_runs: Arc<Semaphore>,
+    long_calls: locked::LongCalls,
+    costs: costs::RecentCosts,
     splitter: Arc<Splitter>,
 }
 
@@ -126,6 +128,12 @@ impl call::Call for RawUnitsRequest {
                     {
                         return Err(queue::NO_TURN.into());
                     }
+                    Err(ServeError::Region(error))
+                        if units.shared.cluster.cluster_version() >= PROGRESS_FROM
+                            && let Some(response) = progress_response(&error) =>
+                    {
+                        response.encode()
+                    }
                     response => response?,
                 }
             }
@@ -152,7 +160,8 @@ impl UnitService {
             options,
             queues: queue::Queues::default(),
             transactions: locked::Schedule::default(),
-            long_runs: Arc::new(Semaphore::new(1)),
+            long_calls: locked::LongCalls::default(),
+            costs: costs::RecentCosts::default(),
             splitter,
         });
         UnitService { raw, state }
@@ -177,19 +186,42 @@ impl UnitService {
     /// Executes a call, and returns its encoded response.
     async fn execute(&self, to: Destination, call: Arc<Call>) -> Result<Bytes, ServeError> {
         self.check(&to, &call)?;
-        let only_reads = !call.may_write();
-        let (mut setbacks, mut pace, mut needs_locks) = (0, BudgetClass::Quick, false);
+        if call.is_repeated
+            && let Some(response) = Box::pin(self.join_long_call(&to, &call)).await?
+        {
+            return Ok(response);
+        }
+        let (platform, costs, only_reads) =
+            (&self.shared.platform, &self.state.costs, !call.may_write());
+        // A turn finds the receipt of a repeated call at once.
+        let mut pace = if call.is_repeated {
+            BudgetClass::Inline
+        } else {
+            costs.class_of(&call, platform.now())
+        };
+        let (mut setbacks, mut needs_locks) = (
+            0,
+            pace == BudgetClass::Long && !only_reads && !call.may_move,
+        );
         let mut keys = Vec::new();
-        while self.shared.platform.now() < to.deadline {
-            let Outcome { step, touched } = if needs_locks {
+        while platform.now() < to.deadline {
+            let Outcome {
+                step,
+                touched,
+                is_heavy,
+            } = if needs_locks {
+                pace = pace.max(BudgetClass::Quick);
                 self.run_locked(to, &call, &keys, pace).await?
             } else if only_reads && (setbacks == 0 || pace == BudgetClass::Long) {
-                let calls = Arc::from([Arc::clone(&call)]);
-                Box::pin(self.run_turn(&to, calls, pace)).await?.remove(0)
+                Box::pin(self.run_alone(&to, &call, pace)).await?
             } else {
+                pace = BudgetClass::Quick;
                 self.enqueue(to, &call).await?
             };
             keys.extend(touched);
+            if is_heavy && !only_reads {
+                costs.record(&call, BudgetClass::Quick, platform.now());
+            }
             match step {
                 Step::Answer(response) => return Ok(response),
                 Step::Unreadable(error) => return Err(error.into()),
@@ -198,7 +230,8 @@ impl UnitService {
                 Step::Conflict => setbacks += 1,
                 Step::TooLong => {
                     needs_locks |= !only_reads || pace == BudgetClass::Long;
-                    pace = BudgetClass::Long;
+                    pace = pace.next();
+                    costs.record(&call, pace, platform.now());
                 }
                 Step::NeedsLocks
                     if call.may_move
@@ -242,12 +275,6 @@ impl UnitService {
         }
     }
 
-    /// Waits until an evaluation at this pace may start.
-    async fn admit(&self, pace: BudgetClass) -> Option<OwnedSemaphorePermit> {
-        let long_runs = (pace == BudgetClass::Long).then(|| Arc::clone(&self.state.long_runs))?;
-        long_runs.acquire_owned().await.ok()
-    }
-
     fn declares_other_region(&self, to: &Destination, unit: &Unit) -> Result<bool, RegionError> {
         Ok(!self.contains_all(to, unit.declared_keys())?)
     }
@@ -283,6 +310,18 @@ impl Deref for UnitService {
     fn deref(&self) -> &Calls {
         &self.raw
     }
+}
+
+/// Returns the response for a refusal that tells the sender whether to keep trying.
+fn progress_response(error: &RegionError) -> Option<Response> {
+    let known = [
+        (OVERLOADED, Response::Overloaded),
+        (locked::STILL_RUNNING, Response::Running),
+    ];
+    known
+        .into_iter()
+        .find(|(it, _)| it == error)
+        .map(|(_, response)| response)
 }
 
 /// Returns a caller's grants. A caller that has just lost its login has none.

@@ -91,6 +91,10 @@ pub enum Response {
     WrongDeadline(PlacementTime),
     /// An earlier copy was executed, but its results were too large for a receipt.
     ResultsLost,
+    /// An earlier copy is still running. The call should be sent again, for as long as it lives.
+    Running,
+    /// This copy has waited behind many other calls, and was not executed.
+    Overloaded,
     /// A wait has ended. Holds whether a key may have changed; if not, it can be sent again.
     Woken(bool),
     /// The pages of a fetch.

@@ -17,7 +17,7 @@ use tinykv_types::unit::{Ending, Limit, Stop, UnitResult};
 use tinykv_types::workspace::{Changes, Environment, Workspace};
 
 use super::UnitOptions;
-use super::budget::BudgetClass;
+use super::budget::{BudgetClass, WORK_PER_MS};
 
 /// Size of the writes, replies and keys after which a batch starts no further unit.
 const BYTES_MAX: usize = 512 << 10;
@@ -25,12 +25,17 @@ const BYTES_MAX: usize = 512 << 10;
 /// The room in a log entry that is kept for headers, the primary key and the receipts' home keys.
 const ENTRY_RESERVE_BYTES: usize = BYTES_MAX + (192 << 10);
 
+/// The work above which a call that may write always leaves a receipt.
+const SLOW_WORK: u64 = 500 * WORK_PER_MS;
+
 /// The result of one attempt at a call.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) step: Step,
     /// The keys that the call's units accessed.
     pub(super) touched: Vec<Bytes>,
+    /// Whether the call's units used more work than an inline budget has.
+    pub(super) is_heavy: bool,
 }
 
 /// The next step of a call. After any but `Answer`, the attempt has changed nothing.
@@ -105,6 +110,7 @@ impl From<Step> for Outcome {
         Outcome {
             step,
             touched: Vec::new(),
+            is_heavy: false,
         }
     }
 }
@@ -156,12 +162,18 @@ impl<'a> Evaluation<'a> {
         // A second copy of a call waits for the receipt of the first.
         let mut ids = BTreeSet::new();
         for call in calls {
-            let mut touched = Vec::new();
+            let (mut touched, work_before) = (Vec::new(), self.work);
             let step = match self.is_full() || !ids.insert(call.id) {
                 true => Step::Later,
                 false => self.run_call(call, &mut touched),
             };
-            self.batch.outcomes.push(Outcome { step, touched });
+            let is_heavy =
+                self.work - work_before > self.options.limits.budget(BudgetClass::Inline).work;
+            self.batch.outcomes.push(Outcome {
+                step,
+                touched,
+                is_heavy,
+            });
         }
         self.batch.changes = self.workspace.finish();
         self.batch
@@ -197,8 +209,9 @@ impl<'a> Evaluation<'a> {
         let response = Response::Ran(results).encode();
         // Without a receipt, a delayed first copy could still write after this one has found nothing.
         let is_repeated = call.is_repeated && !planted(Mutant::RepeatWithoutReceipt);
-        // A runaway script may outlast its request, and the next copy should not run it again.
-        if has_written || is_repeated || (self.batch.is_runaway && call.may_write()) {
+        // A slow script may outlast its request, and the next copy should not run it again.
+        let is_slow = self.batch.is_runaway || self.work > SLOW_WORK;
+        if has_written || is_repeated || (is_slow && call.may_write()) {
             self.bytes += call.home.len() + size_of::<Receipt>();
             self.batch.receipts.push(Receipt {
                 home: call.home.clone(),

@@ -28,6 +28,16 @@ pub(super) enum BudgetClass {
     Long,
 }
 
+impl BudgetClass {
+    /// Returns the class for a unit that has exceeded this one.
+    pub(super) fn next(self) -> BudgetClass {
+        match self {
+            BudgetClass::Inline => BudgetClass::Quick,
+            BudgetClass::Quick | BudgetClass::Long => BudgetClass::Long,
+        }
+    }
+}
+
 impl UnitLimits {
     pub(super) fn budget(self, class: BudgetClass) -> Budget {
         // A script collects its garbage only at its limit, so that lies below the limit of the whole unit.

@@ -5,11 +5,13 @@
 //! that are known, evaluates the calls, and repeats that while they find further keys or pages
 //! (`records`). `transaction` sends the commands of [`tinykv_command::locking`].
 
+mod long_calls;
 mod records;
 mod schedule;
 mod transaction;
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,14 +31,16 @@ use crate::raw::locks::KEYS_MAX;
 use crate::serve::ServeError;
 use crate::serve::blocked::RESPONSE_MARGIN;
 use crate::serve::call::Destination;
+use crate::serve::lanes::{BACKLOG_MIN, Lane, OVERLOADED};
 use records::{LockedRecords, Misses};
 use schedule::Group;
 use transaction::{Abort, Transaction};
 
+pub(super) use long_calls::{LongCalls, STILL_RUNNING};
 pub(super) use schedule::Schedule;
 
 /// Time limit of a long transaction. It outlasts its request, whose repetition finds the receipt.
-const LONG_TIME_MAX: Duration = Duration::from_secs(40);
+const LONG_TIME_MAX: Duration = Duration::from_secs(50);
 
 impl UnitService {
     /// Executes a call under locks. `touched` has the keys that earlier attempts accessed.
@@ -57,8 +61,25 @@ impl UnitService {
         } else {
             pace
         };
-        let (job, outcome) = Job::new(to, call);
-        self.start(self.state.transactions.push(job, keys, pace)?);
+        let (platform, schedule) = (&self.shared.platform, &self.state.transactions);
+        let (job, outcome) = Job::new(to, call, platform.now());
+        let (home, mut outcome) = (job.home(), pin!(outcome));
+        // A timely refusal is definite, whereas a timeout leaves a write in doubt.
+        let refusals = [
+            (job.start_by, BACKLOG_MIN, OVERLOADED),
+            (to.deadline.saturating_sub(RESPONSE_MARGIN), 0, NO_TURN),
+        ];
+        self.start(schedule.push(job, keys, pace)?);
+        for (at, backlog, refusal) in refusals {
+            tokio::select! {
+                biased;
+                outcome = &mut outcome => return outcome,
+                () = platform.sleep(at.saturating_sub(platform.now())) => {}
+            }
+            if schedule.withdraw(home, call, backlog) {
+                return Err(refusal.into());
+            }
+        }
         outcome.await
     }
 
@@ -73,17 +94,10 @@ impl UnitService {
 
     async fn coordinate(self, mut group: Group) {
         let mut transaction = Transaction::new(self.raw.clone());
-        let mut decided = self.decide(&mut transaction, &mut group, 0).await;
-        while group.budget_class == BudgetClass::Long
-            && let Err(Abort::NoMemory(refused_bytes)) = decided
-        {
-            transaction.release().await;
-            transaction.remove_record().await;
-            transaction = Transaction::new(self.raw.clone());
-            decided = self
-                .decide(&mut transaction, &mut group, refused_bytes)
-                .await;
-        }
+        let decided = match group.budget_class {
+            BudgetClass::Long => Box::pin(self.decide_long(&mut transaction, &mut group)).await,
+            _ => self.decide_shared(&mut transaction, &mut group).await,
+        };
         let jobs = std::mem::take(&mut group.jobs);
         match decided {
             Ok(outcomes) => jobs
@@ -103,36 +117,81 @@ impl UnitService {
         transaction.remove_record().await;
     }
 
-    /// Locks, evaluates and commits the calls of a group, and returns the outcome of each. `refused_bytes`
-    /// is the memory that the previous attempt lacked.
-    async fn decide(
+    /// Runs the calls of a group, together with those that wait for the same keys.
+    async fn decide_shared(
         &self,
         transaction: &mut Transaction,
         group: &mut Group,
-        refused_bytes: usize,
     ) -> Result<Vec<Outcome>, Abort> {
-        let (platform, pace) = (&self.shared.platform, group.budget_class);
-        let deadline = |to: Destination| match pace {
-            BudgetClass::Long => platform.now() + LONG_TIME_MAX,
-            _ => to.deadline.saturating_sub(RESPONSE_MARGIN),
-        };
+        let platform = &self.shared.platform;
         let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
-        let memory = self.call_memory(refused_bytes, deadline(to)).await;
-        transaction.set_memory(memory.map_err(Abort::Failed)?);
-        transaction.set_deadline(deadline(to));
+        transaction.set_deadline(to.deadline.saturating_sub(RESPONSE_MARGIN));
         transaction
             .open(self.choose_primary_key(&to, &calls[0].home)?)
             .await?;
         self.state.transactions.absorb_waiting(group);
         let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
-        transaction.set_deadline(deadline(to));
+        transaction.set_deadline(to.deadline.saturating_sub(RESPONSE_MARGIN));
+        self.decide(transaction, group, &calls).await
+    }
+
+    /// Runs one long call. Once it has a slot, it continues even if its request ends.
+    async fn decide_long(
+        &self,
+        transaction: &mut Transaction,
+        group: &mut Group,
+    ) -> Result<Vec<Outcome>, Abort> {
+        let platform = &self.shared.platform;
+        let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
+        let _slot = self
+            .acquire_slot(Lane::LongUnits, group.jobs[0].start_by)
+            .await?;
+        let (running, deadline) = (
+            self.state.long_calls.begin(calls[0].id),
+            platform.now() + LONG_TIME_MAX,
+        );
+        loop {
+            transaction.set_deadline(deadline);
+            transaction
+                .open(self.choose_primary_key(&to, &calls[0].home)?)
+                .await?;
+            let decided = self.decide(transaction, group, &calls).await;
+            let Err(Abort::NoMemory(refused_bytes)) = decided else {
+                if let Ok(
+                    [
+                        Outcome {
+                            step: Step::Answer(response),
+                            ..
+                        },
+                    ],
+                ) = decided.as_deref()
+                    && transaction.is_committed()
+                {
+                    running.answer(response.clone());
+                }
+                return decided;
+            };
+            let mut aborted = std::mem::replace(transaction, Transaction::new(self.raw.clone()));
+            aborted.release().await;
+            aborted.remove_record().await;
+            let memory = self.call_memory(refused_bytes, deadline).await;
+            transaction.set_memory(memory.map_err(Abort::Failed)?);
+        }
+    }
+
+    /// Locks, evaluates and commits the calls of a group, and returns the outcome of each.
+    async fn decide(
+        &self,
+        transaction: &mut Transaction,
+        group: &Group,
+        calls: &Arc<[Arc<Call>]>,
+    ) -> Result<Vec<Outcome>, Abort> {
+        let (platform, pace) = (&self.shared.platform, group.budget_class);
         transaction.lock(&group.keys).await?;
         // The seed stays the same, so that every evaluation makes the same random choices.
         let seed = platform.env().random_u64();
         loop {
-            let (mut batch, misses) = self
-                .evaluate_locked(transaction, &calls, seed, pace)
-                .await?;
+            let (mut batch, misses) = self.evaluate_locked(transaction, calls, seed, pace).await?;
             if matches!(batch.outcomes[0].step, Step::NeedsMemory) {
                 return Err(Abort::NoMemory(transaction.allowance().refused_bytes()));
             }
@@ -173,7 +232,6 @@ impl UnitService {
         seed: u64,
         pace: BudgetClass,
     ) -> Result<(Batch, Misses), Abort> {
-        let _permit = self.admit(pace).await;
         let platform = &self.shared.platform;
         let (state, calls) = (Arc::clone(&self.state), Arc::clone(calls));
         let mut records = LockedRecords::new(transaction.held(), platform.lsm().snapshot());

@@ -2,6 +2,7 @@
 //!
 //! A region runs one turn at a time, so its turns never conflict with each other. The calls that arrive
 //! while an entry is replicated share the next one, and a hot key's pages are written once for all of them.
+//! Light and heavy calls go first in alternate turns, so neither kind waits for all calls of the other.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,9 +19,11 @@ use super::budget::BudgetClass;
 use crate::raw::locks::coordinator::IN_DOUBT;
 use crate::serve::ServeError;
 use crate::serve::call::Destination;
+use crate::serve::deadline::latest_start;
+use crate::serve::lanes::{BACKLOG_MIN, OVERLOADED};
 use crate::serve::routing::RegionError;
 
-/// Maximum number of calls that wait in one region. Further calls are refused as busy.
+/// Maximum number of calls of one kind that wait in a region. Further calls are refused as busy.
 pub(super) const WAITING_MAX: usize = 16 << 10;
 
 /// Maximum number of calls in one turn or transaction.
@@ -36,12 +39,25 @@ pub(super) type HomeRegion = (GroupId, u64);
 
 /// The queues of the regions that have a turn in progress.
 #[derive(Default)]
-pub(super) struct Queues(Mutex<BTreeMap<HomeRegion, VecDeque<Job>>>);
+pub(super) struct Queues(Mutex<BTreeMap<HomeRegion, Queue>>);
+
+#[derive(Default)]
+struct Queue {
+    /// The light calls and the heavy ones, each in the order of their arrival.
+    waiting: [VecDeque<Job>; 2],
+    /// The number of turns so far.
+    turns: usize,
+}
 
 /// A call that waits for its outcome.
 pub(super) struct Job {
     pub(super) call: Arc<Call>,
     pub(super) to: Destination,
+    /// The time after which an overloaded region refuses the call.
+    pub(super) start_by: Duration,
+    is_heavy: bool,
+    /// The value of [`Queue::turns`] at the call's arrival.
+    turns_before: usize,
     outcome: oneshot::Sender<Result<Outcome, ServeError>>,
 }
 
@@ -50,6 +66,7 @@ impl Job {
     pub(super) fn new(
         to: Destination,
         call: &Arc<Call>,
+        now: Duration,
     ) -> (
         Job,
         impl Future<Output = Result<Outcome, ServeError>> + use<>,
@@ -58,6 +75,9 @@ impl Job {
         let job = Job {
             call: Arc::clone(call),
             to,
+            start_by: latest_start(now, to.deadline),
+            is_heavy: false,
+            turns_before: 0,
             outcome,
         };
         (job, async {
@@ -111,7 +131,9 @@ impl UnitService {
         to: Destination,
         call: &Arc<Call>,
     ) -> Result<Outcome, ServeError> {
-        let (job, outcome) = Job::new(to, call);
+        let now = self.shared.platform.now();
+        let (mut job, outcome) = Job::new(to, call, now);
+        job.is_heavy = self.state.costs.is_heavy(call, now);
         let home = job.home();
         if self.state.queues.push(job)? {
             self.shared
@@ -127,12 +149,16 @@ impl UnitService {
         let mut jobs = Vec::new();
         // A full disk takes only entries that delete, so those must not be mixed with others.
         let calls_max = || if platform.disk_is_low() { 1 } else { CALLS_MAX };
-        while self.state.queues.refill(home, &mut jobs, calls_max()) {
+        while self
+            .state
+            .queues
+            .refill(home, &mut jobs, calls_max(), platform.now())
+        {
             let Some((calls, to)) = collect_calls(&mut jobs, platform.now()) else {
                 continue;
             };
             let taken = std::mem::take(&mut jobs);
-            match self.run_turn(&to, calls, BudgetClass::Quick).await {
+            match self.run_turn(&to, calls, BudgetClass::Quick, None).await {
                 Err(failed) => fail(taken, &failed),
                 Ok(outcomes) => {
                     for (job, outcome) in taken.into_iter().zip(outcomes) {
@@ -149,27 +175,90 @@ impl UnitService {
 
 impl Queues {
     /// Adds a job. Returns whether its queue is new, and needs a task.
-    fn push(&self, job: Job) -> Result<bool, RegionError> {
+    fn push(&self, mut job: Job) -> Result<bool, RegionError> {
         let mut queues = self.0.lock();
         let is_new = !queues.contains_key(&job.home());
         let queue = queues.entry(job.home()).or_default();
-        if queue.len() >= WAITING_MAX {
+        job.turns_before = queue.turns;
+        let waiting = &mut queue.waiting[usize::from(job.is_heavy)];
+        if waiting.len() >= WAITING_MAX {
             return Err(NO_TURN);
         }
-        queue.push_back(job);
+        waiting.push_back(job);
         Ok(is_new)
     }
 
-    /// Fills `jobs` up to `count`. If there are none, removes the queue and returns false.
-    fn refill(&self, home: HomeRegion, jobs: &mut Vec<Job>, count: usize) -> bool {
+    /// Puts the postponed `jobs` back, and replaces them by up to `count` for the next turn. If there are
+    /// none, removes the queue and returns false.
+    fn refill(&self, home: HomeRegion, jobs: &mut Vec<Job>, count: usize, now: Duration) -> bool {
         let mut queues = self.0.lock();
-        let queue = queues
+        let Queue { waiting, turns } = queues
             .get_mut(&home)
             .expect("only its task removes a queue");
-        jobs.extend(queue.drain(..count.saturating_sub(jobs.len()).min(queue.len())));
+        for job in jobs.drain(..).rev() {
+            waiting[usize::from(job.is_heavy)].push_front(job);
+        }
+        let mut refused = Vec::new();
+        for kind in [*turns % 2, 1 - *turns % 2] {
+            while jobs.len() < count
+                && let Some(job) = waiting[kind].pop_front()
+            {
+                if job.start_by < now && *turns - job.turns_before >= BACKLOG_MIN {
+                    refused.push(job);
+                } else {
+                    jobs.push(job);
+                }
+            }
+        }
+        *turns += 1;
         if jobs.is_empty() {
             queues.remove(&home);
         }
+        drop(queues);
+        fail(refused, &OVERLOADED.into());
         !jobs.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    const DEADLINE: Duration = Duration::from_secs(2);
+    const HOME: HomeRegion = (GroupId(0), 0);
+
+    fn push(
+        queues: &Queues,
+        is_heavy: bool,
+    ) -> impl Future<Output = Result<Outcome, ServeError>> + use<> {
+        let to = Destination::new(None, "", DEADLINE).expect("a destination");
+        let (job, outcome) = Job::new(to, &Arc::default(), Duration::ZERO);
+        queues.push(Job { is_heavy, ..job }).expect("room");
+        outcome
+    }
+
+    #[test]
+    fn light_and_heavy_calls_go_first_in_alternate_turns() {
+        let (queues, mut jobs) = (Queues::default(), Vec::new());
+        let _outcomes = [true, true, true, true, false, false].map(|it| push(&queues, it));
+        let mut served = Vec::new();
+        while queues.refill(HOME, &mut jobs, 3, Duration::ZERO) {
+            served.push(jobs.remove(0).is_heavy);
+        }
+        assert_eq!(served, [false, true, false, true, true, true]);
+    }
+
+    #[test]
+    fn a_late_call_is_refused_behind_a_backlog_but_not_after_a_stall() {
+        let (queues, late) = (Queues::default(), DEADLINE * 3 / 4);
+        let mut outcomes: Vec<_> = (0..=BACKLOG_MIN).map(|_| push(&queues, false)).collect();
+        for _ in 0..BACKLOG_MIN {
+            assert!(queues.refill(HOME, &mut Vec::new(), 1, late));
+        }
+        assert!(!queues.refill(HOME, &mut Vec::new(), 1, late));
+        let last = outcomes.pop().and_then(FutureExt::now_or_never);
+        assert!(matches!(last, Some(Err(ServeError::Region(error))) if error == OVERLOADED));
     }
 }

@@ -21,6 +21,7 @@ use super::budget::BudgetClass;
 use super::{UnitOptions, UnitService};
 use crate::serve::ServeError;
 use crate::serve::call::Destination;
+use crate::serve::lanes::Lane;
 use crate::serve::read::FirstAttempt;
 
 /// Maximum size of a turn's checks. Every replica looks their keys up on its shard.
@@ -54,18 +55,35 @@ struct RegionRecords<'a> {
 }
 
 impl UnitService {
-    /// Executes calls of one region, and returns the outcome of each.
+    /// Executes a call that only reads as a turn of its own.
+    pub(super) async fn run_alone(
+        &self,
+        to: &Destination,
+        call: &Arc<Call>,
+        pace: BudgetClass,
+    ) -> Result<Outcome, ServeError> {
+        let lane = match pace {
+            BudgetClass::Inline => None,
+            BudgetClass::Quick => Some(Lane::UnitReads),
+            BudgetClass::Long => Some(Lane::LongUnits),
+        };
+        let calls = Arc::from([Arc::clone(call)]);
+        Ok(self.run_turn(to, calls, pace, lane).await?.remove(0))
+    }
+
+    /// Executes calls of one region, and returns the outcome of each. With a lane, waits for a slot first.
     pub(super) async fn run_turn(
         &self,
         to: &Destination,
         calls: Arc<[Arc<Call>]>,
         pace: BudgetClass,
+        lane: Option<Lane>,
     ) -> Result<Vec<Outcome>, ServeError> {
         let Turn {
             batch,
             now,
             effects,
-        } = self.evaluate_turn(to, calls, pace).await?;
+        } = self.evaluate_turn(to, calls, pace, lane).await?;
         if let Some(span) = batch.spans.first() {
             let spans = &self.state.splitter.unit_spans;
             spans.record(to.target.region, span, self.shared.platform.now());
@@ -93,7 +111,7 @@ impl UnitService {
             _ => unreachable!("effects are answered by a verdict"),
         };
         probe::hit("effects_refused");
-        for Outcome { step, touched } in &mut outcomes {
+        for Outcome { step, touched, .. } in &mut outcomes {
             if matches!(step, Step::Answer(_)) {
                 let is_involved = culprit.as_ref().is_none_or(|key| touched.contains(key));
                 *step = if is_involved {
@@ -111,24 +129,21 @@ impl UnitService {
         to: &Destination,
         calls: Arc<[Arc<Call>]>,
         pace: BudgetClass,
+        lane: Option<Lane>,
     ) -> Result<Turn, ServeError> {
         let has_script = calls
             .iter()
             .any(|call| call.units.iter().any(Unit::has_script));
-        let first = if has_script || pace == BudgetClass::Long {
-            FirstAttempt::Disk
-        } else {
-            FirstAttempt::Memory
+        let first = match lane {
+            Some(lane) => FirstAttempt::Queued(lane),
+            None if has_script => FirstAttempt::Disk,
+            None => FirstAttempt::Memory,
         };
-        let permit = Arc::new(self.admit(pace).await);
         let (state, seed) = (
             Arc::clone(&self.state),
             self.shared.platform.env().random_u64(),
         );
-        let work = move |view: &View<'_>| {
-            let _held_while_running = &permit;
-            evaluate(&state.options, view, &calls, seed, pace)
-        };
+        let work = move |view: &View<'_>| evaluate(&state.options, view, &calls, seed, pace);
         self.read(
             &to.target,
             to.deadline,
@@ -148,7 +163,7 @@ fn evaluate(
     seed: u64,
     pace: BudgetClass,
 ) -> Result<Turn, ViewError> {
-    let pace = if view.depth == ReadTier::Memory {
+    let class = if view.depth == ReadTier::Memory {
         BudgetClass::Inline
     } else {
         pace
@@ -166,10 +181,10 @@ fn evaluate(
         needs_disk: false,
         read_failure: None,
     };
-    let mut batch = Evaluation::new(options, &mut records, view.memory, now, seed, pace).run(calls);
+    let mut batch =
+        Evaluation::new(options, &mut records, view.memory, now, seed, class).run(calls);
     let is_too_long = |outcome: &Outcome| matches!(outcome.step, Step::TooLong);
-    if records.needs_disk || (pace == BudgetClass::Inline && batch.outcomes.iter().any(is_too_long))
-    {
+    if records.needs_disk || (class < pace && batch.outcomes.iter().any(is_too_long)) {
         return Err(ViewError::NotCached);
     }
     if matches!(batch.outcomes[0].step, Step::NeedsMemory) {

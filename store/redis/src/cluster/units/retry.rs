@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::{Attachments, SendError, Sender};
 use crate::cluster::keyspace::Keyspace;
 
-/// Time allowed for the first copy of a small call. It is short because the leader may be frozen, and
+/// Time allowed for the first copy of a small write. It is short because the leader may be frozen, and
 /// doubles after each timeout because the call may be slow.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -25,6 +25,9 @@ const CALL_TIMEOUT_MAX: Duration = Duration::from_millis(CALL_LIFETIME_MS - 5_00
 /// Additional time for each word and for each byte of a call, in nanoseconds.
 const TIMEOUT_PER_WORD_NS: u64 = 100_000;
 const TIMEOUT_PER_BYTE_NS: u64 = 500;
+
+/// Time after which a call is no longer sent to an overloaded leader.
+const OVERLOAD_TIME_MAX: Duration = Duration::from_millis(2_500);
 
 /// Pause after a failed copy.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -58,8 +61,8 @@ impl Sender {
         attachments: &Attachments,
     ) -> Result<Vec<UnitResult>, SendError> {
         let (mut patience, time_max) = time_limits(&attempts.call);
-        let until = Instant::now() + time_max;
-        let mut amendments = 0;
+        let began = Instant::now();
+        let (mut until, mut amendments) = (began + time_max, 0);
         while amendments < AMENDMENTS_MAX {
             let start = Instant::now();
             let response = match self.send(&attempts.call, patience.min(until - start)).await {
@@ -77,8 +80,15 @@ impl Sender {
                     continue;
                 }
             };
-            if let Response::WrongDeadline(now) = response {
-                self.observe_time(now);
+            match response {
+                Response::WrongDeadline(now) => self.observe_time(now),
+                Response::Running => until = began + CALL_TIMEOUT_MAX,
+                Response::Overloaded if began.elapsed() >= OVERLOAD_TIME_MAX => {
+                    return Err(SendError::Unavailable(
+                        "the store is overloaded with commands of this kind".to_owned(),
+                    ));
+                }
+                _ => {}
             }
             match attempts.on_response(response) {
                 NextStep::Done(results) => return Ok(results),
@@ -105,15 +115,20 @@ impl Sender {
                 self.message_bytes_max
             )));
         }
-        let access = if call.may_write() {
-            Access::Write
+        let (client, home) = (&self.client, call.home.clone());
+        let response = if call.may_write() {
+            client.units(home, request, Access::Write, patience).await?
         } else {
-            Access::Read
+            client
+                .read_units(
+                    home,
+                    request,
+                    patience,
+                    CALL_TIMEOUT_MAX.saturating_sub(patience),
+                )
+                .await?
         };
-        let response = self
-            .client
-            .units(call.home.clone(), request, access, patience);
-        Response::decode(&response.await?).map_err(|_| {
+        Response::decode(&response).map_err(|_| {
             let why = "the leader's response cannot be decoded";
             match call.may_write() {
                 true => undetermined(why),
@@ -161,10 +176,13 @@ fn time_limits(call: &Call) -> (Duration, Duration) {
         true => 3 * CALL_TIMEOUT,
         false => CALL_TIMEOUT,
     };
-    (
-        ATTEMPT_TIMEOUT + extra,
-        (whole + 3 * extra).min(CALL_TIMEOUT_MAX),
-    )
+    // A read has no copies in doubt, so the client can repeat it by itself.
+    let first = if call.may_write() {
+        ATTEMPT_TIMEOUT
+    } else {
+        CALL_TIMEOUT
+    };
+    (first + extra, (whole + 3 * extra).min(CALL_TIMEOUT_MAX))
 }
 
 fn undetermined(why: &str) -> SendError {

@@ -73,6 +73,8 @@ impl Response {
             Response::Moved(home) => put_tagged(out, 3, home),
             Response::WrongDeadline(time) => put_tagged(out, 4, time),
             Response::ResultsLost => out.put_u8(5),
+            Response::Running => out.put_u8(8),
+            Response::Overloaded => out.put_u8(9),
             Response::Woken(has_changed) => put_tagged(out, 6, has_changed),
             Response::Pages { pages, next } => {
                 put_tagged(out, 7, pages);
@@ -90,6 +92,8 @@ impl Response {
             3 => input.get().map(Response::Moved),
             4 => input.get().map(Response::WrongDeadline),
             5 => Some(Response::ResultsLost),
+            8 => Some(Response::Running),
+            9 => Some(Response::Overloaded),
             6 => input.get().map(Response::Woken),
             7 => input
                 .get()

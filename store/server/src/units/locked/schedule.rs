@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tinykv_types::call::Call;
 
 use crate::raw::locks::KEYS_MAX;
 use crate::serve::routing::RegionError;
@@ -29,6 +30,8 @@ pub(super) struct Group {
     pub(super) keys: Arc<BTreeSet<Bytes>>,
     /// A long call is alone in its group.
     pub(super) budget_class: BudgetClass,
+    /// The value of [`RegionQueue::finished`] at the group's arrival.
+    finished_before: usize,
 }
 
 #[derive(Default)]
@@ -37,6 +40,8 @@ struct RegionQueue {
     running: Vec<Arc<BTreeSet<Bytes>>>,
     /// Groups of one call each, in the order of their arrival.
     waiting: Vec<Group>,
+    /// The number of groups that have finished.
+    finished: usize,
 }
 
 impl Schedule {
@@ -58,14 +63,44 @@ impl Schedule {
             jobs: vec![job],
             keys: Arc::new(keys),
             budget_class: pace,
+            finished_before: lane.finished,
         });
         Ok(lane.start_from(position))
+    }
+
+    /// Removes a call that is still waiting, if at least `backlog` other groups have finished since its
+    /// arrival or are long and wait too. Returns whether it was removed.
+    pub(super) fn withdraw(&self, home: HomeRegion, call: &Arc<Call>, backlog: usize) -> bool {
+        let mut lanes = self.0.lock();
+        let Some(RegionQueue {
+            waiting, finished, ..
+        }) = lanes.get_mut(&home)
+        else {
+            return false;
+        };
+        let Some(position) = waiting
+            .iter()
+            .position(|it| Arc::ptr_eq(&it.jobs[0].call, call))
+        else {
+            return false;
+        };
+        let missing = backlog.saturating_sub(*finished - waiting[position].finished_before);
+        let long = waiting
+            .iter()
+            .filter(|it| it.budget_class == BudgetClass::Long);
+        let is_due = long.take(missing).count() == missing;
+        if is_due {
+            waiting.remove(position);
+        }
+        is_due
     }
 
     /// Adds the calls that wait only for this running group to it.
     pub(super) fn absorb_waiting(&self, group: &mut Group) {
         let mut lanes = self.0.lock();
-        let RegionQueue { running, waiting } = lanes.entry(group.home).or_default();
+        let RegionQueue {
+            running, waiting, ..
+        } = lanes.entry(group.home).or_default();
         running.retain(|keys| !Arc::ptr_eq(keys, &group.keys));
         for other in std::mem::take(waiting) {
             let joins = ![group.budget_class, other.budget_class].contains(&BudgetClass::Long)
@@ -88,6 +123,7 @@ impl Schedule {
         let mut lanes = self.0.lock();
         let lane = lanes.entry(group.home).or_default();
         lane.running.retain(|keys| !Arc::ptr_eq(keys, &group.keys));
+        lane.finished += 1;
         let started = lane.start_from(0);
         if lane.running.is_empty() {
             lanes.remove(&group.home);

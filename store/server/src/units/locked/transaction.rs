@@ -147,6 +147,10 @@ impl Transaction {
         }
     }
 
+    pub(super) fn is_committed(&self) -> bool {
+        self.status == Status::Committed
+    }
+
     pub(super) fn held(&self) -> Arc<LockedKeys> {
         Arc::clone(&self.held)
     }
