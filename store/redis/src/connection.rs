@@ -7,6 +7,7 @@
 //! ahead](read_ahead). An idle connection holds no buffer.
 
 mod commands;
+mod large_replies;
 mod memory;
 mod overdraft;
 mod pipeline;
@@ -26,6 +27,7 @@ use bytes::{Buf, BytesMut};
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
+use tinykv_process::memory::Reservation;
 use tinykv_process::process::Stop;
 use tinykv_process::security::{self, AUTH_TIMEOUT, AcceptedConnection, Denial};
 use tinykv_tls::Stream;
@@ -47,6 +49,7 @@ use crate::plan::{Call, Job, Session};
 use crate::protocol::parser::RequestParser;
 use crate::pubsub::Subscriber;
 use commands::DeferredCommand;
+use large_replies::LargeReplies;
 use pipeline::{Pipeline, SequenceNumber};
 use read_ahead::{InputMode, ReadAhead};
 
@@ -63,7 +66,17 @@ const WRITE_RESERVE_BYTES_MAX: usize = 4 << 10;
 const READS_PER_BUDGET_UNIT: usize = 4;
 
 /// The calls of a connection that are in flight.
-type Calls<'a> = FuturesUnordered<BoxFuture<'a, (SequenceNumber, Completion)>>;
+type Calls<'a> = FuturesUnordered<BoxFuture<'a, FinishedCall>>;
+
+/// A call whose replies are not in the pipeline yet.
+struct FinishedCall {
+    number: SequenceNumber,
+    completion: Completion,
+    /// The call, if it may be postponed and run again.
+    read: Option<Call>,
+    /// The memory for which a postponed call has waited.
+    _reservation: Option<Reservation>,
+}
 
 /// The result of a call.
 enum Completion {
@@ -114,9 +127,16 @@ async fn exchange<'a>(
         if connection.is_finished() {
             break;
         }
+        let stall_check = connection.next_stall_check();
+        if stall_check.is_some() && connection.stalls_others() {
+            return tracing::warn!(
+                "closing a Redis connection whose client reads nothing, to free memory"
+            );
+        }
         let (input, decide_at) = connection.next_input();
         let looks = connection.waits_for_memory(input);
         let wake_at = decide_at.or_else(|| looks.then(|| Instant::now() + MEMORY_POLL_INTERVAL));
+        let wake_at = wake_at.into_iter().chain(stall_check).min();
         verdict = verdict.or_else(|| connection.check_login());
         greeting = greeting.or_else(|| connection.greet_stores());
         let is_stranger = connection.unauthenticated_bytes.is_some();
@@ -135,7 +155,7 @@ async fn exchange<'a>(
                     return;
                 }
             }
-            Some((number, finished)) = calls.next() => connection.end(number, finished),
+            Some(finished) = calls.next() => connection.end(finished),
             () = &mut stopped, if !stopping => {
                 stopping = true;
                 connection.reading = false;
@@ -193,6 +213,7 @@ struct Connection<'a> {
     ahead: ReadAhead,
     parser: RequestParser,
     pipeline: Pipeline,
+    large: LargeReplies,
     /// Encoded replies waiting to be written.
     out: BytesMut,
     /// The protocol version used to encode the next reply.
@@ -241,6 +262,7 @@ impl<'a> Connection<'a> {
             ahead: ReadAhead::default(),
             parser: RequestParser::default(),
             pipeline: Pipeline::default(),
+            large: LargeReplies::new(&memory.replies),
             out: BytesMut::new(),
             protocol: Protocol::default(),
             reading: true,
@@ -256,12 +278,12 @@ impl<'a> Connection<'a> {
         loop {
             self.encode();
             while let Some((number, call)) = self.begin() {
-                calls.push(self.start(number, call));
+                calls.push(self.start_reserved(number, call));
             }
             let running = self.pipeline.running_count();
             // This registers no waker. The caller polls the calls again before it waits.
-            while let Some(Some((number, finished))) = calls.next().now_or_never() {
-                self.end(number, finished);
+            while let Some(Some(finished)) = calls.next().now_or_never() {
+                self.end(finished);
             }
             if self.pipeline.running_count() == running {
                 return;
@@ -271,23 +293,32 @@ impl<'a> Connection<'a> {
 
     /// Returns the future of a call. The caller and the protocol are those of its command, because
     /// commands that change them are held.
-    fn start(
-        &mut self,
-        number: SequenceNumber,
-        call: Call,
-    ) -> BoxFuture<'a, (SequenceNumber, Completion)> {
+    fn start(&mut self, number: SequenceNumber, call: Call) -> BoxFuture<'a, FinishedCall> {
         let (executor, protocol) = (self.executor, self.session.protocol);
+        let finish = move |completion, read| FinishedCall {
+            number,
+            completion,
+            read,
+            _reservation: None,
+        };
         let Call::Job(first) = call else {
+            let is_read =
+                call.point_reads().is_some() || matches!(call, Call::Keys(..) | Call::Scan(_));
+            let read = is_read.then(|| call.clone());
             return async move {
-                (
-                    number,
+                finish(
                     Completion::Call(executor.perform(call, protocol).await),
+                    read,
                 )
             }
             .boxed();
         };
         self.is_blocked = matches!(*first, Job::Blocking(_));
         let jobs = Job::batch(first, self.pipeline.waiting());
+        let read = jobs
+            .iter()
+            .all(|job| job.only_reads())
+            .then(|| Call::Job(Arc::clone(&jobs[0])));
         let runner = Runner {
             executor,
             link: self.link,
@@ -297,13 +328,17 @@ impl<'a> Connection<'a> {
         };
         runner
             .run(jobs)
-            .map(move |replies| (number, Completion::Jobs(replies)))
+            .map(move |replies| finish(Completion::Jobs(replies), read))
             .boxed()
     }
 
-    fn end(&mut self, number: SequenceNumber, finished: Completion) {
+    fn end(&mut self, finished: FinishedCall) {
         self.is_blocked = false;
-        match finished {
+        let number = finished.number;
+        let Some(completion) = self.keep_replies(finished) else {
+            return;
+        };
+        match completion {
             Completion::Call(reply) => self.pipeline.end(number, reply),
             Completion::Jobs(replies) if replies.is_empty() => {
                 self.reading = false;
@@ -321,8 +356,10 @@ impl<'a> Connection<'a> {
         if running == 0 && self.out.is_empty() {
             return self.pipeline.begin_first();
         }
-        let within =
-            running < CALLS_PER_CONNECTION_MAX && holds < CONNECTION_BYTES_MAX && self.has_memory();
+        let within = running < CALLS_PER_CONNECTION_MAX
+            && holds < CONNECTION_BYTES_MAX
+            && !self.large.has_postponed()
+            && self.has_memory();
         if within { self.pipeline.begin() } else { None }
     }
 
@@ -345,13 +382,18 @@ impl<'a> Connection<'a> {
                 }
                 _ => {}
             }
-            if self.out.capacity() == 0 {
-                let expected = answer.reply.size() + self.pipeline.bytes();
+            let size = answer.reply.size();
+            if size > CONNECTION_BYTES_MAX {
+                // A buffer that doubles would take three times the size.
+                self.out.reserve(size);
+            } else if self.out.capacity() == 0 {
+                let expected = size + self.pipeline.bytes();
                 self.out.reserve(expected.min(WRITE_RESERVE_BYTES_MAX));
             }
             self.protocol = answer.new_protocol.unwrap_or(self.protocol);
             answer.reply.encode(self.protocol, &mut self.out);
         }
+        self.release_sent_replies();
         self.update_memory_usage();
     }
 
@@ -427,7 +469,7 @@ impl<'a> Connection<'a> {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.out.advance(written);
-            self.ahead.blocked_since = None;
+            (self.ahead.blocked_since, self.large.stalled_since) = (None, None);
             (self.is_flushed, progress) = (false, Poll::Ready(Ok(())));
         }
         if self.out.is_empty()

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
+use tinykv_process::memory::MemoryPool;
 
 use super::overdraft::OverdraftPermit;
 
@@ -15,6 +16,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) bytes_max: usize,
     /// The connection that may currently exceed `bytes_max`.
     pub(super) overdraft: Mutex<OverdraftPermit>,
+    /// The part of `bytes` that [large replies](super::large_replies) hold.
+    pub(super) replies: MemoryPool,
 }
 
 impl MemoryBudget {
@@ -23,6 +26,7 @@ impl MemoryBudget {
             bytes: AtomicUsize::new(0),
             bytes_max,
             overdraft: Mutex::default(),
+            replies: MemoryPool::new(bytes_max),
         }
     }
 

@@ -214,6 +214,15 @@ impl Pipeline {
         }
     }
 
+    /// Makes a running read wait again, after its reply of `reply_bytes` was dropped.
+    pub(super) fn postpone(&mut self, number: SequenceNumber, read: Call, reply_bytes: usize) {
+        self.entry(number).state = State::Waiting(read);
+        self.ready.push_front(number);
+        self.running -= 1;
+        self.reads -= 1;
+        self.read_bytes = self.read_bytes.max(reply_bytes);
+    }
+
     /// Returns the calls that have not started, in order.
     pub(super) fn waiting(&self) -> impl Iterator<Item = &Call> {
         self.entries.iter().filter_map(|entry| match &entry.state {

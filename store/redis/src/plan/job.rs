@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use tinykv_keys::Database;
+use tinykv_types::commands;
 use tinykv_types::script::ScriptId;
 use tinykv_types::unit::Message;
 
@@ -101,6 +102,11 @@ impl Job {
             Job::Watch { keys, .. } => words_memory_bytes(keys),
             Job::Publish(it) => it.channel.len() + it.payload.len() + 2 * ARGUMENT_COST_BYTES,
         }
+    }
+
+    /// Returns whether the job can run again without any effect.
+    pub(crate) fn only_reads(&self) -> bool {
+        matches!(self, Job::Command(it) if commands::find(&it.words[0]).is_some_and(|spec| spec.flags.contains(&"readonly")))
     }
 
     /// Returns whether the job can share a call with its neighbours.
