@@ -185,6 +185,20 @@ mod tests {
     }
 
     #[test]
+    fn the_cache_makes_room_for_calls() {
+        for mib in [128, 200, 512, 1000, 2048, 5000, 100_000] {
+            let shares = Shares::from_budget(mib << 20);
+            assert_eq!(shares.cache_beside(shares.calls / 8), shares.cache);
+            let others =
+                BASE_BYTES + shares.memtable * MEMTABLES + shares.commands + shares.log_queue;
+            assert!(
+                others + shares.calls + shares.cache_beside(shares.calls) <= shares.budget,
+                "{mib} MiB"
+            );
+        }
+    }
+
+    #[test]
     fn shares_fit_the_budget() {
         for mib in [96, 100, 128, 200, 512, 1000, 5000, 100_000, 1 << 23] {
             let shares = Shares::from_budget(mib << 20);

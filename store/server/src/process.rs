@@ -233,17 +233,13 @@ impl Store {
         let context = store_context(platform(&reporters), &settings, shared);
         let context = RegionsContext::new(context, Arc::clone(&hooks.changed_regions));
         let serving = Stop::new();
-        memory.watch(&reporters, stop.clone());
+        let lsm = context.platform.lsm().clone();
+        memory.watch(&reporters, stop.clone(), move |it| lsm.resize_cache(it));
         let platform = platform(&servers);
         let memories = (&shares, memory.clone());
         let calls = Calls::new(Arc::new(platform), &context, serving.clone(), memories);
-        let tails = Arc::clone(&hooks.tails);
-        let services = Services::new(
-            calls,
-            &context,
-            resp::unit_options(&settings, &shares),
-            tails,
-        );
+        let options = resp::unit_options(&settings, &shares);
+        let services = Services::new(calls, &context, options, Arc::clone(&hooks.tails));
         let probes = Probes::new(fatal, stop.clone(), readiness_check(cluster, node.handle()));
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
         let process = (listening_on, placement.credentials(), shares.budget);

@@ -132,6 +132,10 @@ impl BlockCache {
         self.cache.insert(key, value);
     }
 
+    pub(crate) fn resize(&self, bytes_max: u64) {
+        self.cache.set_capacity(bytes_max);
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.cache.weight()
     }

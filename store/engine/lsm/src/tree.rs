@@ -318,6 +318,11 @@ impl Lsm {
         results.filter_map(Result::err).collect()
     }
 
+    /// Sets the size of the block cache in bytes, and evicts the blocks that no longer fit.
+    pub fn resize_cache(&self, bytes_max: u64) {
+        self.inner.context.cache.resize(bytes_max);
+    }
+
     /// Returns the tree's statistics.
     pub fn statistics(&self) -> Statistics {
         statistics::gather(&self.inner)

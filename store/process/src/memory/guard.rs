@@ -43,7 +43,7 @@ const UNITS_WHILE_LOW: u32 = 64;
 /// A monitor of the process's memory usage against its budget. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct MemoryMonitor {
-    budget: u64,
+    shares: Shares,
     /// The resident size at which memory counts as low, in bytes.
     pressure_threshold: u64,
     resident: Arc<AtomicU64>,
@@ -64,7 +64,7 @@ impl MemoryMonitor {
     /// Creates a monitor that assumes enough memory until [`MemoryMonitor::watch`] measures otherwise.
     pub fn new(shares: &Shares) -> MemoryMonitor {
         MemoryMonitor {
-            budget: shares.budget,
+            shares: *shares,
             pressure_threshold: shares.budget - (shares.budget / 8).max(HEADROOM_MIN),
             resident: Arc::default(),
             is_low: Arc::new(watch::Sender::new(false)),
@@ -84,16 +84,21 @@ impl MemoryMonitor {
         self.pressure_threshold
     }
 
-    /// Spawns a task that samples the process's memory usage until `stop` is requested.
-    pub fn watch(&self, tasks: &Tasks, stop: Stop) {
-        allocator::tune_purge_delay(self.budget);
+    /// Spawns a task that samples the process's memory usage until `stop` is requested. It passes the size
+    /// that calls leave for the block cache to `resize_cache`.
+    pub fn watch(&self, tasks: &Tasks, stop: Stop, resize_cache: impl Fn(u64) + Send + 'static) {
+        allocator::tune_purge_delay(self.shares.budget);
         let memory = self.clone();
         tasks.spawn_long_running("memory", async move {
-            let mut statm = None;
+            let (mut statm, mut cache_bytes) = (None, memory.shares.cache);
             while !stop.is_requested() {
                 statm = statm.or_else(|| File::open(STATM).ok());
                 if let Some(resident) = statm.as_ref().and_then(read_resident) {
                     memory.record_resident(resident);
+                }
+                let left = memory.shares.cache_beside(memory.calls.used() as u64);
+                if std::mem::replace(&mut cache_bytes, left) != left {
+                    resize_cache(left);
                 }
                 tokio::select! {
                     () = tokio::time::sleep(memory.poll_interval()) => {}
@@ -108,7 +113,7 @@ impl MemoryMonitor {
         registry.register(
             "tinykv_memory_budget_bytes",
             "Memory budget of the process",
-            ConstGauge::new(self.budget),
+            ConstGauge::new(self.shares.budget),
         );
         registry.register(
             "tinykv_memory_waits",
