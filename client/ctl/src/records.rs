@@ -34,6 +34,7 @@ mod writer;
 use std::fmt;
 
 use bytes::Bytes;
+use tinykv_keys::Database;
 use tinykv_types::portable::Chunk;
 
 pub(crate) use collection::kind_named;
@@ -90,9 +91,14 @@ pub(crate) struct Columns {
 }
 
 impl Columns {
-    /// Returns whether no option selects or ignores fields. Otherwise `type` and `redis_db` may be the user's.
+    /// Returns whether no option selects fields. Otherwise `type` may be the user's.
     fn are_standard(&self) -> bool {
-        self.key.is_none() && self.values.is_empty() && !self.ignore_others
+        self.key.is_none() && self.values.is_empty()
+    }
+
+    /// Returns whether `redis_db` names the key's database. Otherwise it is the user's.
+    fn reads_database(&self) -> bool {
+        self.key.is_none() && !self.selects("redis_db")
     }
 
     /// Returns whether the column `name` is explicitly selected for the key or the value.
@@ -205,6 +211,13 @@ struct UncheckedRecord {
     value: Vec<u8>,
     is_chunk: bool,
     expires_at: Option<UtcTime>,
+}
+
+/// Returns the raw key of `key` in the database with this number.
+fn key_in_database(key: Vec<u8>, number: &str) -> Result<Vec<u8>, String> {
+    let database = number.parse().ok().and_then(Database::new);
+    let database = database.ok_or("redis_db is not a number from 0 to 15")?;
+    Ok(database.raw_key(&key).unwrap_or(key))
 }
 
 /// Returns the error message for unknown columns or fields.

@@ -1,7 +1,7 @@
 //! Maps the columns of a table to the parts of a record.
 
 use super::json::{self, decode};
-use super::{Columns, RecordError, UncheckedRecord, UtcTime, unknown_names_error};
+use super::{Columns, RecordError, UncheckedRecord, UtcTime, key_in_database, unknown_names_error};
 
 /// The mapping from a table's columns to a record's key, value and expiry.
 #[derive(Clone, Debug)]
@@ -11,6 +11,7 @@ pub(super) struct ColumnMapping {
     key: Source,
     value: Source,
     expires_at: Option<usize>,
+    database: Option<usize>,
     /// Columns without a name, whose cells must be empty.
     unnamed: Vec<usize>,
 }
@@ -31,6 +32,7 @@ impl ColumnMapping {
             key: Source::Cell(0),
             value: Source::Cell(1),
             expires_at: None,
+            database: None,
             unnamed: Vec::new(),
         }
     }
@@ -84,7 +86,11 @@ impl ColumnMapping {
                 Source::Object(names.iter().map(column).collect::<Result<_, String>>()?)
             }
         };
-        let taken = |at: &usize| key.is(*at) || value.is(*at);
+        let database = match columns.reads_database() {
+            true => find(&names, "redis_db")?.filter(|at| !key.is(*at) && !value.is(*at)),
+            false => None,
+        };
+        let taken = |at: &usize| key.is(*at) || value.is(*at) || database == Some(*at);
         let unknown: Vec<&str> = named
             .iter()
             .filter(|at| !taken(at))
@@ -100,6 +106,7 @@ impl ColumnMapping {
             key,
             value,
             expires_at,
+            database,
         })
     }
 
@@ -121,11 +128,17 @@ impl ColumnMapping {
             }
             _ => None,
         };
+        // Copy the value first, because the key may come from the same cell.
+        let value = self.value.take(cells, false)?;
+        let mut key = self.key.take(cells, true)?;
+        if let Some(at) = self.database.filter(|at| !cells[*at].is_empty()) {
+            key = key_in_database(key, &String::from_utf8_lossy(&cells[at]))
+                .map_err(|what| RecordError::in_column(at, what))?;
+        }
         Ok(UncheckedRecord {
+            key,
+            value,
             is_chunk: false,
-            // Copy the value first, because the key may come from the same cell.
-            value: self.value.take(cells, false)?,
-            key: self.key.take(cells, true)?,
             expires_at,
         })
     }

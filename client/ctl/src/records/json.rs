@@ -11,7 +11,8 @@ use tinykv_command::value::CollectionKind;
 use tinykv_keys::Database;
 
 use super::{
-    Columns, RecordError, UncheckedRecord, UtcTime, collection, kind_named, unknown_names_error,
+    Columns, RecordError, UncheckedRecord, UtcTime, collection, key_in_database, kind_named,
+    unknown_names_error,
 };
 
 /// Fields that a record may have.
@@ -116,7 +117,7 @@ impl Object {
                 .iter()
                 .all(|name| self.0.iter().any(|(field, _)| field == name));
         let key = match &columns.key {
-            None if columns.are_standard() => {
+            None if columns.reads_database() => {
                 self.raw_key(self.standard_field("key", from_etcd)?)?
             }
             None => self.standard_field("key", from_etcd)?,
@@ -142,7 +143,7 @@ impl Object {
         }
         let is_known = |name: &str| {
             FIELDS.contains(&name)
-                || (name == "redis_db" && columns.are_standard())
+                || (name == "redis_db" && columns.reads_database())
                 || columns.key.as_deref() == Some(name)
                 || (from_etcd && ETCD_FIELDS.contains(&name))
         };
@@ -198,10 +199,7 @@ impl Object {
         let Some(number) = self.get("redis_db")? else {
             return Ok(key);
         };
-        let database = number.get().parse().ok().and_then(Database::new);
-        let database =
-            database.ok_or_else(|| "redis_db is not a number from 0 to 15".to_owned())?;
-        Ok(database.raw_key(&key).unwrap_or(key))
+        Ok(key_in_database(key, number.get())?)
     }
 
     /// Returns the bytes of the field `name` (`key` or `value`) or of its `_base64` variant.

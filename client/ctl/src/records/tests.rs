@@ -428,12 +428,35 @@ fn fields_named_type_and_redis_db_may_hold_user_data() {
     let file = br#"{"key":"a","value":"b","type":"list","items":["x"],"redis_db":3}"#;
     let mut ignoring = FormatOptions::default();
     ignoring.columns.ignore_others = true;
+    ignoring.columns.key = Some("key".to_owned());
     assert_eq!(pairs(file, &ignoring), [("a".into(), "b".into())]);
     assert_eq!(
         pairs(file, &columns("key", &["type"])),
         [("a".into(), "list".into())]
     );
     assert!(refused(file).contains("unknown fields type, items;"));
+}
+
+#[test]
+fn ignoring_other_fields_keeps_databases_and_collections() {
+    let [mut ignoring, mut selecting] = [(); 2].map(|()| FormatOptions::default());
+    ignoring.columns.ignore_others = true;
+    selecting.columns.values = vec!["value".to_owned()];
+    for file in [
+        r#"{"key":"a","value":"b","type":"list","items":["x"],"redis_db":3}"#,
+        "key,value,redis_db,note\na,b,3,c\n",
+    ] {
+        for options in [&ignoring, &selecting] {
+            let expected = (b"\xff\xffredis-db/03/a".to_vec(), b"b".to_vec());
+            assert_eq!(pairs(file.as_bytes(), options), [expected], "{file}");
+        }
+    }
+    let list = br#"{"redis_db":3,"key":"a","type":"list","items":["x"]}"#;
+    assert_eq!(
+        pairs(list, &ignoring),
+        pairs(list, &FormatOptions::default())
+    );
+    assert!(refused(b"key,value,redis_db\na,b,16\n").contains("from 0 to 15"));
 }
 
 #[test]
