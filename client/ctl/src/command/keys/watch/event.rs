@@ -113,7 +113,10 @@ impl<'a> Event<'a> {
         }
         line["event"] = self.name().to_lowercase().into();
         if let Kind::DeleteRange { end } = self.kind {
-            line["end_key"] = escaped(end).into();
+            let end = json!(WrittenRecord::new(end, None, None));
+            for (name, field) in end.as_object().into_iter().flatten() {
+                line[format!("end_{name}")] = field.clone();
+            }
         }
         if let Some(commit) = self.commit {
             line["timestamp"] = commit.0.into();
@@ -132,5 +135,35 @@ pub(super) fn format_resolved(Timestamp(resolved): Timestamp, global: &Global) -
             .to_string()
             .into(),
         false => format!("RESOLVED {resolved}\n\n").into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_ends_of_a_range_have_the_same_encoding() {
+        let check = |key: &'static [u8], end: &'static [u8], mut expected: serde_json::Value| {
+            let change = KeyChange {
+                key: key.into(),
+                end_key: Some(end.into()),
+                ..KeyChange::default()
+            };
+            expected["event"] = "delete_range".into();
+            assert_eq!(Event::from_subscription(&change).json(), expected);
+        };
+        check(
+            b"\\\x01",
+            b"\\\x02",
+            json!({"key": "\\\x01", "end_key": "\\\x02"}),
+        );
+        check(b"a", b"", json!({"key": "a", "end_key": ""}));
+        check(b"a", b"\xff", json!({"key": "a", "end_key_base64": "/w=="}));
+        check(
+            b"\xff\xffredis-db/03/a",
+            b"\xff\xffredis-db/04/b",
+            json!({"redis_db": 3, "key": "a", "end_redis_db": 4, "end_key": "b"}),
+        );
     }
 }
