@@ -5,7 +5,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use tinykv_cluster::{Cluster, Node};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader, Lines};
-use tokio::process::{Child, ChildStderr, ChildStdout};
+use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::timeout;
 
 use super::{PATIENCE, client, ctl, number, planned, until};
@@ -21,7 +21,10 @@ struct Running {
 
 impl Running {
     async fn start(cluster: &Cluster, line: &str) -> Running {
-        let mut command = ctl(cluster, line);
+        Running::spawn(ctl(cluster, line)).await
+    }
+
+    async fn spawn(mut command: Command) -> Running {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("it starts");
         let printed = BufReader::new(child.stdout.take().expect("piped")).lines();
@@ -38,10 +41,14 @@ impl Running {
         serde_json::from_str(&next(&mut self.printed).await).expect("JSON")
     }
 
-    async fn interrupt(mut self) {
+    fn signal(&self, signal: i32) {
         let id = self.child.id().expect("not waited for").cast_signed();
         // SAFETY: the child has not been reaped, so its id cannot refer to another process.
-        unsafe { libc::kill(id, libc::SIGINT) };
+        unsafe { libc::kill(id, signal) };
+    }
+
+    async fn interrupt(mut self) {
+        self.signal(libc::SIGINT);
         succeeds(&mut self.child).await;
     }
 }
@@ -245,4 +252,26 @@ async fn a_plain_watch_prints_the_same_with_and_without_feeds() {
     })
     .await;
     check().await;
+}
+
+#[tokio::test]
+async fn a_hang_up_ends_a_watch_unless_it_is_ignored() {
+    let cluster = started();
+    let hang_up = async |disposition| {
+        let mut command = ctl(&cluster, &format!("{RESUMABLE} -o json"));
+        // SAFETY: `signal` may be called between fork and exec.
+        unsafe {
+            command.pre_exec(move || {
+                libc::signal(libc::SIGHUP, disposition);
+                Ok(())
+            })
+        };
+        let watch = Running::spawn(command).await;
+        watch.signal(libc::SIGHUP);
+        watch
+    };
+    succeeds(&mut hang_up(libc::SIG_DFL).await.child).await;
+    let mut watch = hang_up(libc::SIG_IGN).await;
+    cluster.json("put k1 v");
+    assert_eq!(watch.event().await["key"], "k1");
 }
