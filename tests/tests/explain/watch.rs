@@ -275,3 +275,39 @@ async fn a_hang_up_ends_a_watch_unless_it_is_ignored() {
     cluster.json("put k1 v");
     assert_eq!(watch.event().await["key"], "k1");
 }
+
+#[tokio::test]
+async fn a_torn_write_costs_no_event_of_an_appended_file() {
+    let cluster = started();
+    assert_eq!(resumed(&cluster, 0).await, "");
+    let (path, value) = (cluster.log_dir().join("events"), "v".repeat(8_000));
+    cluster.json(&format!("put k1 {value}"));
+    let append = async |bytes_max| {
+        let mut command = ctl(&cluster, &format!("{RESUMABLE} -o json --limit 1"));
+        let file = std::fs::File::options().append(true).open(&path);
+        command
+            .stdout(file.expect("the file"))
+            .stderr(Stdio::null());
+        let limit = libc::rlimit {
+            rlim_cur: bytes_max,
+            rlim_max: bytes_max,
+        };
+        // SAFETY: both are plain system calls, and the limit outlives them.
+        unsafe {
+            command.pre_exec(move || {
+                libc::signal(libc::SIGXFSZ, libc::SIG_IGN);
+                libc::setrlimit(libc::RLIMIT_FSIZE, &raw const limit);
+                Ok(())
+            })
+        };
+        let status = timeout(PATIENCE, command.status()).await.expect("it ends");
+        let text = std::fs::read_to_string(&path).expect("the file");
+        (status.expect("it runs").code(), text)
+    };
+    std::fs::write(&path, "torn").expect("written");
+    assert_eq!(append(4_000).await, (Some(1), "torn\n".to_owned()));
+    let (code, text) = append(1 << 30).await;
+    let event = text.lines().nth(1).expect("a second line");
+    let event: Value = serde_json::from_str(event).expect("JSON");
+    assert_eq!((code, &event["value"]), (Some(0), &json!(value)));
+}

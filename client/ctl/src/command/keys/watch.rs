@@ -23,7 +23,8 @@ use crate::global::{Global, seconds};
 use crate::output;
 use crate::status::fetch_overview;
 use crate::text::escaped;
-use feed::{Client, Feed};
+use feed::{Client, Feed, write_error};
+use stdout::Stdout;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -62,6 +63,9 @@ impl Watch {
             Some(path) => position_file::read(path, &range, &self.kind)?,
             None => None,
         };
+        Stdout::open()
+            .and_then(|it| it.end_torn_line())
+            .map_err(|error| write_error(&error))?;
         let cluster = fetch_overview(&global.link()).await?;
         let subscribe = || legacy::run(&range, self.limit, global);
         if cluster.cluster_version < FEEDS_FROM && !self.needs_feed() {

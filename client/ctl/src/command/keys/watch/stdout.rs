@@ -4,9 +4,9 @@
 //! pages are lost in a power failure.
 
 use std::fs::{File, FileType};
-use std::io::{self, Write};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,11 +36,27 @@ impl Stdout {
         })
     }
 
+    /// Ends the last line of a file if an earlier run was cut short in it, so that the next event
+    /// starts a line. The fragment stays, because another program may have written it.
+    pub(super) fn end_torn_line(&self) -> io::Result<()> {
+        let length = self.file.metadata()?.len();
+        if !self.file_type.is_file() || length == 0 {
+            return Ok(());
+        }
+        // A shell opens the file for writing only. If it cannot be read, an empty line does less
+        // harm than a lost event.
+        let (reader, mut last) = (File::open("/dev/stdout"), [0]);
+        match reader.and_then(|it| it.read_exact_at(&mut last, length - 1)) {
+            Ok(()) if last == *b"\n" => Ok(()),
+            _ => (&*self.file).write_all(b"\n"),
+        }
+    }
+
     /// Starts a write, and returns the offset of its end.
     pub(super) fn start_write(&mut self, text: Vec<u8>) -> u64 {
         assert!(!self.is_writing(), "the previous write was not flushed");
         let (file, length) = (Arc::clone(&self.file), text.len() as u64);
-        let write = move || (&*file).write_all(&text).map(|()| length);
+        let write = move || write_or_undo(&file, &text).map(|()| length);
         self.writing = (length > 0).then(|| spawn_blocking(write));
         self.written + length
     }
@@ -107,4 +123,25 @@ impl Stdout {
         // SAFETY: the pointer refers to one `pollfd`.
         unsafe { libc::poll(&raw mut pipe, 1, 0) != 0 }
     }
+}
+
+/// Writes all of `text`. After a failure, a file loses the part that was written, unless another
+/// writer has changed its length too.
+fn write_or_undo(mut file: &File, text: &[u8]) -> io::Result<()> {
+    let (before, mut written) = (file.metadata()?, 0);
+    let error = loop {
+        match file.write(&text[written..]) {
+            Ok(count) if written + count == text.len() => return Ok(()),
+            Ok(0) => break io::ErrorKind::WriteZero.into(),
+            Ok(count) => written += count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => break error,
+        }
+    };
+    if before.is_file() && file.metadata()?.len() == before.len() + written as u64 {
+        let _left_to_the_next_run = file
+            .set_len(before.len())
+            .and_then(|()| file.seek(SeekFrom::End(0)));
+    }
+    Err(error)
 }
