@@ -4,7 +4,7 @@ use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ring::rand::{SecureRandom, SystemRandom};
 
@@ -28,18 +28,24 @@ pub(crate) fn random_bytes<const N: usize>() -> [u8; N] {
 /// Replaces a file atomically and durably. A missing directory is created with owner-only access.
 pub(crate) fn write(path: &Path, text: &str, readers: FileMode) -> Result<(), Failure> {
     let replace = || -> io::Result<()> {
-        let path = std::path::absolute(path)?;
-        let dir = path.parent().unwrap_or(&path);
-        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+        let dir = &create_parent(path)?;
         let mut file = tempfile::NamedTempFile::new_in(dir)?;
         file.write_all(text.as_bytes())?;
         file.as_file()
             .set_permissions(Permissions::from_mode(readers as u32))?;
         file.as_file().sync_all()?;
-        file.persist(&path)?;
+        file.persist(path)?;
         File::open(dir)?.sync_all()
     };
     replace().map_err(|error| Failure::Refused(format!("cannot write {}: {error}", path.display())))
+}
+
+/// Returns a file's directory, which is created with owner-only access if it is missing.
+pub(crate) fn create_parent(path: &Path) -> io::Result<PathBuf> {
+    let mut dir = std::path::absolute(path)?;
+    dir.pop();
+    DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
+    Ok(dir)
 }
 
 /// Reads a text file that must not be readable by other users.

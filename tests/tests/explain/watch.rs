@@ -137,6 +137,10 @@ async fn a_signal_a_closed_pipe_or_an_outage_loses_no_change() {
     let (before, mut watch) = (saved(), Running::start(&cluster, &line).await);
     assert_eq!(watch.event().await["key"], "k3");
     until("a save while it runs", async || saved() != before).await;
+    std::os::unix::fs::symlink(&path, path.with_extension("link")).expect("a link");
+    for suffix in ["", ".link"] {
+        cluster.assert_refused(&format!("{RESUMABLE}{suffix} --limit 0"), "is in use");
+    }
     cluster.kill(Node::Store(0)).expect("killed");
     assert!(next(&mut watch.notes).await.contains("unreachable"));
     cluster.start(Node::Store(0)).expect("started");
@@ -189,6 +193,7 @@ async fn a_range_shows_its_values_and_commits_and_appears_in_status() {
         number(&event["timestamp"]) >= commit
     })
     .await;
+    watch.interrupt().await;
     let other = "watch b --to d --position-file position";
     cluster.assert_refused(other, "transactional keys: add --txn");
     cluster.assert_refused(&format!("{other} --txn"), "another keyspace");

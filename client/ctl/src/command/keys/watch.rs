@@ -59,9 +59,12 @@ pub(crate) struct Watch {
 impl Watch {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let range = self.range(global)?;
-        let saved = match &self.position_file {
-            Some(path) => position_file::read(path, &range, &self.kind)?,
-            None => None,
+        let (_lock, saved) = match &self.position_file {
+            Some(path) => {
+                let (lock, saved) = position_file::acquire(path, &range, &self.kind)?;
+                (Some(lock), saved)
+            }
+            None => (None, None),
         };
         Stdout::open()
             .and_then(|it| it.end_torn_line())

@@ -2,8 +2,13 @@
 //!
 //! A position is saved only after the output before it is delivered. A watch that resumes may
 //! therefore repeat changes, but never skips one (W3).
+//!
+//! Each save replaces the file, so a running watch locks `FILE.lock` instead. That file is never
+//! removed, because two watches could then lock different files of the same name.
 
+use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -42,8 +47,7 @@ struct Checkpoint {
 impl PositionFile {
     /// Saves the position at which a watch was opened.
     pub(super) fn create(path: &Path, saved: Position) -> Result<PositionFile, Failure> {
-        // Replace the target of a symbolic link, not the link.
-        let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let path = resolve(path);
         write(&path, &saved)?;
         Ok(PositionFile {
             path,
@@ -81,12 +85,42 @@ impl PositionFile {
     }
 }
 
-/// Reads the position of a watch on these keys. Returns `None` if the file does not exist.
-pub(super) fn read(
+/// Locks the file against other watches, and reads it. The lock lasts while its handle is open.
+pub(super) fn acquire(
     path: &Path,
     range: &(Bytes, Bytes),
     kind: &KeyKind,
-) -> Result<Option<Position>, Failure> {
+) -> Result<(File, Option<Position>), Failure> {
+    // A wrong path gets no lock file beside it.
+    read(path, range, kind)?;
+    let lock = lock(&resolve(path).with_added_extension("lock")).map_err(|error| match error {
+        TryLockError::WouldBlock => file_error(
+            path,
+            "is in use by another watch: stop that, or use another file",
+        ),
+        TryLockError::Error(error) => file_error(path, &format!("cannot be locked: {error}")),
+    })?;
+    Ok((lock, read(path, range, kind)?))
+}
+
+fn lock(path: &Path) -> Result<File, TryLockError> {
+    let mut options = File::options();
+    options
+        .append(true)
+        .create(true)
+        .mode(FileMode::Owner as u32);
+    let file = private::create_parent(path).and_then(|_| options.open(path));
+    let file = file.map_err(TryLockError::Error)?;
+    file.try_lock().map(|()| file)
+}
+
+/// Follows symbolic links, so that their target is locked and replaced.
+fn resolve(path: &Path) -> PathBuf {
+    path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}
+
+/// Reads the position of a watch on these keys. Returns `None` if the file does not exist.
+fn read(path: &Path, range: &(Bytes, Bytes), kind: &KeyKind) -> Result<Option<Position>, Failure> {
     let unreadable = |error| file_error(path, &format!("cannot be read: {error}"));
     let damaged = || explain_error(path, &WatchError::DamagedPosition);
     let bytes = match path.metadata() {
