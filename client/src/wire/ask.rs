@@ -64,7 +64,10 @@ macro_rules! ask {
 
             const ACCESS: Access = Access::$access;
 
-            fn set_context(&mut self, context: kvrpcpb::Context) {
+            fn set_context(&mut self, mut context: kvrpcpb::Context) {
+                if let Some(own) = &self.context {
+                    context.disk_full_opt = own.disk_full_opt;
+                }
                 self.context = Some(context);
             }
 
@@ -206,3 +209,22 @@ ask!(
 ask!(feed::ReadFeedRequest, feed::ReadFeedResponse, Read, |it| {
     error_text(&it.error)
 });
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn routing_keeps_the_permission_to_use_a_full_disk() {
+        let context = Some(kvrpcpb::Context {
+            disk_full_opt: kvrpcpb::DiskFullOpt::AllowedOnAlmostFull.into(),
+            ..kvrpcpb::Context::default()
+        });
+        let mut request = store::RawLockingRequest {
+            context: context.clone(),
+            ..store::RawLockingRequest::default()
+        };
+        request.set_context(kvrpcpb::Context::default());
+        assert_eq!(request.context, context);
+    }
+}

@@ -14,6 +14,7 @@ pub mod call;
 pub mod convert;
 pub(crate) mod deadline;
 pub(crate) mod error_fields;
+pub(crate) mod full_disk;
 pub(crate) mod key_waits;
 pub(crate) mod lanes;
 pub(crate) mod load;

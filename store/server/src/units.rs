@@ -226,6 +226,7 @@ impl UnitService {
                 Step::Answer(response) => return Ok(response),
                 Step::Unreadable(error) => return Err(error.into()),
                 Step::NeedsTime => return Err(time_unknown()),
+                Step::NeedsSpace => return Err(self.no_space(&to.target).into()),
                 Step::Later | Step::NeedsMemory => {}
                 Step::Conflict => setbacks += 1,
                 Step::TooLong => {

@@ -2,12 +2,11 @@
 //! attempt resumes it (B1).
 
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
-use std::process::Command;
 
 use tinykv_cluster::{Cluster, scenario, skip};
 
 use super::{cluster, files, fill};
+use crate::tmpfs::Tmpfs;
 
 #[tokio::test]
 async fn each_process_is_killed_during_a_backup() {
@@ -42,7 +41,7 @@ pub(super) fn assert_all_whole(cluster: &Cluster, url: &str) {
 #[tokio::test]
 async fn a_full_target_gets_no_manifest_and_keeps_its_files() {
     let cluster = cluster(1).await;
-    let disk = Disk(cluster.log_dir().join("b"));
+    let disk = Tmpfs(cluster.log_dir().join("b"));
     std::fs::create_dir(&disk.0).expect("made");
     if !disk.mount("size=1m") {
         return skip("a full backup target", "mounting a small disk needs root");
@@ -69,22 +68,4 @@ async fn a_full_target_gets_no_manifest_and_keeps_its_files() {
     );
     assert_eq!(inodes().iter().filter(|it| before.contains(it)).count(), 2);
     assert_all_whole(&cluster, "b");
-}
-
-struct Disk(PathBuf);
-
-impl Disk {
-    fn mount(&self, options: &str) -> bool {
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", options, "tmpfs"])
-            .arg(&self.0)
-            .output();
-        mounted.is_ok_and(|it| it.status.success())
-    }
-}
-
-impl Drop for Disk {
-    fn drop(&mut self) {
-        let _may_not_be_mounted = Command::new("umount").arg("--lazy").arg(&self.0).output();
-    }
 }

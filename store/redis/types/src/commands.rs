@@ -36,6 +36,7 @@ use crate::failure::{Failure, Outcome, error, error_with_code};
 use crate::meter::COMMAND_WORK;
 use crate::number;
 use crate::reply::Reply;
+use crate::state::{Key, Value};
 use arguments::{excerpt, keyword};
 use table::{Audience, Command};
 
@@ -119,6 +120,18 @@ impl Spec {
     /// Returns whether the command could write or publish.
     pub fn may_write(&self) -> bool {
         self.flags.contains(&"write") || self.group == "pubsub" || self.name == "evalsha"
+    }
+
+    /// Returns whether the command's writes can add data, so that a full disk refuses them (D8).
+    fn may_add_data(&self, words: &[Bytes]) -> bool {
+        match self.name {
+            // The element only changes its place, and reliable queues are drained this way.
+            "lmove" | "blmove" | "rpoplpush" | "brpoplpush" => false,
+            // The whole value is written again under its new key.
+            "rename" | "renamenx" | "move" => true,
+            "xgroup" => keyword(&words[1]).starts_with("create"),
+            _ => self.flags.contains(&"denyoom"),
+        }
     }
 
     /// Returns the grant that the key at index `at` needs.
@@ -220,6 +233,9 @@ fn dispatch(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     if !cx.state.changed_keys().is_empty() {
         events::record(cx.state, command.spec.name, words);
         cx.check_written()?;
+        let remains = |key: &Key| !matches!(cx.state.value(*key), Value::Missing);
+        cx.session.adds_data |=
+            command.spec.may_add_data(words) && cx.state.changed_keys().iter().any(remains);
     }
     Ok(reply)
 }

@@ -103,6 +103,8 @@ pub enum Stop {
     NeedsListing(Search),
     /// The unit needs the present time, which the workspace does not know.
     NeedsTime,
+    /// The unit adds data, and the disk is full.
+    NeedsSpace,
     /// The unit exceeded a part of its [`Budget`].
     Exceeded(Limit),
     /// A record of this raw key is missing or cannot be decoded.

@@ -22,6 +22,7 @@ pub const PAGE_BYTES: usize = 1024;
 pub struct Workspace {
     state: State,
     knows_time: bool,
+    has_space: bool,
 }
 
 /// Everything that a unit uses besides the workspace.
@@ -45,6 +46,8 @@ pub struct Run {
     pub touched: Vec<Bytes>,
     /// Whether the unit changed a key.
     pub has_written: bool,
+    /// Whether those changes need disk space, unlike removals.
+    pub adds_data: bool,
     /// The work that was spent.
     pub work: u64,
 }
@@ -67,6 +70,7 @@ impl Workspace {
         Workspace {
             state: State::new(now, seed, page_bytes),
             knows_time: true,
+            has_space: true,
         }
     }
 
@@ -74,6 +78,11 @@ impl Workspace {
     /// sets an expiry or reads the clock stops with [`Stop::NeedsTime`].
     pub fn mark_time_unknown(&mut self) {
         self.knows_time = false;
+    }
+
+    /// Declares that the disk is full. A unit that adds data then stops with [`Stop::NeedsSpace`].
+    pub fn mark_disk_full(&mut self) {
+        self.has_space = false;
     }
 
     /// Runs a unit, which sees the writes of the earlier ones.
@@ -103,6 +112,10 @@ impl Workspace {
         };
         let mut outcome = evaluate(&mut cx, unit);
         let work = cx.meter.work;
+        let adds_data = cx.session.adds_data && outcome.is_ok();
+        if adds_data && !self.has_space {
+            outcome = Err(Stop::NeedsSpace.into());
+        }
         if self.state.has_read_clock.take() && !self.knows_time {
             outcome = Err(Stop::NeedsTime.into());
         }
@@ -118,6 +131,7 @@ impl Workspace {
             }),
         });
         Run {
+            adds_data: adds_data && result.is_ok(),
             result,
             touched,
             has_written: self.state.commit_unit(),

@@ -18,6 +18,7 @@ use tinykv_command::Operation;
 use tinykv_command::limits::STEPS_MAX;
 use tinykv_command::locking::{Answer, Decision, Locking, Owner, Preparation, Status};
 use tinykv_mutants::{Mutant, planted};
+use tinykv_proto::kvrpcpb::{Context, DiskFullOpt};
 use tinykv_proto::store::RawLockingRequest;
 
 use super::RawService;
@@ -58,6 +59,8 @@ pub(crate) struct Participants {
     pub(crate) own: Option<RawService>,
     /// The deadline for all calls.
     pub(crate) deadline: Duration,
+    /// Whether the transaction is known to add data, so that a store with a full disk refuses it.
+    pub(crate) adds_data: bool,
 }
 
 impl Participants {
@@ -65,7 +68,7 @@ impl Participants {
     /// still have been applied.
     pub(crate) async fn call(&self, command: Locking) -> Result<Answer, RegionError> {
         if let Some(own) = &self.own {
-            match Box::pin(own.execute_locking_if_leader(&command, self.deadline)).await {
+            match Box::pin(own.execute_locking_if_leader(&command, self)).await {
                 Some(Ok(answer)) => return Ok(answer),
                 Some(Err(ServeError::Region(full @ RegionError::DiskFull { .. }))) => {
                     return Err(full);
@@ -78,7 +81,10 @@ impl Participants {
         }
         let key = command.keys()[0].clone();
         let request = RawLockingRequest {
-            context: None,
+            context: (!self.adds_data).then(|| Context {
+                disk_full_opt: DiskFullOpt::AllowedOnAlmostFull.into(),
+                ..Context::default()
+            }),
             command: Operation::Locking(command).encode(),
         };
         let response = self.platform.call_raw_leader(key, request, self.deadline);

@@ -14,6 +14,7 @@ use tinykv_lsm::Cached;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
 use tinykv_machine::space::Space;
+use tinykv_proto::kvrpcpb::DiskFullOpt;
 use tinykv_proto::store as pb;
 use tokio::sync::oneshot;
 
@@ -21,7 +22,7 @@ use super::RawService;
 use super::locks::{KEYS_MAX, NO_RESPONSE, Participants, coordinator};
 use crate::serve::call::{Call, Destination};
 use crate::serve::routing::RegionError;
-use crate::serve::{ServeError, request};
+use crate::serve::{ServeError, full_disk, request};
 
 /// Size of the values after which one command locks no further key. Every replica loads them at once.
 const CLAIMED_BYTES_MAX: usize = 1 << 20;
@@ -81,6 +82,10 @@ impl Call for pb::RawLockingRequest {
             return Err(RequestError::TooManySteps(keys.len()).into());
         }
         keys.iter().try_for_each(|key| to.space.check_key(key))?;
+        let option = self.context.map(|it| it.disk_full_opt());
+        if option != Some(DiskFullOpt::AllowedOnAlmostFull) {
+            calls.check_space(&to.target, &command)?;
+        }
         match calls.execute_locking(&to, command).await {
             Err(ServeError::Region(RegionError::Undetermined { .. })) => {
                 Err(RegionError::StaleCommand.into())
@@ -116,6 +121,7 @@ impl RawService {
             platform: Arc::clone(&self.shared.platform),
             own: Some(self.clone()),
             deadline: to.deadline,
+            adds_data: full_disk::steps_add_data(&transaction),
         };
         // Run the coordinator in a separate task, so that it releases the locks even if the client
         // disconnects.
@@ -136,15 +142,20 @@ impl RawService {
     pub(crate) async fn execute_locking_if_leader(
         &self,
         command: &Locking,
-        deadline: Duration,
+        sender: &Participants,
     ) -> Option<Result<Answer, ServeError>> {
         let directory = self.shared.platform.directory();
         let target = self.target_if_leader(&*directory.find(command.keys().first()?)?)?;
         let to = Destination {
             target,
             space: Space::Plain,
-            deadline,
+            deadline: sender.deadline,
         };
+        if sender.adds_data
+            && let Err(full) = self.check_space(&to.target, command)
+        {
+            return Some(Err(full.into()));
+        }
         Some(self.execute_locking(&to, command.clone()).await)
     }
 

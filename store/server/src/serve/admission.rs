@@ -1,15 +1,13 @@
-//! Admission control for proposals, based on a byte budget, engine pressure and free disk space.
+//! Admission control for proposals, based on a byte budget and engine pressure.
 //!
 //! All checks run before a command is proposed, so a refusal means "definitely not applied".
 //! Requests wait out brief shortages here, because several clients pass a busy error straight to
-//! their user. Longer shortages cause a refusal with a retry hint (F2, D8). Gradual throttling well
+//! their user. Longer shortages cause a refusal with a retry hint (F2). Gradual throttling well
 //! below the engine's limit is the node's responsibility.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_command::steps::Change;
-use tinykv_command::{Operation, Percolator, Shorthand};
 use tinykv_lsm::{Lsm, Pressure, PressureCause};
 use tinykv_machine::limits::COMMAND_BYTES_MAX;
 use tinykv_process::memory::{MemoryMonitor, MemoryPermit, MemoryPool, Shares};
@@ -119,38 +117,6 @@ impl Admission {
                 reason: pressure_reason(self.lsm.pressure()),
                 wait: RETRY_DELAY,
             }),
-        }
-    }
-}
-
-/// Returns whether an operation may be proposed while the disk is nearly full. Operations that free
-/// space are allowed.
-pub fn frees_space(operation: &Operation) -> bool {
-    match operation {
-        Operation::Put(_)
-        | Operation::BatchPut(_)
-        | Operation::Ingest(_)
-        | Operation::IngestNew(_)
-        | Operation::CompareAndSwap { .. } => false,
-        Operation::AdvanceTime
-        | Operation::RaiseSafePoint(_)
-        | Operation::DropBodies(_)
-        | Operation::DropPages(_)
-        | Operation::Journal(_)
-        | Operation::Destroy { .. }
-        | Operation::Delete { .. }
-        | Operation::BatchDelete { .. }
-        | Operation::DeleteRange { .. } => true,
-        Operation::Shorthand(update) => matches!(update, Shorthand::Remove { .. }),
-        Operation::Steps(list) => {
-            let mut steps = list.steps.iter();
-            steps.all(|step| matches!(step.change, Change::Read | Change::Remove))
-        }
-        Operation::Effects(effects) => effects.changes.iter().all(|(_, it)| it.stored.is_none()),
-        // Commands that end a transaction are allowed, because readers wait for its locks.
-        Operation::Locking(command) => !command.acquires(),
-        Operation::Percolator(command) => {
-            !matches!(command, Percolator::Prewrite(_) | Percolator::LockKeys(_))
         }
     }
 }

@@ -13,17 +13,15 @@ use tinykv_command::{Command, Operation, Reply};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::RequestTarget as Address;
 use tinykv_raft::Term;
-use tinykv_replica::{Answer, Outcome, StoreId, UndeterminedReason};
+use tinykv_replica::{Answer, Outcome, UndeterminedReason};
 
-use super::admission::{Permit, frees_space};
+use super::admission::Permit;
+use super::full_disk::adds_data;
 use super::metrics::Kind;
 use super::read::node_target;
-use super::routing::{RegionError, Target};
+use super::routing::Target;
 use super::{Calls, ServeError, load, outcome};
 use crate::context::platform::{Platform, PlatformFuture};
-
-/// Suggested retry delay while a store with a full disk transfers its leaderships.
-const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A value that must live until the outcome of a command is known.
 pub(crate) type Guard = Box<dyn Send>;
@@ -97,15 +95,8 @@ impl Calls {
             Box::pin(self.await_pause(operation)).await;
         }
         let entry = self.check_local_leader(target)?;
-        if self.shared.platform.disk_is_low() && !frees_space(operation) {
-            let view = entry.view();
-            let peers = view.state.as_ref().map_or(0, |it| it.region.peers.len());
-            let lasts = self.shared.platform.is_shortage_lasting();
-            return Err(ServeError::Region(no_space(
-                self.shared.store,
-                peers,
-                lasts,
-            )));
+        if self.shared.platform.disk_is_low() && adds_data(operation) {
+            return Err(self.no_space(target).into());
         }
         let keys = load::keys_written(operation);
         let spans = match entry.traffic().is_watched() {
@@ -200,38 +191,5 @@ impl Drop for Proposal<'_> {
             self.platform
                 .spawn("write", Box::pin(outcome.map(|_| drop(held))));
         }
-    }
-}
-
-/// Returns the error for a write that needs space on a full disk. The error is retryable while
-/// another of the region's `peers` may still take over, and final once the shortage persists.
-fn no_space(store: StoreId, peers: usize, lasts: bool) -> RegionError {
-    match peers < 2 || lasts {
-        true => RegionError::DiskFull { store },
-        false => RegionError::Busy {
-            reason: "the disk is full, and leadership is moving to another store",
-            wait: TRANSFER_RETRY_DELAY,
-        },
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tinykv_keys::KeyView;
-
-    use super::*;
-    use crate::serve::convert::error_to_proto;
-
-    #[test]
-    fn a_full_disk_is_retryable_while_leadership_may_still_move() {
-        let told = |peers, lasts| {
-            let error = no_space(StoreId(1), peers, lasts);
-            let told = error_to_proto(&error, KeyView::Raw);
-            (told.server_is_busy.is_some(), told.disk_full.is_some())
-        };
-        let (retried, failed) = ((true, false), (false, true));
-        assert_eq!(told(3, false), retried);
-        assert_eq!(told(3, true), failed);
-        assert_eq!(told(1, false), failed, "nobody else can lead it");
     }
 }

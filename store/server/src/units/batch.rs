@@ -55,6 +55,8 @@ pub(super) enum Step {
     NeedsLocks,
     /// The first unit needs placement's time, which this store does not know.
     NeedsTime,
+    /// The first unit adds data, and this store's disk is full.
+    NeedsSpace,
     /// A transaction has locked a key.
     Blocked(Blocker),
     /// The engine failed to read.
@@ -75,6 +77,9 @@ pub(super) trait Records: Source {
 
     /// Returns whether the batch runs at placement's time, and not just at the last one in the log.
     fn knows_time(&self) -> bool;
+
+    /// Returns whether this store's disk has space for more data.
+    fn has_space(&self) -> bool;
 }
 
 /// The result of a batch.
@@ -83,6 +88,8 @@ pub(super) struct Batch {
     /// The outcome of each call.
     pub(super) outcomes: Vec<Outcome>,
     pub(super) changes: Changes,
+    /// Whether the changes need disk space.
+    pub(super) adds_data: bool,
     pub(super) receipts: Vec<Receipt>,
     /// Whether the first unit has exceeded the largest budget. The batch then has no changes.
     pub(super) is_runaway: bool,
@@ -143,6 +150,9 @@ impl<'a> Evaluation<'a> {
         if !records.knows_time() {
             probe::hit("units_without_time");
             workspace.mark_time_unknown();
+        }
+        if !records.has_space() {
+            workspace.mark_disk_full();
         }
         Evaluation {
             options,
@@ -264,6 +274,7 @@ impl<'a> Evaluation<'a> {
             self.work = self.work.saturating_add(run.work);
             if run.result.is_ok() {
                 has_written |= run.has_written;
+                self.batch.adds_data |= run.adds_data;
                 let span = run.touched.iter().min().zip(run.touched.iter().max());
                 self.batch
                     .spans
@@ -308,6 +319,7 @@ impl<'a> Evaluation<'a> {
             }
             Stop::NeedsScript(id) => return answer(Response::NeedsScript(id)),
             Stop::NeedsListing(search) => return answer(Response::NeedsListing(search)),
+            Stop::NeedsSpace => return Err(Step::NeedsSpace),
             Stop::NeedsTime => return Err(Step::NeedsTime),
             Stop::Exceeded(_) if self.budget_class != BudgetClass::Long => {
                 return Err(Step::TooLong);

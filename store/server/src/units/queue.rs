@@ -147,12 +147,10 @@ impl UnitService {
     async fn drain_queue(self, home: HomeRegion) {
         let platform = &self.shared.platform;
         let mut jobs = Vec::new();
-        // A full disk takes only entries that delete, so those must not be mixed with others.
-        let calls_max = || if platform.disk_is_low() { 1 } else { CALLS_MAX };
         while self
             .state
             .queues
-            .refill(home, &mut jobs, calls_max(), platform.now())
+            .refill(home, &mut jobs, CALLS_MAX, platform.now())
         {
             let Some((calls, to)) = collect_calls(&mut jobs, platform.now()) else {
                 continue;

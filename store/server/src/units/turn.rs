@@ -52,6 +52,7 @@ struct RegionRecords<'a> {
     /// Whether a record was not in memory, so that the turn has to run on the pool.
     needs_disk: bool,
     read_failure: Option<Step>,
+    has_space: bool,
 }
 
 impl UnitService {
@@ -143,7 +144,9 @@ impl UnitService {
             Arc::clone(&self.state),
             self.shared.platform.env().random_u64(),
         );
-        let work = move |view: &View<'_>| evaluate(&state.options, view, &calls, seed, pace);
+        let has_space = !self.shared.platform.disk_is_low();
+        let work =
+            move |view: &View<'_>| evaluate(&state.options, view, &calls, seed, pace, has_space);
         self.read(
             &to.target,
             to.deadline,
@@ -162,6 +165,7 @@ fn evaluate(
     calls: &[Arc<Call>],
     seed: u64,
     pace: BudgetClass,
+    has_space: bool,
 ) -> Result<Turn, ViewError> {
     let class = if view.depth == ReadTier::Memory {
         BudgetClass::Inline
@@ -180,6 +184,7 @@ fn evaluate(
         valid_from: None,
         needs_disk: false,
         read_failure: None,
+        has_space,
     };
     let mut batch =
         Evaluation::new(options, &mut records, view.memory, now, seed, class).run(calls);
@@ -307,6 +312,10 @@ impl Records for RegionRecords<'_> {
 
     fn knows_time(&self) -> bool {
         self.view.now > PlacementTime(0)
+    }
+
+    fn has_space(&self) -> bool {
+        self.has_space
     }
 
     fn spans_regions(&self) -> bool {

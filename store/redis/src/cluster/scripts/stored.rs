@@ -81,7 +81,12 @@ async fn remove(client: &RawClient, oldest: &[Entry]) -> Result<(), Reply> {
             break;
         };
         let unchanged = When::IfIs(entries.concat().into());
-        if write(client, INDEX, unchanged, put(rest.concat().into())).await? {
+        // A full disk accepts a removal, but no empty value.
+        let change = match rest {
+            [] => Change::Remove,
+            _ => put(rest.concat().into()),
+        };
+        if write(client, INDEX, unchanged, change).await? {
             break;
         }
     }

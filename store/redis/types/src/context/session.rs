@@ -28,6 +28,8 @@ pub(crate) struct Session<'a> {
     pub(crate) script_keys: Option<Vec<Bytes>>,
     /// Whether the current command is alone, outside any transaction or script.
     pub(crate) may_block: bool,
+    /// Whether a command has made a write that needs disk space.
+    pub(crate) adds_data: bool,
     pub(crate) blocked: Option<Blocked>,
     pub(crate) messages: Vec<Message>,
 }

@@ -154,6 +154,7 @@ async fn end(platform: Arc<dyn Platform>, owner: Owner, remains: TransactionLock
     let participants = Participants {
         deadline: platform.now() + FINISH_TIME_MAX,
         own: None,
+        adds_data: false,
         platform,
     };
     let _tried_again_by_the_next_sweep = resolve(&participants, &owner, remains).await;

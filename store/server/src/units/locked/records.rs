@@ -29,6 +29,8 @@ pub(super) struct LockedKeys {
     pub(super) time: PlacementTime,
     /// Whether that is placement's time, and not just the last one in the regions' logs.
     pub(super) knows_time: bool,
+    /// Whether the coordinator's disk had space when the transaction began.
+    pub(super) has_space: bool,
     pub(super) keys: BTreeMap<Bytes, LockedKey>,
 }
 
@@ -139,6 +141,10 @@ impl Records for LockedRecords {
 
     fn knows_time(&self) -> bool {
         self.held.knows_time
+    }
+
+    fn has_space(&self) -> bool {
+        self.held.has_space
     }
 
     fn spans_regions(&self) -> bool {

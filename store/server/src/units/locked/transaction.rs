@@ -118,6 +118,7 @@ impl Transaction {
                 platform: Arc::clone(&raw.shared.platform),
                 own: Some(raw.clone()),
                 deadline: Duration::ZERO,
+                adds_data: false,
             },
             memory: Arc::new(CallMemory::new(raw.shared.admission.pool().charge(0))),
             raw,
@@ -167,6 +168,7 @@ impl Transaction {
         };
         self.raw.coordinated.lock().insert(owner.clone());
         self.owner = Some(owner);
+        Arc::make_mut(&mut self.held).has_space = !self.participants.platform.disk_is_low();
         // The record's leader may be another store by now, which lacks the time.
         Arc::make_mut(&mut self.held).knows_time =
             own_time > PlacementTime(0) && time.plus_ms(CLOCK_DIFFERENCE_MS_MAX) >= own_time;
@@ -346,6 +348,7 @@ impl Transaction {
         stage_bytes: usize,
     ) -> Result<(), Abort> {
         self.extend_deadline();
+        self.participants.adds_data = batch.adds_data;
         let mut intents = BTreeMap::new();
         for (key, change) in std::mem::take(&mut batch.changes.keys) {
             let intent = self.stage(&key, change, stage_bytes).await?;
