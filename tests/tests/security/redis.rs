@@ -64,6 +64,23 @@ fn every_command_is_in_the_access_table() {
     }
 }
 
+#[test]
+fn every_command_needs_the_grant_that_its_flags_imply() {
+    for spec in tinykv_types::commands::all() {
+        let least = match spec.flags {
+            flags if flags.contains(&"write") => Writer,
+            flags if flags.contains(&"readonly") => Reader,
+            _ => continue,
+        };
+        let mut rows = rows().chain(super::redis_types::rows());
+        assert!(
+            rows.any(|(need, row)| need >= least && row.split(' ').next() == Some(spec.name)),
+            "{} has no row that needs its grant",
+            spec.name
+        );
+    }
+}
+
 #[tokio::test]
 async fn each_command_is_served_or_refused_as_the_table_says() {
     let secured = Secured::running().await;

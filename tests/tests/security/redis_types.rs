@@ -11,7 +11,9 @@ use super::{PATIENCE, Secured};
 const TABLE: &[(Rank, &str)] = &[
     (
         User,
-        "role, wait 0 0, pubsub numpat, eval return 0, config get *",
+        "role, wait 0 0, pubsub numpat, eval return 0, config get *, script load return, script exists 0, \
+         script kill, client id, client getname, client setname n, client info, client list, acl whoami, \
+         command count, command docs get, command info get, command list, command getkeys get k",
     ),
     (
         Reader,
@@ -28,7 +30,9 @@ const TABLE: &[(Rank, &str)] = &[
          eval \"redis.call('get','a/1')\" 0, eval \"redis.call('keys','a/*')\" 0, \
          subscribe a/c; unsubscribe, psubscribe a/*; punsubscribe, ssubscribe a/c; sunsubscribe, \
          pubsub channels a/*, pubsub numsub a/c, getbit a/b 0, bitcount a/b, bitpos a/b 1, \
-         bitfield_ro a/b get u8 0, sort_ro a/l, sort a/l",
+         bitfield_ro a/b get u8 0, sort_ro a/l, sort a/l, object encoding a/1, object freq a/1, \
+         object idletime a/1, object refcount a/1, memory usage a/1, xinfo groups a/x, xinfo consumers a/x g, \
+         pubsub shardchannels a/*, pubsub shardnumsub a/c",
     ),
     (
         Writer,
@@ -45,6 +49,7 @@ const TABLE: &[(Rank, &str)] = &[
          zinterstore a/t 1 a/z, zunionstore a/t 1 a/z, xadd a/x * f v, xdel a/x 1, xtrim a/x maxlen 1, \
          xsetid a/x 1, xgroup create a/x g 0, xreadgroup group g c streams a/x >, xack a/x g 1, \
          xclaim a/x g c 0 1, xautoclaim a/x g c 0 0, publish a/c m, spublish a/c m, \
+         xgroup createconsumer a/x g c, xgroup delconsumer a/x g c, xgroup setid a/x g 0, xgroup destroy a/x g, \
          setbit a/b 0 1, bitfield a/b set u8 0 1, bitop not a/t a/b, sort a/l store a/t, \
          multi; publish a/c m; exec, eval \"redis.call('set','a/1',1)\" 0, \
          eval \"redis.call('publish','a/c',1)\" 0",
@@ -55,7 +60,8 @@ const TABLE: &[(Rank, &str)] = &[
          sunionstore a/t b/s, lmove a/l b/l left left, psubscribe a*; punsubscribe, pubsub channels, \
          multi; flushall; exec, multi; set a/1 1; dbsize; exec, eval \"redis.call('get','c/1')\" 0, \
          eval \"redis.call('keys','*')\" 0, config set notify-keyspace-events E$, \
-         multi; config set notify-keyspace-events E$; exec, subscribe __keyevent@0__:set; unsubscribe",
+         multi; config set notify-keyspace-events E$; exec, subscribe __keyevent@0__:set; unsubscribe, \
+         script flush, script flush async, multi; script flush; exec",
     ),
 ];
 
@@ -100,8 +106,30 @@ async fn grants_cover_declared_and_undeclared_keys_and_waiting_clients() {
     let anonymous = Credentials::certificate(secured.tls());
     let answers = exchange(&anonymous, address, "hlen a/h\r\nsubscribe a/c\r\nquit\r\n").await;
     assert_eq!(answers.matches("-NOAUTH").count(), 2, "{answers}");
+    every_subcommand_has_a_row(&secured, address).await;
     notifications_follow_grants(&secured, address).await;
     revocation_ends_waiting(&secured, address).await;
+}
+
+/// Subcommands can need different grants. This finds them in the `HELP` of all commands.
+async fn every_subcommand_has_a_row(secured: &Secured, address: &str) {
+    let names = tinykv_types::commands::all().map(|spec| spec.name);
+    let names = Vec::from_iter(names.filter(|it| !["auth", "quit"].contains(it)));
+    let requests = names
+        .iter()
+        .map(|it| format!("{it} help\r\necho next-row\r\n"));
+    let requests = String::from_iter(requests) + "quit\r\n";
+    let answers = exchange(&secured.certificate("other"), address, &requests).await;
+    let mut found = Vec::new();
+    for (name, help) in names.iter().zip(answers.to_lowercase().split("next-row")) {
+        let lines = help.lines().filter_map(|it| it.strip_prefix('+')).skip(1);
+        let words = lines.filter_map(|it| it.split(' ').next());
+        let words = words.filter(|it| it.starts_with(char::is_alphabetic) && *it != "help");
+        found.extend(words.map(|it| format!("{name} {it} ")));
+    }
+    assert!(found.len() > 25, "{found:?}");
+    found.retain(|it| !rows().any(|(_, row)| format!("{row} ").starts_with(it)));
+    assert_eq!(found, [""; 0], "these have no row");
 }
 
 /// All keys are in one region, so their events keep their order.

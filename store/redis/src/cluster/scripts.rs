@@ -27,10 +27,18 @@ const COMPILERS_MAX: usize = 2;
 /// A `SCRIPT` subcommand.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ScriptCall {
-    Load(Bytes),
+    Load(Bytes, Removal),
     /// A malformed digest is `None`.
     Exists(Vec<Option<ScriptId>>),
     Flush,
+}
+
+/// Whether a caller may remove scripts, by a flush or by a load beyond the limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Removal {
+    #[default]
+    Allowed,
+    Forbidden,
 }
 
 /// A store's access to script texts. Clones share the cache.
@@ -52,10 +60,10 @@ impl ScriptStore {
 
     pub(crate) async fn perform(&self, call: ScriptCall, hub: &Hub) -> Outcome {
         match call {
-            ScriptCall::Load(text) => {
+            ScriptCall::Load(text, removal) => {
                 let id = tinykv_lua::script_id(&text);
                 self.add(id, &text, &Pins::default()).await?;
-                stored::add(&self.client, id, text).await?;
+                stored::add(&self.client, id, text, removal).await?;
                 Ok(Reply::text(id))
             }
             ScriptCall::Exists(ids) => {

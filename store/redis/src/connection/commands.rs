@@ -150,6 +150,9 @@ impl Connection<'_> {
             let why = "the transaction is aborted: the commands of all connections together take too much memory";
             return self.pipeline.push_answer(Reply::error(why), None);
         }
+        if is_among(&words[0], &["script"]) {
+            self.session.script_removal = access::script_removal(&self.caller);
+        }
         let (name, action) = plan::plan(words, &mut self.session);
         self.executor.metrics.on_command(name);
         self.execute_action(name, action, words);

@@ -12,6 +12,7 @@ use tinykv_types::reply::Reply;
 use tinykv_types::unit::Grants;
 
 use crate::cluster::keyspace::Keyspace;
+use crate::cluster::scripts::{Removal, ScriptCall};
 use crate::notifications::ConfigCall;
 use crate::plan::{Access, Call, ChannelQuery, Command, Item, Job};
 use crate::pubsub::Kind;
@@ -58,9 +59,11 @@ pub(crate) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
         Call::Count(keyspace) | Call::RandomKey(keyspace) => all_like(Read, *keyspace, None),
         Call::InfoKeyspace(_) => all_like(Read, Keyspace::All, None),
         Call::Flush(keyspace) => all_like(Write, *keyspace, None),
-        Call::Config(ConfigCall::Set(_)) => all_like(Write, Keyspace::All, None),
+        Call::Config(ConfigCall::Set(_)) | Call::Script(ScriptCall::Flush) => {
+            all_like(Write, Keyspace::All, None)
+        }
         Call::Config(ConfigCall::Get(_))
-        | Call::Script(_)
+        | Call::Script(ScriptCall::Load(..) | ScriptCall::Exists(_))
         | Call::Channels(ChannelQuery::Patterns) => Ok(()),
         Call::Channels(ChannelQuery::Names(_, pattern)) => {
             all_like(Read, Keyspace::All, pattern.as_ref())
@@ -77,6 +80,14 @@ pub(crate) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
             Access::Write(keys) => caller.check_keys(Write, Raw, keys),
             Access::Everything => all_like(Write, Keyspace::All, None),
         },
+    }
+}
+
+/// Returns whether the caller may remove scripts, which all users share.
+pub(crate) fn script_removal(caller: &Session) -> Removal {
+    match check(&Call::Script(ScriptCall::Flush), caller) {
+        Ok(()) => Removal::Allowed,
+        Err(_) => Removal::Forbidden,
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) fn script(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     let call = match (arguments.subcommand().as_str(), &arguments.words[1..]) {
         ("load", [text]) => {
             check_allowed(session)?;
-            ScriptCall::Load(text.clone())
+            ScriptCall::Load(text.clone(), session.script_removal)
         }
         ("exists", ids @ [_, ..]) => {
             ScriptCall::Exists(ids.iter().map(|id| ScriptId::parse(id)).collect())

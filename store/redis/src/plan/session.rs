@@ -9,6 +9,7 @@ use super::transaction::{MultiQueue, WatchedKeys};
 use super::{Protocol, legacy};
 use crate::cluster::clock::Clock;
 use crate::cluster::keyspace::Keyspace;
+use crate::cluster::scripts::Removal;
 use crate::plan::clients::Clients;
 
 /// The state of one connection.
@@ -20,6 +21,8 @@ pub(crate) struct Session {
     pub(crate) name: Bytes,
     /// The authenticated user.
     pub(crate) user: Option<String>,
+    /// The user's right to remove scripts, as of the latest `SCRIPT` command.
+    pub(crate) script_removal: Removal,
     /// The most recently requested protocol version.
     pub(crate) protocol: Protocol,
     /// The selected database. Like the name, it changes when the command is queued.

@@ -405,6 +405,16 @@ fn auth_behaves_like_redis_without_a_password() {
 }
 
 #[test]
+fn flushing_lock_scripts_needs_a_grant() {
+    let mut session = Session {
+        script_removal: crate::cluster::scripts::Removal::Forbidden,
+        ..Session::default()
+    };
+    let (_, action) = plan(&[key("SCRIPT"), key("FLUSH")], &mut session);
+    assert!(matches!(action, Action::Answer(Reply::Error(text)) if text.starts_with(b"NOPERM")));
+}
+
+#[test]
 fn only_the_holder_can_release_a_lock() {
     let mut session = Session::default();
     let mut eval = |words: &[&str]| {

@@ -10,6 +10,7 @@ use tinykv_command::steps::{Change, NextExpiry, When};
 use tinykv_types::reply::Reply;
 use tinykv_types::script::ScriptId;
 
+use super::Removal;
 use crate::cluster::internal;
 
 /// The name of the index, and the prefix of the texts' names. Only cursors have names of eight bytes.
@@ -36,16 +37,22 @@ pub(super) async fn find(client: &RawClient, id: ScriptId) -> Result<Option<Byte
     Ok(contains_script(&read_index(client).await?, id).then_some(text))
 }
 
-pub(super) async fn add(client: &RawClient, id: ScriptId, text: Bytes) -> Result<(), Reply> {
+/// Stores a script, unless that needs a removal that is forbidden.
+pub(super) async fn add(
+    client: &RawClient,
+    id: ScriptId,
+    text: Bytes,
+    removal: Removal,
+) -> Result<(), Reply> {
     if find(client, id).await?.is_some() {
         return Ok(());
     }
     let entries = read_index(client).await?;
     if !contains_script(&entries, id) {
-        let length = |&[.., a, b, c, d]: &Entry| u32::from_be_bytes([a, b, c, d]) as usize;
-        let bytes = text.len() + entries.iter().map(length).sum::<usize>();
-        if entries.len() >= SCRIPTS_MAX || bytes > BYTES_MAX {
-            remove(client, &entries[..entries.len() / 2]).await?;
+        match displaced(&entries, text.len(), removal) {
+            None => return Ok(()),
+            Some([]) => {}
+            Some(oldest) => remove(client, oldest).await?,
         }
         let suffix = [&id.0[..], &(text.len() as u32).to_be_bytes()]
             .concat()
@@ -59,6 +66,17 @@ pub(super) async fn add(client: &RawClient, id: ScriptId, text: Bytes) -> Result
 
 pub(super) async fn clear(client: &RawClient) -> Result<(), Reply> {
     remove(client, &read_index(client).await?).await
+}
+
+/// Returns the scripts to remove for a new one, or `None` if there is no room for it.
+fn displaced(entries: &[Entry], new_bytes: usize, removal: Removal) -> Option<&[Entry]> {
+    let length = |&[.., a, b, c, d]: &Entry| u32::from_be_bytes([a, b, c, d]) as usize;
+    let bytes = new_bytes + entries.iter().map(length).sum::<usize>();
+    match removal {
+        _ if entries.len() < SCRIPTS_MAX && bytes <= BYTES_MAX => Some(&[]),
+        Removal::Allowed => Some(&entries[..entries.len() / 2]),
+        Removal::Forbidden => None,
+    }
 }
 
 /// Removes the scripts at the front of the index.
@@ -118,5 +136,22 @@ fn put(payload: Bytes) -> Change {
     Change::Put {
         payload,
         expiry: NextExpiry::Never,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_load_displaces_scripts_only_if_its_caller_may_remove_them() {
+        let counts = |stored, bytes| {
+            let entries = vec![[0; 24]; stored];
+            [Removal::Allowed, Removal::Forbidden]
+                .map(|it| displaced(&entries, bytes, it).map(<[_]>::len))
+        };
+        assert_eq!(counts(SCRIPTS_MAX - 1, BYTES_MAX), [Some(0); 2]);
+        assert_eq!(counts(SCRIPTS_MAX, 1), [Some(SCRIPTS_MAX / 2), None]);
+        assert_eq!(counts(2, BYTES_MAX + 1), [Some(1), None]);
     }
 }

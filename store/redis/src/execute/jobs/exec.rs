@@ -30,7 +30,7 @@ impl Runner<'_> {
         parts.resize(parts.len().max(1), &[]);
         for items in parts {
             for item in items {
-                if let Some(Call::Script(ScriptCall::Load(text))) = item.call() {
+                if let Some(Call::Script(ScriptCall::Load(text, _))) = item.call() {
                     // The unit may run the script. An error is reported when the call itself runs.
                     let _ = self
                         .attach_script(tinykv_lua::script_id(text), Some(text))

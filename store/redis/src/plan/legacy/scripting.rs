@@ -10,6 +10,7 @@ use super::{
     Action, Arguments, LegacyCall, Plan, Reply, Session, checked_key, help, parse_integer,
     syntax_error,
 };
+use crate::cluster::scripts::Removal;
 use crate::plan::scripting::{check_allowed, split_keys};
 
 const UNSUPPORTED_SCRIPT: &str = "this script is not supported: only scripts that acquire, release or \
@@ -48,6 +49,11 @@ pub(super) fn script(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
                 .iter()
                 .map(|digest| session.shared.scripts.find(digest));
             Reply::Array(known.map(|it| Reply::flag(it.is_some())).collect())
+        }
+        ("flush", [] | [_]) if session.script_removal == Removal::Forbidden => {
+            return Err(Reply::coded_error(
+                "NOPERM SCRIPT FLUSH needs a grant to write all keys",
+            ));
         }
         ("flush", [] | [_]) => {
             session.shared.scripts.clear();
