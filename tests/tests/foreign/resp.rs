@@ -187,6 +187,9 @@ fn scans(servers: &mut [Connection]) -> io::Result<()> {
     loop {
         let (next, keys) = page(&mut servers[0], &["SCAN", &cursor, "COUNT", "7"])?;
         assert!(keys.len() <= 7, "{keys:?}");
+        // Cursors that were stored ahead of their pages are valid on other stores too.
+        let (_, elsewhere) = page(&mut servers[1], &["SCAN", &cursor, "COUNT", "1000"])?;
+        assert_eq!(seen.len() + elsewhere.len(), 200);
         seen.extend(keys);
         cursor = next;
         if cursor == "0" {
