@@ -7,6 +7,7 @@
 
 pub(crate) mod access;
 mod calls;
+mod consumers;
 mod cursors;
 mod direct;
 mod info;
@@ -34,6 +35,7 @@ use crate::limits::{CALLS_MAX, MESSAGE_SLACK_BYTES, WAITS_MAX};
 use crate::plan::legacy::MultiMode;
 use crate::plan::{Mode, Shared};
 use crate::pubsub::Hub;
+use consumers::ConsumerQueues;
 use cursors::Cursors;
 use info::{CachedKeyCount, ProcessInfo};
 use local::LocalReads;
@@ -102,6 +104,8 @@ pub(crate) struct Executor {
     scripts: ScriptStore,
     /// The cursors of unfinished scans.
     cursors: Mutex<Cursors>,
+    /// The blocked consumers of stream groups.
+    consumers: ConsumerQueues,
     /// The cached key count for `INFO`.
     key_count: Mutex<CachedKeyCount>,
     /// The other values for `INFO`.
@@ -147,6 +151,7 @@ impl Executor {
             multi: parts.multi,
             sender,
             scripts,
+            consumers: ConsumerQueues::default(),
             key_count: Mutex::default(),
             process: ProcessInfo {
                 store: parts.store,

@@ -70,6 +70,14 @@ impl Connection {
         self.stream.get_mut().write_all(bytes)
     }
 
+    /// Closes the client's side of the connection.
+    ///
+    /// # Errors
+    /// The connection is closed.
+    pub fn end_input(&self) -> io::Result<()> {
+        self.stream.get_ref().shutdown(std::net::Shutdown::Write)
+    }
+
     /// Sends a command and reads its reply.
     ///
     /// # Errors

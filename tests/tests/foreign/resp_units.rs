@@ -199,6 +199,8 @@ fn blocked_clients_get_each_element_once_also_after_a_store_is_killed() {
         ["[[k170s [[1-1 [f v]]]]]", "PONG"]
     );
 
+    consumers_of_groups(&cluster, &mut pusher);
+
     let mut waiters = BORDERS.map(|_| Client::open(&cluster, 0));
     for (waiter, key) in waiters.iter_mut().zip(BORDERS) {
         waiter.send(&format!("BRPOP a {key} 0"));
@@ -210,6 +212,34 @@ fn blocked_clients_get_each_element_once_also_after_a_store_is_killed() {
         assert_eq!(waiter.read(), format!("[{key} first]"));
         pusher.check(&format!("LRANGE {key} 0 -1"), "[second]");
     }
+}
+
+/// Each group's consumers are served in the order of their arrival, also after the first has left.
+fn consumers_of_groups(cluster: &Cluster, pusher: &mut Client) {
+    pusher.check(
+        "XGROUP CREATE s g $ MKSTREAM; XGROUP CREATE s h $",
+        "OK; OK",
+    );
+    let mut blocked = 0;
+    let [mut leaver, first, second, third, fourth, other] =
+        ["g", "g", "g", "g", "g", "h"].map(|group| {
+            let mut client = Client::open(cluster, 0);
+            client.send(&format!(
+                "XREADGROUP GROUP {group} c{blocked} COUNT 1 BLOCK 0 STREAMS s >"
+            ));
+            blocked += 1;
+            pusher.until_blocked(blocked);
+            client
+        });
+    pusher.check("XREADGROUP GROUP g late BLOCK 10 STREAMS s >", "nil");
+    leaver.0.end_input().expect("it is open");
+    assert!(leaver.0.is_closed().expect("in time"));
+    pusher.check("MULTI; XADD s 1 f v; XADD s 2 f v; EXEC", "OK; [1-0 2-0]");
+    for (mut client, id) in [(first, 1), (second, 2), (other, 1)] {
+        assert_eq!(client.read(), format!("[[s [[{id}-0 [f v]]]]]"));
+    }
+    pusher.check("XGROUP DESTROY s g", "1");
+    assert_eq!([third, fourth].map(|mut it| it.read()), ["NOGROUP"; 2]);
 }
 
 #[test]

@@ -40,6 +40,7 @@ use crate::state::{Key, Value};
 use arguments::{excerpt, keyword};
 use table::{Audience, Command};
 
+pub use streams::read::consumer_group;
 pub(crate) use table::lookup;
 
 /// The specification of a command.

@@ -20,6 +20,7 @@ use super::Runner;
 use super::prepared::{only_reply, require_completed};
 use crate::cluster::refusal::error_reply;
 use crate::execute::access;
+use crate::execute::consumers::QueuedConsumer;
 use crate::plan::{Command, raw_key};
 
 /// Time allowed for a wait request. A leader answers within 5 s.
@@ -27,6 +28,9 @@ const WAIT_TIME_MAX: Duration = Duration::from_secs(6);
 
 /// Interval between the attempts of a command that finds no free slot for its wait request.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Interval at which a queued consumer checks its grants.
+const GRANTS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Minimum duration of a wait that ends without a change.
 const WAIT_TIME_MIN: Duration = Duration::from_millis(50);
@@ -39,6 +43,7 @@ impl Runner<'_> {
     pub(super) async fn block(&mut self, command: &Command) -> Result<Option<Reply>, Reply> {
         let (start, since) = (Instant::now(), self.executor.sender.now());
         let (mut command, mut before) = (command.clone(), Vec::new());
+        let mut consumer = None;
         loop {
             self.attachments.grants =
                 access::grants(&self.caller).map_err(|it| access::denial_reply(&it))?;
@@ -48,8 +53,12 @@ impl Runner<'_> {
             };
             let limit = Some(Duration::from_millis(blocked.timeout_ms)).filter(|it| !it.is_zero());
             let until = limit.and_then(|limit| start.checked_add(limit));
+            consumer = consumer.or_else(|| self.executor.consumers.join(&blocked));
             let _counted = self.executor.metrics.on_block();
             let change = async {
+                if let Some(consumer) = &consumer {
+                    self.wait_in_queue(&command, consumer).await?;
+                }
                 // The last wait ended without a change, and the next may do the same.
                 let pause = (before == blocked.keys).then(|| sleep(WAIT_TIME_MIN / 10));
                 let waited = self.wait(&command, &blocked, since).await;
@@ -130,6 +139,28 @@ impl Runner<'_> {
         Ok(parts.collect())
     }
 
+    /// Waits until a consumer is the first of its queue. Fails if the caller loses a grant.
+    async fn wait_in_queue(
+        &self,
+        command: &Command,
+        consumer: &QueuedConsumer<'_>,
+    ) -> Result<(), Reply> {
+        while timeout(GRANTS_INTERVAL, consumer.until_first())
+            .await
+            .is_err()
+        {
+            self.check_grants(command)?;
+        }
+        Ok(())
+    }
+
+    fn check_grants(&self, command: &Command) -> Result<(), Reply> {
+        access::check_command(command, &self.caller).map_err(|denial| {
+            let name = crate::plan::name(&command.words);
+            access::denial_reply(&self.caller.record_denial(name, denial))
+        })
+    }
+
     /// Waits until a key may have changed. Fails if the caller loses a grant.
     async fn wait(
         &self,
@@ -155,12 +186,7 @@ impl Runner<'_> {
                 );
             }
             let (has_changed, ..) = select_all(waits).await;
-            if let Err(denial) = access::check_command(command, &self.caller) {
-                let name = crate::plan::name(&command.words);
-                return Err(access::denial_reply(
-                    &self.caller.record_denial(name, denial),
-                ));
-            }
+            self.check_grants(command)?;
             if has_changed {
                 return Ok(());
             }

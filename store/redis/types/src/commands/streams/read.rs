@@ -31,16 +31,28 @@ struct Read<'a> {
 
 /// Returns the indexes of a read's keys.
 pub(crate) fn key_positions(words: &[Bytes]) -> Range<usize> {
-    let mut at = 1;
-    while let Some(word) = words.get(at) {
-        at += match &*keyword(word) {
-            "streams" => return at + 1..at + 1 + (words.len() - at - 1) / 2,
-            "group" => 3,
-            "count" | "block" => 2,
-            _ => 1,
-        };
-    }
-    0..0
+    let streams = option_positions(words).find(|at| keyword(&words[*at]) == "streams");
+    streams.map_or(0..0, |at| at + 1..at + 1 + (words.len() - at - 1) / 2)
+}
+
+/// Returns the group that a command reads for, if it is `XREADGROUP`.
+pub fn consumer_group(words: &[Bytes]) -> Option<&Bytes> {
+    words
+        .first()
+        .filter(|it| it.eq_ignore_ascii_case(b"xreadgroup"))?;
+    let groups = option_positions(words).filter(|at| keyword(&words[*at]) == "group");
+    words.get(groups.last()? + 1)
+}
+
+/// Returns the indexes of the names of a read's options, up to `STREAMS`.
+fn option_positions(words: &[Bytes]) -> impl Iterator<Item = usize> {
+    let next = |at: &usize| match &*keyword(words.get(*at)?) {
+        "streams" => None,
+        "group" => Some(at + 3),
+        "count" | "block" => Some(at + 2),
+        _ => Some(at + 1),
+    };
+    std::iter::successors(Some(1), next).take_while(|at| *at < words.len())
 }
 
 pub(crate) fn read(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
