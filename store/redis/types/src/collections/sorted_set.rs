@@ -82,6 +82,12 @@ impl SortedSet {
         side: Side,
     ) -> Outcome<u64> {
         let (mut low, mut high, mark) = (0, self.len(), cx.meter.mark());
+        // With one score, as Redis requires for such ranges, one descent finds the bound.
+        if let Some(score) = self.common_score(cx)? {
+            let mut name = numbered_name(score, bound);
+            name.extend((side == Side::After).then_some(0));
+            return self.rank_of_name(cx, &name);
+        }
         while low < high {
             let middle = low.midpoint(high);
             let found = self.0.at(cx, self.len() + middle)?;
@@ -212,6 +218,25 @@ impl SortedSet {
                 self.0.require(cx, found.map(|_| true))
             },
         )
+    }
+
+    /// Returns the [ordered](to_ordered) score of all members, if they have the same.
+    fn common_score(&self, cx: &mut Context<'_>) -> Outcome<Option<u64>> {
+        let Some(last_rank) = self.len().checked_sub(1) else {
+            return Ok(None);
+        };
+        let mut score_at = |rank| {
+            let found = self.0.at(cx, self.len() + rank)?;
+            let score = found
+                .entry()
+                .name
+                .inline
+                .get(1..)
+                .and_then(<[u8]>::first_chunk);
+            self.0.require(cx, score.copied().map(u64::from_be_bytes))
+        };
+        let (first, last) = (score_at(0)?, score_at(last_rank)?);
+        Ok((first == last).then_some(first))
     }
 
     fn score_of(&self, cx: &Context<'_>, mut entry: Entry<'_>) -> Outcome<f64> {
