@@ -91,6 +91,11 @@ impl Stream {
             .transpose()
     }
 
+    pub(crate) fn group_count(&self, cx: &mut Context<'_>) -> Outcome<u64> {
+        let range = self.with_prefix(cx, &[GROUPS as u8])?;
+        Ok(range.end.saturating_sub(range.start))
+    }
+
     /// Returns all groups, ordered by name.
     pub(crate) fn groups(&self, cx: &mut Context<'_>) -> Outcome<Vec<Group>> {
         let (range, mut groups) = (self.with_prefix(cx, &[GROUPS as u8])?, Vec::new());
@@ -138,6 +143,11 @@ impl Stream {
         found
             .map(|found| self.consumer_of(cx, group, found.entry()))
             .transpose()
+    }
+
+    pub(crate) fn consumer_count(&self, cx: &mut Context<'_>, group: &Group) -> Outcome<u64> {
+        let range = self.with_prefix(cx, &group.prefix(CONSUMERS))?;
+        Ok(range.end.saturating_sub(range.start))
     }
 
     /// Returns a group's consumers, ordered by name.

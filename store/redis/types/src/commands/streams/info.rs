@@ -129,7 +129,7 @@ fn consumers(cx: &mut Context<'_>, stream: &Stream, group: &Group) -> Outcome {
 fn groups(cx: &mut Context<'_>, stream: &Stream) -> Outcome {
     let (progress, mut rows) = (Progress::from_stream(cx, stream)?, Vec::new());
     for group in stream.groups(cx)? {
-        let consumers = Reply::count(stream.consumers(cx, &group)?.len() as u64);
+        let consumers = Reply::count(stream.consumer_count(cx, &group)?);
         let pending = pending_count(cx, stream, &group, None)?;
         let mut fields = vec![
             ("name", Reply::Bulk(group.name.clone())),
@@ -161,7 +161,7 @@ fn header(progress: &Progress) -> Vec<(&'static str, Reply)> {
 
 fn summary(cx: &mut Context<'_>, stream: &Stream) -> Outcome {
     let mut fields = header(&Progress::from_stream(cx, stream)?);
-    fields.push(("groups", Reply::count(stream.groups(cx)?.len() as u64)));
+    fields.push(("groups", Reply::count(stream.group_count(cx)?)));
     for (name, end) in [
         ("first-entry", Direction::Forward),
         ("last-entry", Direction::Backward),
