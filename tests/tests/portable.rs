@@ -3,6 +3,7 @@
 mod backups;
 mod files;
 mod from_redis;
+mod strings;
 
 use tinykv_cluster::Cluster;
 use tinykv_cluster::resp::{Answer, Connection, command};

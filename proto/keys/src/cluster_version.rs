@@ -48,3 +48,6 @@ pub const PROGRESS_FROM: u32 = 7;
 
 /// The setting `move_kib_per_s`.
 pub const BANDWIDTH_FROM: u32 = 7;
+
+/// Large strings that are stored in pages.
+pub const PAGED_STRINGS_FROM: u32 = 7;

@@ -11,6 +11,7 @@ mod ingest;
 mod integer;
 mod journal;
 mod locking;
+mod paged;
 mod percolator;
 mod shorthand;
 mod state;
@@ -34,6 +35,7 @@ use tinykv_transaction::{Slot, Timestamp};
 
 use crate::space;
 
+pub use paged::skip_unread_pages;
 pub use percolator::is_garbage;
 pub use state::MachineState;
 pub use steps::{execute_steps, find_wrong_type};
@@ -310,6 +312,7 @@ fn put(write: Write, now: PlacementTime, context: &mut ApplyContext<'_>) {
             let payload = write.stored.slice(StoredValue::PLAIN_HEADER_LEN..);
             StoredValue {
                 collection: None,
+                paged: None,
                 expires_at: Some(expires_at),
                 payload,
             }
@@ -331,7 +334,11 @@ fn compare_and_swap(
         Ok(Some(value)) if let Some(head) = value.collection => {
             return Ok(Reply::WrongType(head.kind));
         }
-        Ok(previous) => previous.map(|value| value.payload),
+        Ok(Some(value)) => match paged::assemble(&key[1..], value, Vec::new(), context)? {
+            Ok(value) => Some(value.payload),
+            Err(error) => return Ok(Reply::Unreadable(error)),
+        },
+        Ok(None) => None,
         Err(error) => return Ok(Reply::Unreadable(error)),
     };
     let succeeded = previous == expected;

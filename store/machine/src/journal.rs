@@ -14,7 +14,7 @@ pub mod signal;
 
 use bytes::Bytes;
 use tinykv_command::journal::{Change, ChangeKind, Family, JournalId, Mark, Record, Span};
-use tinykv_command::value::{StoredValue, ValueError};
+use tinykv_command::value::StoredValue;
 use tinykv_keys::engine::{self, Kind};
 use tinykv_keys::memcomparable;
 use tinykv_lsm::{Iter, Snapshot};
@@ -128,15 +128,14 @@ pub(crate) fn user_span(range: &KeyRange) -> Span {
     }
 }
 
-/// Returns the change that stores a raw value.
-pub(crate) fn raw_put(key: Bytes, stored: &Bytes) -> Result<Change, ValueError> {
-    let stored = StoredValue::decode(stored)?;
+/// Returns the change that stores a raw value. A paged string has no bytes in it.
+pub(crate) fn raw_put(key: Bytes, stored: StoredValue) -> Change {
     let kind = ChangeKind::Put {
         expires_at: stored.ends_at(),
         collection: stored.collection.map(|head| head.kind),
         value: stored.collection.map_or(stored.payload, |_| Bytes::new()),
     };
-    Ok(Change::new(key, kind))
+    Change::new(key, kind)
 }
 
 /// Returns the change that commits a version.

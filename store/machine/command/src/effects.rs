@@ -95,7 +95,8 @@ pub enum Verdict {
     Applied,
     /// This key has changed since it was read. Nothing was written.
     Changed(Bytes),
-    /// A call was executed before, or a call or a hash field has expired. Nothing was written.
+    /// A call was executed before, a call or a hash field has expired, or a new journal needs the whole
+    /// of a paged string. Nothing was written.
     Outdated,
 }
 

@@ -15,6 +15,7 @@ pub mod decimal;
 pub mod effects;
 pub mod journal;
 pub mod limits;
+pub mod paged;
 pub mod steps;
 pub mod value;
 

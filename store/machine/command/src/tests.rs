@@ -109,6 +109,7 @@ fn change() -> impl Strategy<Value = Change> {
 fn stored_value() -> impl Strategy<Value = StoredValue> {
     (of(any::<u64>()), bytes()).prop_map(|(expires_at, payload)| StoredValue {
         collection: None,
+        paged: None,
         expires_at: expires_at.map(PlacementTime),
         payload,
     })

@@ -2,11 +2,12 @@
 //!
 //! ```text
 //! stored = flags:u8 [expires_at_ms:u64, if bit 0] [kind:u8 generation:u64 empty_at_ms:u64, if bit 2]
-//!          payload
+//!          [generation:u64 revision:u64 len:u32 page_bytes:u32, if bit 3] payload
 //! ```
 //!
 //! Integers are little-endian. With bit 2 the value is the *head* of a collection, and `tinykv-types`
-//! defines its payload. The other bits are reserved; bit 1 is intended for a value version (eight
+//! defines its payload. With bit 3 instead, it is the head of a [paged string](crate::paged) and has
+//! no payload. The other bits are reserved; bit 1 is intended for a value version (eight
 //! bytes after the expiry). A value with an unknown flag is rejected.
 //!
 //! Expiry uses placement time ([`PlacementTime`]), never a local wall clock. Each region replicates
@@ -18,12 +19,14 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tinykv_transaction::RecordError;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-use crate::effects::Generation;
+use crate::effects::{Generation, PageId};
+use crate::paged::PagedString;
 
 const HAS_EXPIRY: u8 = 1;
 const IS_COLLECTION: u8 = 4;
-const KNOWN_FLAGS: u8 = HAS_EXPIRY | IS_COLLECTION;
-const HEADER_LEN_MAX: usize = 1 + 8 + 1 + 8 + 8;
+const IS_PAGED: u8 = 8;
+const KNOWN_FLAGS: u8 = HAS_EXPIRY | IS_COLLECTION | IS_PAGED;
+const HEADER_LEN_MAX: usize = 1 + 8 + PagedString::ENCODED_LEN;
 
 /// Milliseconds since the Unix epoch on the placement driver's clock, or 0 if unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,6 +50,8 @@ impl fmt::Display for PlacementTime {
 pub struct StoredValue {
     /// The collection whose head this is, or `None` for a string.
     pub collection: Option<Collection>,
+    /// The paged string whose head this is. The payload is empty until [`StoredValue::assemble`].
+    pub paged: Option<PagedString>,
     /// The region time at which the value expires, or `None` if it never expires.
     pub expires_at: Option<PlacementTime>,
     /// The bytes that the user stored, or the rest of a collection's head.
@@ -95,7 +100,7 @@ impl CollectionKind {
     }
 }
 
-/// A hash of a value and its expiry. Every change of a collection changes its head, and so its digest.
+/// A hash of a value and its expiry. Every change of a page changes its head, and so its digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Digest(pub u128);
 
@@ -112,6 +117,12 @@ pub enum ValueError {
     /// The value is a collection of an unknown kind, so a newer build wrote it.
     #[error("a stored collection is of kind {0}, which this build does not know")]
     Kind(u8),
+    /// The head of a paged string is malformed.
+    #[error("the head of a paged string is malformed")]
+    PagedHead,
+    /// The page with this number is missing from a paged string, or has the wrong length.
+    #[error("page {0} of a string is missing or has the wrong length")]
+    Page(u64),
     /// A record of an MVCC transaction cannot be decoded.
     #[error(transparent)]
     Record(#[from] RecordError),
@@ -146,6 +157,31 @@ impl StoredValue {
         }
     }
 
+    /// Returns whether `stored` is the head of a paged string.
+    pub fn is_paged(stored: &[u8]) -> bool {
+        stored.first().is_some_and(|flags| flags & IS_PAGED != 0)
+    }
+
+    /// Turns the head of a paged string into the whole value. Other values stay as they are.
+    ///
+    /// # Errors
+    /// Those of [`PagedString::assemble`].
+    pub fn assemble<E: From<ValueError>>(
+        mut self,
+        read: impl FnMut(PageId) -> Result<Option<Bytes>, E>,
+    ) -> Result<StoredValue, E> {
+        if let Some(head) = self.paged.take() {
+            self.payload = head.assemble(read)?;
+        }
+        Ok(self)
+    }
+
+    /// Returns the generation of the value's pages, if it is a head.
+    pub fn generation(&self) -> Option<Generation> {
+        let of_collection = self.collection.map(|head| head.generation);
+        of_collection.or(self.paged.map(|head| head.generation))
+    }
+
     /// Encodes the value in its stored form.
     pub fn encode(&self) -> Bytes {
         let (header, len) = self.header();
@@ -157,6 +193,7 @@ impl StoredValue {
         if StoredValue::is_plain(stored) {
             return Ok(StoredValue {
                 collection: None,
+                paged: None,
                 expires_at: None,
                 payload: stored.slice(StoredValue::PLAIN_HEADER_LEN..),
             });
@@ -191,7 +228,8 @@ impl StoredValue {
         let mut header = [0; HEADER_LEN_MAX];
         let mut out = &mut header[..];
         let has_expiry = self.expires_at.map_or(0, |_| HAS_EXPIRY);
-        out.put_u8(has_expiry | self.collection.map_or(0, |_| IS_COLLECTION));
+        let is_paged = self.paged.map_or(0, |_| IS_PAGED);
+        out.put_u8(has_expiry | is_paged | self.collection.map_or(0, |_| IS_COLLECTION));
         if let Some(expires_at) = self.expires_at {
             out.put_u64_le(expires_at.0);
         }
@@ -199,6 +237,9 @@ impl StoredValue {
             out.put_u8(collection.kind as u8);
             out.put_u64_le(collection.generation.0);
             out.put_u64_le(collection.empty_at.map_or(0, |time| time.0));
+        }
+        if let Some(head) = self.paged {
+            head.put(&mut out);
         }
         let len = HEADER_LEN_MAX - out.len();
         (header, len)
@@ -215,6 +256,7 @@ impl StoredValue {
         let expires_at = (flags & HAS_EXPIRY != 0).then(|| input.try_get_u64_le());
         let mut value = StoredValue {
             collection: None,
+            paged: None,
             expires_at: expires_at
                 .transpose()
                 .map_err(cut_short)?
@@ -231,6 +273,10 @@ impl StoredValue {
                 generation,
                 empty_at: (empty_at > 0).then_some(PlacementTime(empty_at)),
             });
+        }
+        if flags & IS_PAGED != 0 {
+            let head = PagedString::take(input).filter(|_| value.collection.is_none());
+            value.paged = Some(head.ok_or(ValueError::PagedHead)?);
         }
         Ok(value)
     }

@@ -9,7 +9,7 @@ use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, KeyRange, NeedsKeys, Refusal, Region};
 
-use super::{advance_time, region_time};
+use super::{advance_time, paged, region_time};
 use crate::space::Space;
 
 /// Checks that the region contains all these user keys.
@@ -42,7 +42,9 @@ pub(super) fn apply(
     let found = context.multi_get(&checked_keys(&effects).collect::<Vec<_>>())?;
     let is_late = effects.valid_until.is_some_and(|until| until <= time)
         && !planted(Mutant::FieldExpiryIgnored);
-    if is_late || !are_calls_new(&effects.receipts, time, context)? {
+    let mut changes = effects.changes.iter();
+    let precedes_journal = changes.any(|(_, change)| paged::must_be_whole(change, context));
+    if is_late || precedes_journal || !are_calls_new(&effects.receipts, time, context)? {
         return Ok(Reply::Effects(Verdict::Outdated));
     }
     for (check, stored) in effects.checks.into_iter().zip(found) {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tinykv_command::journal::{
     Change, ChangeKind, Family, JournalCommand, JournalId, Mark, Record, Span,
 };
-use tinykv_command::value::PlacementTime;
+use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_keys::engine::Kind;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::EntryId;
@@ -186,7 +186,10 @@ fn write_to_change(family: Family, write: &Write) -> Option<Change> {
     let user_key =
         |key: &Bytes| (Kind::of(key) == Some(journal::value_kind(family))).then(|| key.slice(1..));
     match (write, family) {
-        (Write::Put(key, stored), Family::Raw) => journal::raw_put(user_key(key)?, stored).ok(),
+        (Write::Put(key, stored), Family::Raw) => Some(journal::raw_put(
+            user_key(key)?,
+            StoredValue::decode(stored).ok()?,
+        )),
         (Write::Put(key, stored), Family::Transactional) => {
             let (key, newest) = (user_key(key)?, Newest::decode(stored).ok()?);
             let is_change =

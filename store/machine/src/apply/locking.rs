@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_command::effects::{PageChange, Receipt};
+use tinykv_command::effects::{KeyChange, PageChange, Receipt};
 use tinykv_command::locking::{
     Answer, Blocker, Claim, Decision, Intent, Lock, Locking, Owner, Preparation, Record, Serial,
     Status,
@@ -14,7 +14,7 @@ use tinykv_keys::engine::{self, Kind};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, NeedsKeys, Refusal, Region};
 
-use super::{MachineState, advance_time, effects, load_state};
+use super::{MachineState, advance_time, effects, load_state, paged};
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::space::Space;
 
@@ -326,7 +326,13 @@ fn finish(
             Intent::Keep => {}
             Intent::Put(stored) => context.put(engine::raw(key).into(), stored),
             Intent::Delete => context.delete(engine::raw(key).into()),
-            Intent::Change { change, staged: 0 } => {
+            Intent::Change {
+                mut change,
+                staged: 0,
+            } => {
+                if paged::must_be_whole(&change, context) {
+                    make_whole(key, &mut change, context)?;
+                }
                 bytes += change.encoded_len();
                 effects::write(key, change, context);
             }
@@ -345,6 +351,23 @@ fn finish(
         context.delete(at);
     }
     Ok(keys.len())
+}
+
+/// Turns the change of a paged string into a put of the whole value.
+fn make_whole(
+    key: &[u8],
+    change: &mut KeyChange,
+    context: &ApplyContext<'_>,
+) -> Result<(), LockingError> {
+    if let Some(stored) = &mut change.stored {
+        let head = StoredValue::decode(stored).map_err(LockingError::Unreadable)?;
+        let whole = paged::assemble(key, head, std::mem::take(&mut change.pages), context);
+        *stored = whole
+            .map_err(LockingError::OnDisk)?
+            .map_err(LockingError::Unreadable)?
+            .encode();
+    }
+    Ok(())
 }
 
 fn next_serial(context: &ApplyContext<'_>) -> Serial {

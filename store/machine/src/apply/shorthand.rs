@@ -16,7 +16,9 @@ use tinykv_command::{Conflict, Expiry, Reply, Shorthand};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_replica::{ApplyContext, NeedsKeys};
 
-use super::{advance_time, decode_live, execute_steps, find_wrong_type, load_state, region_time};
+use super::{
+    advance_time, decode_live, execute_steps, find_wrong_type, load_state, paged, region_time,
+};
 
 pub(super) fn apply(
     update: &Shorthand,
@@ -32,6 +34,7 @@ pub(super) fn apply(
             (Ok(value), _) => value,
             (Err(_), Shorthand::Remove { .. }) => Some(StoredValue {
                 collection: None,
+                paged: None,
                 expires_at: None,
                 payload: Bytes::new(),
             }),
@@ -41,6 +44,16 @@ pub(super) fn apply(
     }
     if let Some(kind) = find_wrong_type(&list, &values) {
         return Ok(Reply::WrongType(kind));
+    }
+    if paged::skip_unread_pages(&list, &mut values) > 0 {
+        if let Err(error) = paged::assemble_all(&mut values, context)? {
+            return Ok(Reply::Unreadable(error));
+        }
+        // The result is whole, so only the whole value shows whether it has changed.
+        before = Vec::from_iter(
+            keys.iter()
+                .map(|key| values.get(key).map(StoredValue::encode)),
+        );
     }
     // A journal must not record the removal of an expired value, which other replicas may lack.
     if load_state(context).has_journal() && !planted(Mutant::ExpiredDeleteRecorded) {

@@ -14,7 +14,7 @@ use tinykv_keys::VALUE_BYTES_MAX;
 use tinykv_replica::{ApplyContext, NeedsKeys};
 
 use super::integer::parse_integer;
-use super::{advance_time, region_time};
+use super::{advance_time, paged, region_time};
 use crate::limits::ANSWER_BYTES_MAX;
 
 pub(super) fn apply(
@@ -48,6 +48,12 @@ pub(super) fn apply(
     if let Some(kind) = find_wrong_type(&list, &values) {
         return Ok(Reply::WrongType(kind));
     }
+    if paged::skip_unread_pages(&list, &mut values) > ANSWER_BYTES_MAX {
+        return Ok(Reply::Steps(StepsOutcome::TooLong));
+    }
+    if let Err(error) = paged::assemble_all(&mut values, context)? {
+        return Ok(Reply::Unreadable(error));
+    }
     let (outcome, writes) = execute_steps(list, values, time);
     for (key, stored) in writes {
         match stored {
@@ -75,7 +81,7 @@ pub fn find_wrong_type(
     steps.find_map(|step| Some(values.get(&step.key)?.collection?.kind))
 }
 
-/// Executes a step list on values that are not of the [`find_wrong_type`].
+/// Executes a step list on values that are neither paged nor of the [`find_wrong_type`].
 /// Returns its outcome and the new stored form of each
 /// changed key.
 pub fn execute_steps(
@@ -233,6 +239,7 @@ impl WorkingSet {
     fn put(&mut self, key: Bytes, payload: Bytes, expires_at: Option<PlacementTime>) {
         let value = StoredValue {
             collection: None,
+            paged: None,
             expires_at,
             payload,
         };

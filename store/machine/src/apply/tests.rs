@@ -5,6 +5,7 @@ mod ingest;
 mod journal;
 mod locking;
 mod model;
+mod paged;
 mod percolator;
 mod released;
 mod steps;
@@ -484,6 +485,7 @@ fn values_expired_by_region_time_do_not_count_as_content() {
     let key = Space::Plain.engine_key(b"k");
     let expiring = StoredValue {
         collection: None,
+        paged: None,
         expires_at: Some(PlacementTime(50)),
         payload: Bytes::from_static(b"v"),
     };

@@ -1,13 +1,14 @@
 //! Reads the values and locks of a snapshot in which a page has reached the end of its journal.
 //!
 //! Values are listed without regard to locks, because the journal records a locked write when it takes
-//! effect. Locks only limit the claim that a watcher has seen everything.
+//! effect. Locks only limit the claim that a watcher has seen everything. The exception is a paged string
+//! whose pages a transaction may be writing.
 
 use bytes::Bytes;
 use tinykv_command::journal::{Change, ChangeKind, Family, Span};
-use tinykv_command::locking::{Blocker, Serial};
-use tinykv_command::value::ValueError;
-use tinykv_keys::engine::Kind;
+use tinykv_command::locking::{self, Blocker, Intent, Serial};
+use tinykv_command::value::{StoredValue, ValueError};
+use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::{Iter, LsmError, Snapshot};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_transaction::Timestamp;
@@ -71,7 +72,17 @@ impl View<'_> {
             }
             scanned += key.len() + stored.len();
             let change = match family {
-                Family::Raw => super::raw_put(key, &stored)?,
+                Family::Raw => {
+                    let mut value = StoredValue::decode(&stored)?;
+                    if value.paged.is_some()
+                        && !page.selection.keys_only
+                        && !value.expired_at(state.time.max(self.now))
+                    {
+                        self.check_pages_settled(&key)?;
+                        value = self.assemble(&key, value)?;
+                    }
+                    super::raw_put(key, value)
+                }
                 Family::Transactional => {
                     match Newest::decode(&stored).map_err(ValueError::from)?.version {
                         Some(version) => super::committed_change(key, version),
@@ -94,6 +105,17 @@ impl View<'_> {
             }
         }
         Ok(Some(listing))
+    }
+
+    /// Fails if a key's lock holds a change. Its staged pages are written before its head.
+    fn check_pages_settled(&self, key: &[u8]) -> Result<(), ViewError> {
+        let at = engine::raw_lock(key);
+        if let Some(lock) = self.lookup(&at)?
+            && matches!(locking::Lock::decode(&lock)?.intent, Intent::Change { .. })
+        {
+            return Err(ViewError::Blocked(Blocker::decode(&at, &lock)?));
+        }
+        Ok(())
     }
 
     /// Returns the serial of the region's latest raw lock.

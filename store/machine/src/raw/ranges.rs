@@ -71,6 +71,7 @@ impl View<'_> {
                 &range.lower,
                 &range.upper,
                 Order::Forward,
+                Values::Included,
                 |key, value| {
                     if value.collection.is_some() {
                         return ScanControl::Continue;

@@ -28,6 +28,10 @@ const PAIR_OVERHEAD: usize = 16;
 /// Maximum number of keys counted in one response. The client resumes from there.
 const COUNT_KEYS_MAX: u64 = 1_000_000;
 
+/// Maximum length of a paged string that is assembled at [`ReadTier::Memory`]. A longer one would delay
+/// the other tasks of the calling thread.
+const MEMORY_PAGED_BYTES_MAX: u32 = 64 << 10;
+
 /// The reason a read cannot be served from a snapshot.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ViewError {
@@ -120,7 +124,7 @@ pub enum Order {
     Reverse,
 }
 
-/// Whether a scan returns values.
+/// Whether a read returns values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Values {
     /// Keys and values. Collections are left out.
@@ -164,10 +168,45 @@ impl View<'_> {
 
     /// Returns a key's value, which may be the head of a collection, and its expiry.
     pub fn get(&self, space: Space, key: &[u8]) -> Result<Option<StoredValue>, ViewError> {
-        match self.get_stored(space, key)? {
-            None => Ok(None),
-            Some(stored) => self.decode_live(&stored, &mut None),
+        self.get_part(space, key, Values::Included)
+    }
+
+    /// Like [`View::get`], but with [`Values::Omitted`] a string may be returned as an empty one.
+    pub fn get_part(
+        &self,
+        space: Space,
+        key: &[u8],
+        values: Values,
+    ) -> Result<Option<StoredValue>, ViewError> {
+        let Some(stored) = self.get_stored(space, key)? else {
+            return Ok(None);
+        };
+        match (self.decode_live(&stored, &mut None)?, values) {
+            (Some(value), Values::Included) => self.assemble(key, value).map(Some),
+            (value, _) => Ok(value.map(|it| StoredValue { paged: None, ..it })),
         }
+    }
+
+    /// Reads the pages of a key's value, if it is a paged string. The value must be live and unlocked.
+    pub fn assemble(&self, key: &[u8], value: StoredValue) -> Result<StoredValue, ViewError> {
+        let is_long = value
+            .paged
+            .is_some_and(|it| it.len > MEMORY_PAGED_BYTES_MAX);
+        if is_long && self.depth == ReadTier::Memory {
+            return Err(ViewError::NotCached);
+        }
+        value.assemble(|id| self.lookup(&id.engine_key(key)))
+    }
+
+    /// Fails if a raw transaction has locked a plain key.
+    pub fn check_key_unlocked(&self, key: &[u8]) -> Result<(), ViewError> {
+        if self.may_have_locks {
+            let at = engine::raw_lock(key);
+            if let Some(lock) = self.lookup(&at)? {
+                return Err(ViewError::Blocked(Blocker::decode(&at, &lock)?));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the keys that exist, with their values, in request order.
@@ -190,7 +229,7 @@ impl View<'_> {
         let read = |key: &[u8]| match self.get_stored(space, key)? {
             Some(stored) => self
                 .decode_live(&stored, &mut time)?
-                .map(require_string)
+                .map(|value| require_string(self.assemble(key, value)?))
                 .transpose(),
             None => Ok(None),
         };
@@ -219,35 +258,42 @@ impl View<'_> {
         bytes: &mut usize,
     ) -> Result<(), ViewError> {
         let before = scanned.pairs.len();
-        self.visit(space, scan.lower, scan.upper, scan.order, |key, value| {
-            if scanned.pairs.len() - before == scan.keys_max {
-                return ScanControl::Stop;
-            }
-            if value.collection.is_some() && scan.values == Values::Included {
-                return ScanControl::Continue;
-            }
-            let left = |at: PlacementTime| at.0.saturating_sub(self.now.0).max(1);
-            let ttl_ms = value.expires_at.map_or(0, left);
-            let value = match scan.values {
-                Values::Included => value.payload,
-                Values::Omitted => Bytes::new(),
-            };
-            *bytes += key.len() + value.len() + PAIR_OVERHEAD;
-            let cut = scan.bytes_max.is_some_and(|bytes_max| *bytes > bytes_max);
-            if cut && !scanned.pairs.is_empty() {
-                scanned.resume = match scan.order {
-                    Order::Forward => Some(Bytes::copy_from_slice(key)),
-                    Order::Reverse => scanned.pairs.last().map(|(last, _)| last.clone()),
+        self.visit(
+            space,
+            scan.lower,
+            scan.upper,
+            scan.order,
+            scan.values,
+            |key, value| {
+                if scanned.pairs.len() - before == scan.keys_max {
+                    return ScanControl::Stop;
+                }
+                if value.collection.is_some() && scan.values == Values::Included {
+                    return ScanControl::Continue;
+                }
+                let left = |at: PlacementTime| at.0.saturating_sub(self.now.0).max(1);
+                let ttl_ms = value.expires_at.map_or(0, left);
+                let value = match scan.values {
+                    Values::Included => value.payload,
+                    Values::Omitted => Bytes::new(),
                 };
-                return ScanControl::Stop;
-            }
-            if let Err(error) = self.reserve(*bytes) {
-                return ScanControl::Fail(Box::new(error));
-            }
-            scanned.pairs.push((Bytes::copy_from_slice(key), value));
-            scanned.ttls_ms.push(ttl_ms);
-            ScanControl::Continue
-        })
+                *bytes += key.len() + value.len() + PAIR_OVERHEAD;
+                let cut = scan.bytes_max.is_some_and(|bytes_max| *bytes > bytes_max);
+                if cut && !scanned.pairs.is_empty() {
+                    scanned.resume = match scan.order {
+                        Order::Forward => Some(Bytes::copy_from_slice(key)),
+                        Order::Reverse => scanned.pairs.last().map(|(last, _)| last.clone()),
+                    };
+                    return ScanControl::Stop;
+                }
+                if let Err(error) = self.reserve(*bytes) {
+                    return ScanControl::Fail(Box::new(error));
+                }
+                scanned.pairs.push((Bytes::copy_from_slice(key), value));
+                scanned.ttls_ms.push(ttl_ms);
+                ScanControl::Continue
+            },
+        )
     }
 
     /// Counts the live keys of a range, clamped to the region.
@@ -258,14 +304,21 @@ impl View<'_> {
         upper: &[u8],
     ) -> Result<CountResult, ViewError> {
         let mut counted = CountResult::default();
-        self.visit(space, lower, upper, Order::Forward, |key, _| {
-            if counted.count == COUNT_KEYS_MAX {
-                counted.resume = Some(Bytes::copy_from_slice(key));
-                return ScanControl::Stop;
-            }
-            counted.count += 1;
-            ScanControl::Continue
-        })?;
+        self.visit(
+            space,
+            lower,
+            upper,
+            Order::Forward,
+            Values::Omitted,
+            |key, _| {
+                if counted.count == COUNT_KEYS_MAX {
+                    counted.resume = Some(Bytes::copy_from_slice(key));
+                    return ScanControl::Stop;
+                }
+                counted.count += 1;
+                ScanControl::Continue
+            },
+        )?;
         Ok(counted)
     }
 
@@ -276,6 +329,7 @@ impl View<'_> {
         lower: &[u8],
         upper: &[u8],
         order: Order,
+        values: Values,
         mut see: impl FnMut(&[u8], StoredValue) -> ScanControl,
     ) -> Result<(), ViewError> {
         let Some(mut range) = space.clamp(self.region, lower, upper) else {
@@ -294,11 +348,17 @@ impl View<'_> {
             if !more {
                 break;
             }
-            let Some(value) = self.decode_live(&iter.value(), &mut time)? else {
+            let Some(mut value) = self.decode_live(&iter.value(), &mut time)? else {
                 iter.mark_garbage();
                 continue;
             };
-            match see(space.user_key(iter.key()), value) {
+            let key = space.user_key(iter.key());
+            if value.paged.is_some() && values == Values::Included {
+                // A transaction may have written only some of the pages.
+                self.check_key_unlocked(key)?;
+                value = self.assemble(key, value)?;
+            }
+            match see(key, value) {
                 ScanControl::Continue => {}
                 ScanControl::Stop => {
                     let reached = Bytes::copy_from_slice(iter.key());
@@ -333,11 +393,8 @@ impl View<'_> {
 
     /// Returns the stored form of a key's value. Fails if the key is locked.
     pub fn get_stored(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        if self.may_have_locks && space == Space::Plain {
-            let at = engine::raw_lock(key);
-            if let Some(lock) = self.lookup(&at)? {
-                return Err(ViewError::Blocked(Blocker::decode(&at, &lock)?));
-            }
+        if space == Space::Plain {
+            self.check_key_unlocked(key)?;
         }
         self.lookup(&space.engine_key(key))
     }
@@ -384,7 +441,7 @@ impl View<'_> {
     }
 
     /// Returns the region's machine state in the snapshot.
-    pub(crate) fn machine_state(&self) -> Result<MachineState, ViewError> {
+    pub fn machine_state(&self) -> Result<MachineState, ViewError> {
         let Some(state) = self.lookup(&space::region_state_key(self.region.id))? else {
             return Ok(MachineState::default());
         };

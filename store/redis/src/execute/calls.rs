@@ -19,9 +19,11 @@ impl Executor {
         if call.point_reads().is_none() {
             return dispatch(self, call).await;
         }
-        // A unit finds the type without transferring the value.
-        if matches!(call, Call::Kind(_))
-            && self.mode() == Mode::Units
+        // A unit answers these without reading all pages or transferring the value.
+        if matches!(
+            call,
+            Call::Kind(_) | Call::Length(_) | Call::GetRange { .. } | Call::Property { .. }
+        ) && self.mode() == Mode::Units
             && let Some(reply) = self.read_as_unit(&call, protocol).boxed().await
         {
             return reply;

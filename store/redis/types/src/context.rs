@@ -1,6 +1,7 @@
 //! A running unit's access to keys and pages, within its grants and its budget.
 
 pub(crate) mod session;
+mod strings;
 mod values;
 
 use std::sync::Arc;
@@ -167,6 +168,10 @@ impl<'a> Context<'a> {
             self.meter.charge_for_unit(stored.payload.len())?;
             let tree = Tree::decode(key, &stored).ok_or_else(|| self.damage_failure(key))?;
             return Ok(Value::Collection(Box::new(tree)));
+        }
+        if let Some(head) = stored.paged {
+            let expires_at = stored.expires_at;
+            return Ok(Value::PagedString { head, expires_at });
         }
         let payload = (need == ValuePart::Payload).then_some(stored.payload);
         self.meter

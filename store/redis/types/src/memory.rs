@@ -79,8 +79,7 @@ impl Memory {
     pub fn sweep(&mut self) {
         self.values.retain(|_, value| !value.expired_at(self.now));
         self.pages.retain(|(key, id), _| {
-            let collection = self.values.get(key).and_then(|value| value.collection);
-            collection.is_some_and(|collection| collection.generation == id.generation)
+            self.values.get(key).and_then(StoredValue::generation) == Some(id.generation)
         });
     }
 

@@ -10,12 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_command::effects::{Generation, KeyChange, PageChange, PageId};
+use tinykv_command::paged::PagedString;
 use tinykv_command::value::{PlacementTime, StoredValue};
 
 use crate::random::Random;
 use crate::sort;
 use crate::tree::{Node, Tree};
-use crate::workspace::Changes;
+use crate::workspace::{Changes, StringForm};
 
 /// An upper bound for the bytes that a change needs besides its key and its contents.
 const RECORD_OVERHEAD_BYTES: usize = 48;
@@ -44,6 +45,10 @@ pub(crate) enum Value {
         payload: Option<Bytes>,
         expires_at: Option<PlacementTime>,
     },
+    PagedString {
+        head: PagedString,
+        expires_at: Option<PlacementTime>,
+    },
     Collection(Box<Tree>),
 }
 
@@ -51,6 +56,7 @@ pub(crate) enum Value {
 #[derive(Clone, Debug)]
 pub(crate) enum Page {
     Node(Arc<Node>),
+    /// A long name or value of a collection, or a page of a string.
     LongPart(Bytes),
     Removed,
 }
@@ -62,6 +68,7 @@ pub(crate) struct State {
     /// Whether the current unit's result depends on `now` being the present, and not just a lower bound.
     pub(crate) has_read_clock: Cell<bool>,
     pub(crate) page_bytes: usize,
+    pub(crate) string_form: StringForm,
     pub(crate) random: Random,
     /// An upper bound for the encoded size of all changes.
     pub(crate) written_bytes: usize,
@@ -123,7 +130,7 @@ impl Value {
     pub(crate) fn expires_at(&self) -> Option<PlacementTime> {
         match self {
             Value::Unread | Value::Missing => None,
-            Value::String { expires_at, .. } => *expires_at,
+            Value::String { expires_at, .. } | Value::PagedString { expires_at, .. } => *expires_at,
             Value::Collection(tree) => tree.expires_at,
         }
     }
@@ -132,7 +139,7 @@ impl Value {
     pub(crate) fn type_name(&self) -> &'static str {
         match self {
             Value::Unread | Value::Missing => "none",
-            Value::String { .. } => "string",
+            Value::String { .. } | Value::PagedString { .. } => "string",
             Value::Collection(tree) => tree.collection.kind.name(),
         }
     }
@@ -146,8 +153,15 @@ impl Value {
                 expires_at,
             } => Some(StoredValue {
                 collection: None,
+                paged: None,
                 expires_at: *expires_at,
                 payload: payload.clone(),
+            }),
+            Value::PagedString { head, expires_at } => Some(StoredValue {
+                collection: None,
+                paged: Some(*head),
+                expires_at: *expires_at,
+                payload: Bytes::new(),
             }),
             Value::Collection(tree) => Some(tree.encode()),
             Value::Unread | Value::String { .. } => {
@@ -163,6 +177,7 @@ impl State {
             now,
             has_read_clock: Cell::new(false),
             page_bytes,
+            string_form: StringForm::Paged,
             random: Random::new(seed),
             written_bytes: 0,
             slots: Vec::new(),
@@ -479,6 +494,7 @@ impl Slot {
                 payload: Some(payload),
                 ..
             } => payload.len(),
+            Value::PagedString { .. } => PagedString::ENCODED_LEN,
             Value::Collection(tree) => tree.encoded_len_max(),
             _ => 0,
         };

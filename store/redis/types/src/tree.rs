@@ -122,6 +122,7 @@ impl Tree {
         self.root.encode(&mut out);
         StoredValue {
             collection: Some(self.collection),
+            paged: None,
             expires_at: self.expires_at,
             payload: out.into(),
         }

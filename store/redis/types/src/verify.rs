@@ -1,4 +1,4 @@
-//! Checks a whole collection.
+//! Checks a whole collection or paged string.
 
 use std::collections::BTreeSet;
 
@@ -34,8 +34,8 @@ pub enum VerifyError {
     Elements,
 }
 
-/// Reads and checks all records of a raw key, and returns the pages that its head refers to. A string
-/// or a missing key has none.
+/// Reads and checks all records of a raw key, and returns the pages that its head refers to. A whole
+/// string or a missing key has none.
 pub fn verify(source: &mut dyn Source, key: &Bytes) -> Result<BTreeSet<PageId>, VerifyError> {
     let blame = |fault| {
         move |failure: Box<Failure>| match *failure {
@@ -49,6 +49,10 @@ pub fn verify(source: &mut dyn Source, key: &Bytes) -> Result<BTreeSet<PageId>, 
     let value = cx
         .value(key, ValuePart::Metadata)
         .map_err(blame(VerifyError::Head))?;
+    if let Value::PagedString { head, .. } = *value {
+        cx.string(key).map_err(blame(VerifyError::Pages))?;
+        return Ok(head.pages().collect());
+    }
     let Value::Collection(tree) = value.clone() else {
         return Ok(BTreeSet::new());
     };

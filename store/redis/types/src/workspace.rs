@@ -17,6 +17,15 @@ use crate::unit::{Budget, Ending, Grants, Stop, Unit, UnitResult};
 /// The size in bytes at which a page is split. Readers accept pages of any size.
 pub const PAGE_BYTES: usize = 1024;
 
+/// The form in which a large string is written after a change to a part of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StringForm {
+    /// In [pages](tinykv_command::paged), of which only the changed ones are written.
+    Paged,
+    /// As one record, even if it was paged before.
+    Whole,
+}
+
 /// The uncommitted state of a sequence of units, over one source.
 #[derive(Debug)]
 pub struct Workspace {
@@ -83,6 +92,11 @@ impl Workspace {
     /// Declares that the disk is full. A unit that adds data then stops with [`Stop::NeedsSpace`].
     pub fn mark_disk_full(&mut self) {
         self.has_space = false;
+    }
+
+    /// Sets the form of large strings, before the first unit. The default is [`StringForm::Paged`].
+    pub fn set_string_form(&mut self, form: StringForm) {
+        self.state.string_form = form;
     }
 
     /// Runs a unit, which sees the writes of the earlier ones.

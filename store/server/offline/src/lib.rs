@@ -162,7 +162,7 @@ impl StoppedStore {
     }
 
     /// Calls `each` for every unexpired pair in a range of user keys, in order, until it breaks.
-    /// A value may be the head of a collection. An empty `upper` means unbounded.
+    /// A value may be the head of a collection or of a paged string. An empty `upper` means unbounded.
     ///
     /// # Errors
     /// Returns [`OfflineError::Unreadable`] for failures other than damaged contents.

@@ -35,7 +35,16 @@ impl BackupService {
                 let value = match found.filter(|it| !it.expired_at(view.now)) {
                     _ if is_expired(pair, view.now) => pair.value.clone(),
                     None => continue,
-                    Some(found) => {
+                    Some(found)
+                        if found.paged.is_some() && found.expired_at(view.region_time()?) =>
+                    {
+                        continue;
+                    }
+                    Some(mut found) => {
+                        if found.paged.is_some() {
+                            view.check_key_unlocked(&pair.key)?;
+                            found = view.assemble(&pair.key, found)?;
+                        }
                         let drift_ms = found
                             .expires_at
                             .unwrap_or_default()
@@ -69,7 +78,7 @@ impl BackupService {
     }
 }
 
-/// Returns the newest committed value of each pair's key.
+/// Returns the newest committed value of each pair's key, without reading any pages.
 pub(super) fn look_up(
     view: &View<'_>,
     family: Family,
@@ -91,6 +100,7 @@ pub(super) fn look_up(
         Family::Transactional => Ok(match view.read_visible(&reader, &pair.key, None, record)? {
             KeyRead::Value(payload, _) => Some(StoredValue {
                 collection: None,
+                paged: None,
                 expires_at: None,
                 payload,
             }),

@@ -130,6 +130,7 @@ fn raw_records(pairs: &[Pair], space: Space, now: PlacementTime) -> Records {
             space.engine_key(&pair.key),
             StoredValue {
                 collection: None,
+                paged: None,
                 expires_at,
                 payload: pair.value.clone(),
             }

@@ -164,7 +164,11 @@ impl Pairs {
                 return Ok(None);
             }
             self.has_collections |= value.collection.is_some();
-            return Ok((is_live && value.collection.is_none()).then_some(Pair {
+            if !is_live || value.collection.is_some() {
+                return Ok(None);
+            }
+            let value = value.assemble(|id| self.source.get(&id.engine_key(&key)))?;
+            return Ok(Some(Pair {
                 key,
                 value: value.payload,
                 expires_at_ms,

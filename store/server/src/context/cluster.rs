@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use tinykv_command::{Command, Operation};
+use tinykv_keys::cluster_version::PAGED_STRINGS_FROM;
 use tinykv_machine::limits::RequestError;
 use tinykv_process::identity::IdentityRecord;
 use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_replica::{Command as Envelope, RegionEpoch};
 use tinykv_transaction::Timestamp;
+use tinykv_types::workspace::StringForm;
 
 /// The latest cluster state that this store received from placement.
 #[derive(Debug)]
@@ -28,6 +30,8 @@ pub struct ClusterState {
     resolved_locally: AtomicU64,
     /// The metadata that the data directory keeps alongside the store's identity.
     record: Arc<IdentityRecord>,
+    /// Shared with each holder of [`ClusterState::keep_strings_whole`].
+    whole_strings: Arc<()>,
 }
 
 impl ClusterState {
@@ -44,6 +48,7 @@ impl ClusterState {
             cleared: AtomicU64::default(),
             resolved_locally: AtomicU64::default(),
             record,
+            whole_strings: Arc::default(),
         }
     }
 
@@ -70,6 +75,22 @@ impl ClusterState {
     /// Returns whether all stores of the cluster can decode `operation`.
     pub(crate) fn allows(&self, operation: &Operation) -> bool {
         self.require(operation.version_min()).is_ok()
+    }
+
+    /// Returns the form in which this store's units write large strings.
+    pub(crate) fn string_form(&self) -> StringForm {
+        match (
+            self.cluster_version(),
+            Arc::strong_count(&self.whole_strings),
+        ) {
+            (PAGED_STRINGS_FROM.., 1) => StringForm::Paged,
+            _ => StringForm::Whole,
+        }
+    }
+
+    /// Makes this store's units write strings whole until the result is dropped.
+    pub(crate) fn keep_strings_whole(&self) -> Arc<()> {
+        Arc::clone(&self.whole_strings)
     }
 
     /// Encodes a command as a log entry. Every proposal of the store is built here, so no entry

@@ -3,6 +3,9 @@
 //! Every replica reports what it applies. A watcher listens to all stores and keeps the first
 //! report of each log entry, so elections, splits and peer moves do not affect it. There is no
 //! history: a stream starts at the present.
+//!
+//! A store with a stream writes no paged strings, because their writes do not show the value. One that was
+//! already on its way is reported like a collection, with the type `string`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -111,6 +114,8 @@ impl Watcher {
                 let mut value = StoredValue::decode(stored).ok()?;
                 if let Some(head) = value.collection {
                     (collection, value.payload) = (head.kind.name().to_owned(), Bytes::new());
+                } else if value.paged.is_some() {
+                    collection.push_str("string");
                 }
                 (key, Some(Bytes::copy_from_slice(&value.payload)), None)
             }
@@ -164,6 +169,7 @@ impl Changes for Feed {
                 .map_err(|it| session.record_denial("watch", it))
         };
         authorize()?;
+        let whole_strings = self.context.cluster.keep_strings_whole();
         let positions = self
             .context
             .platform
@@ -202,6 +208,7 @@ impl Changes for Feed {
         let answers = stream::iter([positions])
             .chain(later)
             .map(move |entries| {
+                let _held_while_open = &whole_strings;
                 authorize()
                     .map(|()| WatchResponse { entries })
                     .map_err(Status::from)

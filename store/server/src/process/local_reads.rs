@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_client::Expiry;
-use tinykv_machine::raw::read::require_string;
+use tinykv_machine::raw::read::{Values, require_string};
 use tinykv_proto::kvrpcpb::RawGetRequest;
 use tinykv_proto::store::RawGetExpiryRequest;
 use tinykv_redis::{LocalReads, WouldWait};
@@ -32,7 +32,7 @@ impl fmt::Debug for LeaseReads {
 
 impl LocalReads for LeaseReads {
     fn get(&self, key: &Bytes) -> Result<Option<Bytes>, WouldWait> {
-        let found = self.0.get_at_once::<RawGetRequest>(key);
+        let found = self.0.get_at_once::<RawGetRequest>(key, Values::Included);
         let found = found
             .ok_or(WouldWait)?
             .map(|(value, _)| require_string(value));
@@ -40,7 +40,9 @@ impl LocalReads for LeaseReads {
     }
 
     fn expiry(&self, key: &Bytes) -> Result<Expiry, WouldWait> {
-        let found = self.0.get_at_once::<RawGetExpiryRequest>(key);
+        let found = self
+            .0
+            .get_at_once::<RawGetExpiryRequest>(key, Values::Omitted);
         match found.ok_or(WouldWait)?.map(time_left) {
             None => Ok(Expiry::NotFound),
             Some(Ok(None)) => Ok(Expiry::Never),

@@ -42,7 +42,12 @@ pub(crate) struct ScanParams {
 }
 
 impl RawService {
-    pub(crate) async fn get(&self, to: &Destination, key: Bytes) -> Result<TimedValue, ServeError> {
+    pub(crate) async fn get(
+        &self,
+        to: &Destination,
+        key: Bytes,
+        values: Values,
+    ) -> Result<TimedValue, ServeError> {
         let space = to.space;
         space.check_key(&key)?;
         let (inside, asked) = (key.clone(), key.clone());
@@ -51,7 +56,7 @@ impl RawService {
             to.deadline,
             FirstAttempt::Memory,
             move |region| check_in_region(space, region, [&inside]),
-            move |view| timed_value(view, space, &key),
+            move |view| timed_value(view, space, &key, values),
             |found, traffic| count_get(traffic, space, &asked, found),
         )
         .await
@@ -59,13 +64,13 @@ impl RawService {
 
     /// Like [`RawService::get`] for a plain key, but returns `None` instead of waiting or failing.
     /// The read is recorded as a call of type `C`.
-    pub(crate) fn get_at_once<C: Call>(&self, key: &Bytes) -> Option<TimedValue> {
+    pub(crate) fn get_at_once<C: Call>(&self, key: &Bytes, values: Values) -> Option<TimedValue> {
         let space = Space::Plain;
         space.check_key(key).ok()?;
         self.read_at_once::<C, _>(
             key,
             |region| check_in_region(space, region, [key]),
-            |view| timed_value(view, space, key),
+            |view| timed_value(view, space, key, values),
             |found, traffic| count_get(traffic, space, key, found),
         )
     }
@@ -243,8 +248,13 @@ impl RawService {
     }
 }
 
-fn timed_value(view: &View<'_>, space: Space, key: &[u8]) -> Result<TimedValue, ViewError> {
-    let value = view.get(space, key)?;
+fn timed_value(
+    view: &View<'_>,
+    space: Space,
+    key: &[u8],
+    values: Values,
+) -> Result<TimedValue, ViewError> {
+    let value = view.get_part(space, key, values)?;
     view.reserve(value.as_ref().map_or(0, |it| it.payload.len()))?;
     Ok(value.map(|value| (value, view.now)))
 }

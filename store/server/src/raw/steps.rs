@@ -9,6 +9,7 @@ use tinykv_command::steps::{StepList, StepOutcome, StepsOutcome};
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
+use tinykv_machine::raw::read::Values;
 use tinykv_proto::kvrpcpb::ApiVersion;
 use tinykv_proto::store as pb;
 
@@ -46,7 +47,11 @@ impl RawService {
         list: StepList,
     ) -> Result<StepsOutcome, ServeError> {
         if let (true, [], [step]) = (list.only_reads(), &list.expected[..], &list.steps[..]) {
-            let found = self.get(to, step.key.clone()).await?;
+            let values = match step.returns_payload {
+                true => Values::Included,
+                false => Values::Omitted,
+            };
+            let found = self.get(to, step.key.clone(), values).await?;
             if let Some(head) = found.as_ref().and_then(|(value, _)| value.collection)
                 && step.returns_payload
             {
@@ -95,6 +100,7 @@ fn read_outcome(
 fn swap_outcome(done: bool, existed: bool) -> StepsOutcome {
     let previous = StoredValue {
         collection: None,
+        paged: None,
         expires_at: None,
         payload: Bytes::new(),
     };

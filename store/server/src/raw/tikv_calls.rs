@@ -28,7 +28,7 @@ impl Call for pb::RawGetRequest {
         deadline: Duration,
     ) -> Result<pb::RawGetResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
-        let found = calls.get(&to, self.key).await?;
+        let found = calls.get(&to, self.key, Values::Included).await?;
         let found = found.map(|(value, _)| require_string(value)).transpose()?;
         Ok(pb::RawGetResponse {
             not_found: found.is_none(),
@@ -153,7 +153,7 @@ impl Call for pb::RawGetKeyTtlRequest {
         deadline: Duration,
     ) -> Result<pb::RawGetKeyTtlResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
-        let found = calls.get(&to, self.key).await?;
+        let found = calls.get(&to, self.key, Values::Omitted).await?;
         let left = found.map(time_left).transpose()?;
         Ok(pb::RawGetKeyTtlResponse {
             not_found: left.is_none(),

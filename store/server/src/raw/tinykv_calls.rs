@@ -7,6 +7,7 @@ use tinykv_command::{Condition, Conflict, Expiry, NewExpiry, Reply};
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::raw::plan;
 use tinykv_machine::raw::ranges::Range;
+use tinykv_machine::raw::read::Values;
 use tinykv_proto::store as pb;
 
 use super::RawService;
@@ -164,7 +165,7 @@ impl Call for pb::RawGetExpiryRequest {
         deadline: Duration,
     ) -> Result<pb::RawGetExpiryResponse, ServeError> {
         let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
-        let found = calls.get(&to, self.key).await?;
+        let found = calls.get(&to, self.key, Values::Omitted).await?;
         let left = found.map(time_left).transpose()?;
         Ok(pb::RawGetExpiryResponse {
             not_found: left.is_none(),

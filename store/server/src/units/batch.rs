@@ -14,7 +14,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_types::call::{CALL_LIFETIME_MS, Call, Response};
 use tinykv_types::source::Source;
 use tinykv_types::unit::{Ending, Limit, Stop, UnitResult};
-use tinykv_types::workspace::{Changes, Environment, Workspace};
+use tinykv_types::workspace::{Changes, Environment, StringForm, Workspace};
 
 use super::UnitOptions;
 use super::budget::{BudgetClass, WORK_PER_MS};
@@ -165,6 +165,12 @@ impl<'a> Evaluation<'a> {
             bytes: 0,
             batch: Batch::default(),
         }
+    }
+
+    /// Sets the form in which large strings are written.
+    pub(super) fn with_string_form(mut self, form: StringForm) -> Evaluation<'a> {
+        self.workspace.set_string_form(form);
+        self
     }
 
     /// Evaluates as many of the calls as fit; at least the first.

@@ -1,4 +1,4 @@
-//! Removes the pages of collections that were deleted, replaced or have expired.
+//! Removes the pages of collections and strings that were deleted, replaced or have expired.
 //!
 //! Such an operation touches only the head. The leader later walks over the region's generations, with one
 //! seek for each. A generation without a live head and without a lock never becomes live again, so the
@@ -192,10 +192,7 @@ impl Walk {
             Some(Err(_)) => return Ok(true),
             Some(Ok(head)) => head,
         };
-        let is_live = !head.expired_at(time)
-            && head
-                .collection
-                .is_some_and(|it| it.generation == generation);
+        let is_live = !head.expired_at(time) && head.generation() == Some(generation);
         if is_live {
             self.expiry = self.expiry.into_iter().chain(head.ends_at()).min();
         }

@@ -236,6 +236,7 @@ impl UnitService {
         let (state, calls) = (Arc::clone(&self.state), Arc::clone(calls));
         let mut records = LockedRecords::new(transaction.held(), platform.lsm().snapshot());
         let allowance = transaction.allowance();
+        let form = self.shared.cluster.string_form();
         let evaluated = platform.on_pool(move || {
             let now = records.time();
             let batch = Evaluation::new(
@@ -246,6 +247,7 @@ impl UnitService {
                 seed,
                 pace,
             )
+            .with_string_form(form)
             .run(&calls);
             (batch, records.into_misses())
         });

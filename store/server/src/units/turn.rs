@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_command::effects::{Check, Effects, PageId, Verdict};
+use tinykv_command::journal::Family;
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_command::{Operation, Reply};
 use tinykv_machine::probe;
@@ -15,6 +16,7 @@ use tinykv_node::regions::traffic::reservoir::Span;
 use tinykv_types::call::Call;
 use tinykv_types::source::{Source, Unavailable, ValuePart};
 use tinykv_types::unit::Unit;
+use tinykv_types::workspace::StringForm;
 
 use super::batch::{Batch, Evaluation, Outcome, Records, Step};
 use super::budget::BudgetClass;
@@ -145,8 +147,10 @@ impl UnitService {
             self.shared.platform.env().random_u64(),
         );
         let has_space = !self.shared.platform.disk_is_low();
-        let work =
-            move |view: &View<'_>| evaluate(&state.options, view, &calls, seed, pace, has_space);
+        let form = self.shared.cluster.string_form();
+        let work = move |view: &View<'_>| {
+            evaluate(&state.options, view, &calls, seed, pace, has_space, form)
+        };
         self.read(
             &to.target,
             to.deadline,
@@ -166,13 +170,19 @@ fn evaluate(
     seed: u64,
     pace: BudgetClass,
     has_space: bool,
+    form: StringForm,
 ) -> Result<Turn, ViewError> {
     let class = if view.depth == ReadTier::Memory {
         BudgetClass::Inline
     } else {
         pace
     };
-    let reached = view.region_time()?;
+    let state = view.machine_state()?;
+    let form = match state.is_watched(Family::Raw) {
+        true => StringForm::Whole,
+        false => form,
+    };
+    let reached = state.time;
     // Never 0, because unused pages are collected only in regions that have a time.
     let now = reached.max(view.now).max(PlacementTime(1));
     let mut records = RegionRecords {
@@ -186,8 +196,9 @@ fn evaluate(
         read_failure: None,
         has_space,
     };
-    let mut batch =
-        Evaluation::new(options, &mut records, view.memory, now, seed, class).run(calls);
+    let mut batch = Evaluation::new(options, &mut records, view.memory, now, seed, class)
+        .with_string_form(form)
+        .run(calls);
     let is_too_long = |outcome: &Outcome| matches!(outcome.step, Step::TooLong);
     if records.needs_disk || (class < pace && batch.outcomes.iter().any(is_too_long)) {
         return Err(ViewError::NotCached);

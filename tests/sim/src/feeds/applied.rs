@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_command::journal::{Family, Span};
-use tinykv_command::value::StoredValue;
+use tinykv_command::value::{StoredValue, ValueError};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_raft::{GroupId, LogIndex, Term};
 use tinykv_replica::{KeyRange, ObservedEntry, Write};
@@ -61,6 +61,8 @@ pub(super) struct AppliedWrites {
     /// All long values by engine key, including the removed ones.
     bodies: BTreeMap<Bytes, Bytes>,
     removed_bodies: BTreeSet<Bytes>,
+    /// The last contents of each page by engine key. Pages are written before their head.
+    pages: BTreeMap<Bytes, Bytes>,
     /// For each key and transaction that locked it, whether a range delete followed.
     locks: BTreeMap<(Bytes, u64), bool>,
 }
@@ -162,6 +164,9 @@ impl AppliedWrites {
         match Kind::of(&engine_key) {
             Some(Kind::Raw) => {
                 let value = StoredValue::decode(&stored).expect("a store wrote it");
+                let value = value
+                    .assemble::<ValueError>(|id| Ok(self.pages.get(&id.engine_key(&key)).cloned()))
+                    .expect("a string has all its pages");
                 let expires_at_ms = value.ends_at().map(|it| it.0);
                 let content = match value.collection {
                     Some(head) => Content::Collection(head.kind.name().to_owned()),
@@ -189,6 +194,7 @@ impl AppliedWrites {
                 let start = Lock::decode(&stored).expect("a store wrote it").start;
                 self.locks.entry((key, start.0)).or_default();
             }
+            Some(Kind::Page) => drop(self.pages.insert(engine_key, stored)),
             Some(Kind::Body) => drop(self.bodies.insert(engine_key, stored)),
             _ => {}
         }

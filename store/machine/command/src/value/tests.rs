@@ -15,6 +15,7 @@ fn any_value() -> impl Strategy<Value = StoredValue> {
     }));
     (head, expiry, payload).prop_map(|(collection, expires_at, payload)| StoredValue {
         collection,
+        paged: None,
         expires_at,
         payload,
     })
@@ -45,6 +46,7 @@ fn a_plain_value_has_one_byte_of_overhead() {
 fn a_value_expires_exactly_at_its_expiry_time() {
     let value = StoredValue {
         collection: None,
+        paged: None,
         expires_at: Some(PlacementTime(1000)),
         payload: Bytes::new(),
     };
@@ -53,6 +55,7 @@ fn a_value_expires_exactly_at_its_expiry_time() {
     assert!(
         !StoredValue {
             collection: None,
+            paged: None,
             expires_at: None,
             ..value
         }
@@ -67,4 +70,28 @@ fn unknown_flags_and_short_values_are_refused() {
     assert_eq!(decode(b"\x01\x00\x00"), Err(ValueError::CutShort(3)));
     assert_eq!(decode(b"\x02payload!"), Err(ValueError::Flags(2)));
     assert_eq!(decode(b"\x81payload!"), Err(ValueError::Flags(0x81)));
+}
+
+#[test]
+fn a_paged_string_has_a_fixed_format_and_needs_all_its_pages() {
+    let stored = Bytes::from_static(b"\x09expiry..genera..revision\x05\0\0\0\x03\0\0\0");
+    let head = StoredValue::decode(&stored).expect("it is a head");
+    assert_eq!(head.encode(), stored);
+    assert_eq!(StoredValue::expiry_of(&stored), head.expires_at);
+    let assemble = |pages: &[&'static str]| {
+        let read = |id: PageId| Ok(pages.get(id.number as usize).copied().map(Bytes::from));
+        head.clone().assemble(read).map(|it| it.encode())
+    };
+    assert_eq!(assemble(&["abc", "de"]), Ok("\x01expiry..abcde".into()));
+    assert_eq!(assemble(&["abc"]), Err(ValueError::Page(1)));
+    assert_eq!(assemble(&["ab", "cde"]), Err(ValueError::Page(0)));
+    for sizes in [
+        "\x05\0\0\0\0\0\0\0",
+        "long\x03\0\0\0",
+        "\x05\0\0\0\x03\0\0\0!",
+        "",
+    ] {
+        let malformed = [&stored[..25], sizes.as_bytes()].concat().into();
+        assert_eq!(StoredValue::decode(&malformed), Err(ValueError::PagedHead));
+    }
 }

@@ -17,6 +17,7 @@ const GENERATION: Generation = Generation(u64::MAX);
 /// Returns the head of a hash whose last field expires at 500.
 fn head() -> StoredValue {
     StoredValue {
+        paged: None,
         collection: Some(Collection {
             kind: CollectionKind::Hash,
             generation: GENERATION,

@@ -19,7 +19,7 @@ const LIMITS: Limits = Limits {
 
 impl Single {
     /// Opens a region with a journal, and returns a cursor at its first record.
-    fn watched(family: Family) -> (Single, Cursor) {
+    pub(super) fn watched(family: Family) -> (Single, Cursor) {
         let mut single = Single::open();
         single.maintain(JournalCommand::Renew(family));
         let span = span(family, &single.state().region).expect("it holds both families");
@@ -41,7 +41,7 @@ impl Single {
         )
     }
 
-    fn state(&self) -> RegionState {
+    pub(super) fn state(&self) -> RegionState {
         RegionState::decode(&self.engine.data[&space::region_state_key(GROUP)[..]])
             .expect("a state")
     }
@@ -74,7 +74,7 @@ impl Single {
             .collect()
     }
 
-    fn with_snapshot<T>(&self, read: impl FnOnce(&Snapshot) -> T) -> T {
+    pub(super) fn with_snapshot<T>(&self, read: impl FnOnce(&Snapshot) -> T) -> T {
         self.with_tree(|lsm| read(&lsm.snapshot()))
     }
 
@@ -82,7 +82,7 @@ impl Single {
         let dir = tempfile::tempdir().expect("a directory");
         let lsm = Lsm::open(OsEnv::shared(), dir.path(), LsmOptions::default()).expect("a tree");
         let mut batch = WriteBatch::default();
-        for (key, value) in self.records() {
+        for (key, value) in &self.engine.data {
             batch.put(key.clone(), value.clone());
         }
         lsm.write(&batch).expect("written");
@@ -90,7 +90,7 @@ impl Single {
     }
 
     /// Returns the changes after a cursor in the smallest possible pages, or `None` if the cursor is invalid.
-    fn feed(&self, mut cursor: Cursor) -> Option<Vec<Vec<Change>>> {
+    pub(super) fn feed(&self, mut cursor: Cursor) -> Option<Vec<Vec<Change>>> {
         self.with_snapshot(|snapshot| {
             let mut pages = Vec::new();
             for _ in 0..=self.records().len() {

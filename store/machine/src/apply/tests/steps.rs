@@ -94,6 +94,7 @@ fn no_step_runs_if_an_expected_value_differs() {
         key: plain(b"k"),
         value: Some(StoredValue {
             collection: None,
+            paged: None,
             expires_at: Some(PlacementTime(expires_at)),
             payload: Bytes::from(payload),
         }),
@@ -301,7 +302,7 @@ fn any_change() -> impl Strategy<Value = Change> {
     ]
 }
 
-fn any_step() -> impl Strategy<Value = Step> {
+pub(super) fn any_step() -> impl Strategy<Value = Step> {
     let when = prop_oneof![
         Just(When::Always),
         Just(When::IfAbsent),

@@ -32,6 +32,7 @@ impl Tree {
         for (key, (payload, expires_at)) in values {
             let value = StoredValue {
                 collection: None,
+                paged: None,
                 expires_at: expires_at.map(PlacementTime),
                 payload: Bytes::copy_from_slice(payload),
             };

@@ -5,8 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::arguments::{Options, keyword, parse_integer};
-use super::bitmaps::{bit, parse_offset, put_bit};
-use super::strings;
+use super::bitmaps::{bit, parse_offset, put_bit, read_bytes};
 use crate::context::Context;
 use crate::failure::{Outcome, ensure, error, syntax_error};
 use crate::number;
@@ -81,10 +80,14 @@ impl Step {
         ((number - start).rem_euclid(end - start) + start) as i64
     }
 
+    /// Returns the integer's bits within the bytes that hold it.
+    fn local_bits(&self) -> Range<u64> {
+        self.bits.start % 8..self.bits.end - self.bits.start / 8 * 8
+    }
+
     fn read(&self, bytes: &[u8]) -> i64 {
         self.wrap(
-            self.bits
-                .clone()
+            self.local_bits()
                 .fold(0, |number, at| number << 1 | i128::from(bit(bytes, at))),
         )
     }
@@ -102,7 +105,7 @@ impl Step {
             Overflow::Saturate => exact.clamp(domain.start, domain.end - 1) as i64,
             _ => self.wrap(exact),
         };
-        for (shift, at) in self.bits.clone().rev().enumerate() {
+        for (shift, at) in self.local_bits().rev().enumerate() {
             put_bit(bytes, at, (new >> shift & 1) as u8);
         }
         Reply::Integer(if matches!(self.action, Action::Put(_)) {
@@ -134,22 +137,23 @@ pub(super) fn bitfield(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
         }
     }
     let writes = steps.iter().filter(|step| step.action != Action::Get);
-    let Some(end) = writes.map(|step| step.bits.end).max() else {
-        let value = strings::read(cx, &words[1])?;
-        return Ok(Reply::Array(
-            steps
-                .iter()
-                .map(|step| Reply::Integer(step.read(&value)))
-                .collect(),
-        ));
-    };
+    let end = writes.map(|step| step.bits.end).max();
     ensure(
-        keyword(&words[0]) == "bitfield",
+        end.is_none() || keyword(&words[0]) == "bitfield",
         "BITFIELD_RO only supports the GET subcommand",
     )?;
     let (key, mut replies) = (cx.key(&words[1])?, Vec::new());
-    cx.edit_string(key, end.div_ceil(8), &mut |bytes| {
-        replies.extend(steps.iter().map(|step| step.apply(bytes)))
-    })?;
+    // Every error arises here, before the first step.
+    match end {
+        Some(end) => drop(cx.overwrite(key, end.div_ceil(8), &[])?),
+        None => drop(cx.string_len(key)?),
+    }
+    for step in steps {
+        let mut bytes = read_bytes(cx, key, &step.bits)?;
+        replies.push(step.apply(&mut bytes));
+        if step.action != Action::Get {
+            cx.overwrite(key, step.bits.start / 8, &bytes)?;
+        }
+    }
     Ok(Reply::Array(replies))
 }

@@ -1,5 +1,7 @@
 //! Commands on the bits of strings. Bit 0 is the highest bit of the first byte.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::arguments::{integer_at_least, keyword, parse_integer};
@@ -7,6 +9,7 @@ use super::strings::{self, resolve_byte_range};
 use crate::context::Context;
 use crate::failure::{Outcome, SYNTAX, ensure, error, syntax_error};
 use crate::reply::Reply;
+use crate::state::Key;
 
 const BAD_OFFSET: &str = "bit offset is not an integer or out of range";
 
@@ -17,22 +20,27 @@ pub(super) fn parse_offset(word: &[u8], width: u64) -> Outcome<u64> {
     Ok(offset)
 }
 
-/// Returns a bit. Those after the end are 0.
 pub(super) fn bit(bytes: &[u8], offset: u64) -> u8 {
-    bytes
-        .get((offset / 8) as usize)
-        .map_or(0, |byte| byte >> (7 - offset % 8) & 1)
+    bytes[(offset / 8) as usize] >> (7 - offset % 8) & 1
 }
 
 pub(super) fn put_bit(bytes: &mut [u8], offset: u64, new: u8) {
     bytes[(offset / 8) as usize] ^= (bit(bytes, offset) ^ new) << (7 - offset % 8);
 }
 
+/// Returns a copy of the bytes that hold a short range of bits. Those after the end are 0.
+pub(super) fn read_bytes(cx: &mut Context<'_>, key: Key, bits: &Range<u64>) -> Outcome<Vec<u8>> {
+    let (start, end) = (bits.start / 8, bits.end.div_ceil(8));
+    let mut bytes = cx.substring(key, start..end)?.to_vec();
+    bytes.resize((end - start) as usize, 0);
+    Ok(bytes)
+}
+
 pub(super) fn getbit(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let offset = parse_offset(&words[2], 1)?;
-    Ok(Reply::Integer(
-        bit(&strings::read(cx, &words[1])?, offset).into(),
-    ))
+    let key = cx.key(&words[1])?;
+    let byte = read_bytes(cx, key, &(offset..offset + 1))?;
+    Ok(Reply::Integer(bit(&byte, offset % 8).into()))
 }
 
 pub(super) fn setbit(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
@@ -40,16 +48,17 @@ pub(super) fn setbit(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let [digit @ (b'0' | b'1')] = words[3][..] else {
         return Err(error("bit is not an integer or out of range"));
     };
-    let (key, old) = (cx.key(&words[1])?, getbit(cx, words)?);
-    cx.edit_string(key, offset / 8 + 1, &mut |bytes| {
-        put_bit(bytes, offset, digit - b'0')
-    })?;
-    Ok(old)
+    let key = cx.key(&words[1])?;
+    let mut byte = read_bytes(cx, key, &(offset..offset + 1))?;
+    let old = bit(&byte, offset % 8);
+    put_bit(&mut byte, offset % 8, digit - b'0');
+    cx.overwrite(key, offset / 8, &byte)?;
+    Ok(Reply::Integer(old.into()))
 }
 
 pub(super) fn bitcount(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let key = cx.key(&words[1])?;
-    let Some(value) = cx.string(key)? else {
+    let Some(len) = cx.string_len(key)? else {
         return Ok(Reply::Integer(0));
     };
     let indexes = match words.len() {
@@ -60,10 +69,10 @@ pub(super) fn bitcount(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     if indexes.1 < indexes.0 && indexes.0 < 0 {
         return Ok(Reply::Integer(0));
     }
-    let bytes = byte_masks(cx, &value, indexes, parse_unit_bits(words.get(4))?)?;
+    let bytes = masked_bytes(cx, (key, len), indexes, parse_unit_bits(words.get(4))?)?;
     Ok(Reply::count(
         bytes
-            .map(|(at, mask)| u64::from((value[at] & mask).count_ones()))
+            .map(|(_, byte, mask)| u64::from((byte & mask).count_ones()))
             .sum(),
     ))
 }
@@ -73,7 +82,7 @@ pub(super) fn bitpos(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
         return Err(error("The bit argument must be 1 or 0."));
     };
     let key = cx.key(&words[1])?;
-    let Some(value) = cx.string(key)? else {
+    let Some(len) = cx.string_len(key)? else {
         return Ok(Reply::Integer(-wanted));
     };
     ensure(words.len() <= 6, SYNTAX)?;
@@ -84,19 +93,17 @@ pub(super) fn bitpos(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     };
     let (first, unit, last) = (index(3, 0)?, parse_unit_bits(words.get(5))?, index(4, -1)?);
     let mut is_empty = true;
-    for (at, mask) in byte_masks(cx, &value, (first, last), unit)? {
-        let matching = mask & if wanted == 1 { value[at] } else { !value[at] };
+    for (at, byte, mask) in masked_bytes(cx, (key, len), (first, last), unit)? {
+        let matching = mask & if wanted == 1 { byte } else { !byte };
         if matching != 0 {
-            return Ok(Reply::count(
-                at as u64 * 8 + u64::from(matching.leading_zeros()),
-            ));
+            return Ok(Reply::count(at * 8 + u64::from(matching.leading_zeros())));
         }
         is_empty = false;
     }
     // A range without an end continues with zeros.
     Ok(Reply::Integer(
         if wanted == 0 && words.len() < 5 && !is_empty {
-            value.len() as i64 * 8
+            len as i64 * 8
         } else {
             -1
         },
@@ -149,21 +156,22 @@ fn parse_unit_bits(word: Option<&Bytes>) -> Outcome<u64> {
     }
 }
 
-/// Returns the index of each byte in a range, with a mask of its bits in the range.
-fn byte_masks(
+/// Returns the index and the value of each byte in a range, with a mask of its bits in the range.
+fn masked_bytes(
     cx: &mut Context<'_>,
-    value: &[u8],
+    (key, len): (Key, u64),
     indexes: (i64, i64),
     unit: u64,
-) -> Outcome<impl Iterator<Item = (usize, u8)> + use<>> {
-    let range = resolve_byte_range(indexes, value.len() as u64 * 8 / unit);
+) -> Outcome<impl Iterator<Item = (u64, u8, u8)> + use<>> {
+    let range = resolve_byte_range(indexes, len * 8 / unit);
     let (start, end) = (range.start * unit, range.end * unit);
     cx.meter.spend((end - start) / 4)?;
-    Ok((start / 8..end.div_ceil(8)).map(move |at| {
+    let bytes = cx.substring(key, start / 8..end.div_ceil(8))?;
+    Ok((start / 8..).zip(bytes).map(move |(at, byte)| {
         let (before, after) = (
             start.saturating_sub(at * 8),
             (at * 8 + 8).saturating_sub(end),
         );
-        (at as usize, u8::MAX >> before & u8::MAX << after)
+        (at, byte, u8::MAX >> before & u8::MAX << after)
     }))
 }

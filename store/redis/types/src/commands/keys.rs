@@ -135,7 +135,7 @@ pub(super) fn object(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 fn encoding(cx: &mut Context<'_>, key: Key) -> Outcome<&'static str> {
     let is_integer = |text: &Bytes| number::parse(text).is_some();
     let Value::Collection(tree) = cx.value(key, ValuePart::Payload)?.clone() else {
-        return Ok(match cx.string(key)?.unwrap_or_default() {
+        return Ok(match cx.substring(key, 0..EMBEDDED_BYTES_MAX as u64 + 1)? {
             value if is_integer(&value) => "int",
             value if value.len() <= EMBEDDED_BYTES_MAX => "embstr",
             _ => "raw",
@@ -180,6 +180,7 @@ pub(super) fn memory(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
             payload: Some(payload),
             ..
         } => payload.len() as u64,
+        Value::PagedString { head, .. } => head.len.into(),
         Value::Collection(tree) => tree.size(),
         _ => return Ok(Reply::Null),
     };

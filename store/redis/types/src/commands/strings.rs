@@ -149,20 +149,19 @@ pub(super) fn getex(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn strlen(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    Ok(Reply::count(read(cx, &words[1])?.len() as u64))
+    let key = cx.key(&words[1])?;
+    Ok(Reply::count(cx.string_len(key)?.unwrap_or(0)))
 }
 
 pub(super) fn getrange(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let (first, last) = (parse_integer(&words[2])?, parse_integer(&words[3])?);
-    let value = read(cx, &words[1])?;
+    let key = cx.key(&words[1])?;
     let range = if last < first && first < 0 {
         0..0
     } else {
-        resolve_byte_range((first, last), value.len() as u64)
+        resolve_byte_range((first, last), cx.string_len(key)?.unwrap_or(0))
     };
-    Ok(Reply::Bulk(
-        value.slice(range.start as usize..range.end as usize),
-    ))
+    cx.substring(key, range).map(Reply::Bulk)
 }
 
 /// Like [`resolve_index_range`], but an end before the string means its first position.
@@ -171,25 +170,19 @@ pub(super) fn resolve_byte_range((first, last): (i64, i64), len: u64) -> Range<u
 }
 
 pub(super) fn append(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let len = read(cx, &words[1])?.len();
-    overwrite(cx, &words[1], len as u64, &words[2])
+    let key = cx.key(&words[1])?;
+    let len = cx.string_len(key)?.unwrap_or(0);
+    cx.overwrite(key, len, &words[2]).map(Reply::count)
 }
 
 pub(super) fn setrange(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let offset =
         u64::try_from(parse_integer(&words[2])?).map_err(|_| error("offset is out of range"))?;
-    match words[3].is_empty() {
-        true => strlen(cx, words),
-        false => overwrite(cx, &words[1], offset, &words[3]),
+    if words[3].is_empty() {
+        return strlen(cx, words);
     }
-}
-
-fn overwrite(cx: &mut Context<'_>, word: &Bytes, offset: u64, bytes: &[u8]) -> Outcome {
-    let (key, end) = (cx.key(word)?, offset + bytes.len() as u64);
-    let len = cx.edit_string(key, end, &mut |value| {
-        value[offset as usize..end as usize].copy_from_slice(bytes)
-    })?;
-    Ok(Reply::count(len as u64))
+    let key = cx.key(&words[1])?;
+    cx.overwrite(key, offset, &words[3]).map(Reply::count)
 }
 
 /// Executes `INCR` and `INCRBY`, or with a `sign` of -1 `DECR` and `DECRBY`.

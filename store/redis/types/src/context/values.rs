@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 use tinykv_command::value::{CollectionKind, PlacementTime};
-use tinykv_keys::VALUE_BYTES_MAX;
 use tinykv_mutants::{Mutant, planted};
 
 use super::Context;
 use super::session::Access;
-use crate::failure::{Outcome, ensure, wrong_type};
+use crate::failure::{Outcome, wrong_type};
 use crate::source::ValuePart;
 use crate::state::{Key, Value};
 use crate::tree::Tree;
+use crate::workspace::StringForm;
 
 impl Context<'_> {
     pub(crate) fn exists(&mut self, key: Key) -> Outcome<bool> {
@@ -44,6 +44,7 @@ impl Context<'_> {
     pub(crate) fn string_or_none(&mut self, key: Key) -> Outcome<Option<Bytes>> {
         Ok(match self.value(key, ValuePart::Payload)? {
             Value::String { payload, .. } => payload.clone(),
+            Value::PagedString { .. } => Some(self.substring(key, 0..u64::MAX)?),
             _ => None,
         })
     }
@@ -94,6 +95,7 @@ impl Context<'_> {
         match self.value(key, ValuePart::Metadata)? {
             Value::Missing => return Ok(false),
             Value::Collection(tree) => Tree::clone(tree).discard(self)?,
+            &Value::PagedString { head, .. } => self.discard_pages(key, head)?,
             _ => {}
         }
         self.write(key, Value::Missing)?;
@@ -120,41 +122,6 @@ impl Context<'_> {
         }
     }
 
-    /// Pads a string with zeros to at least `len` bytes, edits it, and returns its length.
-    ///
-    /// A unit copies the string only once. In return, the command must not fail with an error afterwards.
-    pub(crate) fn edit_string(
-        &mut self,
-        key: Key,
-        len: u64,
-        edit: &mut dyn FnMut(&mut [u8]),
-    ) -> Outcome<usize> {
-        let (payload, expires_at) = (self.string(key)?.unwrap_or_default(), self.expiry(key)?);
-        ensure(
-            len <= VALUE_BYTES_MAX as u64,
-            "string exceeds maximum allowed size (proto-max-bulk-len)",
-        )?;
-        self.session.check(Access::Write, self.state.raw_key(key))?;
-        self.state.maybe_release(key);
-        let len = payload.len().max(len as usize);
-        self.meter.charge_for_command(if payload.is_unique() {
-            len - payload.len()
-        } else {
-            len
-        })?;
-        let mut bytes = Vec::from(payload);
-        bytes.resize(len, 0);
-        edit(&mut bytes);
-        self.write(
-            key,
-            Value::String {
-                payload: Some(bytes.into()),
-                expires_at,
-            },
-        )?;
-        Ok(len)
-    }
-
     /// Sets or removes the expiry of a key, if it exists. An expiry that has passed deletes the key.
     pub(crate) fn set_expiry(
         &mut self,
@@ -165,13 +132,24 @@ impl Context<'_> {
             return self.delete(key).map(drop);
         }
         match self.value(key, ValuePart::Payload)?.clone() {
-            Value::String { payload, .. } => self.write(
+            // Most strings get one expiry and are then only read, which is faster from one record.
+            Value::String {
+                payload,
+                expires_at: None,
+            } => self.write(
                 key,
                 Value::String {
                     payload,
                     expires_at,
                 },
             ),
+            Value::PagedString { head, .. } if self.state.string_form == StringForm::Paged => {
+                self.write(key, Value::PagedString { head, expires_at })
+            }
+            Value::String { .. } | Value::PagedString { .. } => {
+                let string = self.substring(key, 0..u64::MAX)?;
+                self.write_editable(key, string, expires_at)
+            }
             Value::Collection(mut tree) => {
                 (tree.expires_at, tree.is_changed) = (expires_at, true);
                 self.save(*tree)
@@ -188,6 +166,10 @@ impl Context<'_> {
                 let copy = tree.copy_to(self, to)?;
                 self.save(copy)
             }
+            Value::PagedString { expires_at, .. } => {
+                let string = self.substring(from, 0..u64::MAX)?;
+                self.write_editable(to, string, expires_at)
+            }
             value => self.write(to, value),
         }
     }
@@ -196,7 +178,7 @@ impl Context<'_> {
         time.is_some_and(|time| time <= self.state.now)
     }
 
-    fn write(&mut self, key: Key, value: Value) -> Outcome<()> {
+    pub(super) fn write(&mut self, key: Key, value: Value) -> Outcome<()> {
         self.session.check(Access::Write, self.state.raw_key(key))?;
         self.value(key, ValuePart::Metadata)?;
         self.state.change_value(key, value);

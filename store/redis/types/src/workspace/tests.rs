@@ -2,6 +2,7 @@ mod costs;
 mod damage;
 mod elements;
 mod events;
+mod strings;
 mod units;
 
 use super::*;

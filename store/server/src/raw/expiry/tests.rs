@@ -23,6 +23,7 @@ fn key(user_key: &str) -> Bytes {
 fn value(expires_at_ms: Option<u64>) -> Bytes {
     let value = StoredValue {
         collection: None,
+        paged: None,
         expires_at: expires_at_ms.map(PlacementTime),
         payload: Bytes::from_static(b"payload"),
     };

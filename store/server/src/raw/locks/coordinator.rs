@@ -6,13 +6,16 @@ use bytes::Bytes;
 use tinykv_command::locking::{
     Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Status,
 };
+use tinykv_command::paged::PagedString;
 use tinykv_command::steps::{StepList, StepsOutcome};
-use tinykv_command::value::PlacementTime;
-use tinykv_machine::apply::{execute_steps, find_wrong_type};
+use tinykv_command::value::{PlacementTime, ValueError};
+use tinykv_machine::apply::{execute_steps, find_wrong_type, skip_unread_pages};
 use tinykv_machine::limits::{ANSWER_BYTES_MAX, RequestError};
+use tinykv_proto::store::RawUnitsRequest;
+use tinykv_types::call::{Fetch, Request, Response};
 use tokio::sync::oneshot;
 
-use super::{FINISH_TIME_MAX, NO_RESPONSE, Participants, fitting_locks};
+use super::{FINISH_TIME_MAX, LOCK_LOST, NO_RESPONSE, Participants, fitting_locks};
 use crate::serve::ServeError;
 use crate::serve::memory::CallMemory;
 use crate::serve::routing::RegionError;
@@ -99,11 +102,52 @@ impl Coordinator {
         if let Some(kind) = find_wrong_type(&transaction, &values) {
             return Err(RequestError::WrongType(kind).into());
         }
+        bytes += skip_unread_pages(&transaction, &mut values);
+        if bytes > ANSWER_BYTES_MAX {
+            return Ok(StepsOutcome::TooLong);
+        }
+        memory.require(bytes)?;
+        for (key, value) in &mut values {
+            if let Some(head) = value.paged.take() {
+                value.payload = self.fetch_string(key, head).await?;
+            }
+        }
         let (transacted, writes) = execute_steps(transaction, values, now);
         if let StepsOutcome::Done(_) = transacted {
             self.commit(&writes).await?;
         }
         Ok(transacted)
+    }
+
+    /// Reads a locked key's paged string from its leader. Preparing the lock later proves that the pages
+    /// did not change in between.
+    async fn fetch_string(&self, key: &Bytes, head: PagedString) -> Result<Bytes, RegionError> {
+        let Participants {
+            platform, deadline, ..
+        } = &self.participants;
+        let mut fetched = Vec::new();
+        while let Some(next) = head.pages().nth(fetched.len()) {
+            let fetch = Request::Fetch(Fetch {
+                key: key.clone(),
+                pages: head.pages().skip(fetched.len()).collect(),
+                ahead_from: next,
+                ahead_bytes: 0,
+            });
+            let request = RawUnitsRequest {
+                context: None,
+                request: fetch.encode(),
+            };
+            let response = platform.fetch_pages(key.clone(), request, *deadline).await;
+            match response.map(|it| Response::decode(&it.response)) {
+                Some(Ok(Response::Pages { pages, .. })) if !pages.is_empty() => {
+                    fetched.extend(pages)
+                }
+                _ => return Err(NO_RESPONSE),
+            }
+        }
+        let mut pages = fetched.into_iter();
+        let string = head.assemble(|_| Ok(pages.next().and_then(|page| page.contents)));
+        string.map_err(|_: ValueError| LOCK_LOST)
     }
 
     /// Prepares the locks and commits the record. A read-only transaction is prepared too, which

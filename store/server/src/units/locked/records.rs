@@ -94,7 +94,11 @@ impl LockedRecords {
 impl Source for LockedRecords {
     fn value(&mut self, key: &Bytes, need: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
         let suffices = |held: &&LockedKey| {
-            held.loaded_part >= need || held.value.as_ref().is_none_or(|it| it.collection.is_some())
+            held.loaded_part >= need
+                || held
+                    .value
+                    .as_ref()
+                    .is_none_or(|it| it.generation().is_some())
         };
         let value = match self.held.keys.get(key).filter(suffices) {
             Some(held) => held.value.clone(),

@@ -130,13 +130,21 @@ pub(super) fn copy(
     })
 }
 
-/// Writes a raw key. Returns a description of the part of a collection that is missing, if any.
+/// Writes a raw key. Returns a description of the part of its value that is missing, if any.
 fn copy_value(
     store: &StoppedStore,
     key: &[u8],
     value: &StoredValue,
     batches: &mut BatchWriter<'_>,
 ) -> Result<Option<String>, CopyError> {
+    if let Some(head) = value.paged {
+        let name = format!("the string `{}`", escaped(key));
+        let Some(string) = store.read_string(key, head).map_err(copy_error)? else {
+            return Ok(Some(format!("{name}, which is damaged")));
+        };
+        batches.add(key, &string, value.expires_at.map(UtcTime::from))?;
+        return unfinished_change(store, key, &name);
+    }
     let Some(kind) = value.collection.map(|it| it.kind) else {
         batches.add(key, &value.payload, value.expires_at.map(UtcTime::from))?;
         return Ok(None);
@@ -147,10 +155,7 @@ fn copy_value(
         offset = chunk.end();
         batches.add_chunk(key, chunk)?;
         if is_last {
-            let is_changing = store.is_changing(key).map_err(copy_error)?;
-            return Ok(
-                is_changing.then(|| format!("all or part of an unfinished change to {}", name()))
-            );
+            return unfinished_change(store, key, &name());
         }
     }
     // An empty last record keeps the file valid for an import.
@@ -166,6 +171,16 @@ fn copy_value(
         "{} from element {offset} on, which is damaged",
         name()
     )))
+}
+
+/// Describes the change that a transaction was making to a key's pages, if any.
+fn unfinished_change(
+    store: &StoppedStore,
+    key: &[u8],
+    name: &str,
+) -> Result<Option<String>, CopyError> {
+    let is_changing = store.is_changing(key).map_err(copy_error)?;
+    Ok(is_changing.then(|| format!("all or part of an unfinished change to {name}")))
 }
 
 fn copy_error(error: OfflineError) -> CopyError {

@@ -42,6 +42,7 @@ pub(super) fn increment(
     };
     let value = StoredValue {
         collection: None,
+        paged: None,
         expires_at,
         payload: Bytes::from(sum.to_string()),
     };
@@ -73,6 +74,7 @@ pub(super) fn append(
     payload.extend_from_slice(suffix);
     let value = StoredValue {
         collection: None,
+        paged: None,
         expires_at,
         payload: payload.freeze(),
     };
@@ -148,6 +150,7 @@ pub(super) fn expire(
     if expires_at != previous.expires_at {
         let value = StoredValue {
             collection: None,
+            paged: None,
             expires_at,
             payload: previous.payload,
         };
@@ -171,6 +174,7 @@ fn with_expiry(plain: &Bytes, expires_at: Option<PlacementTime>) -> Bytes {
     let payload = plain.slice(StoredValue::PLAIN_HEADER_LEN..);
     StoredValue {
         collection: None,
+        paged: None,
         expires_at,
         payload,
     }
