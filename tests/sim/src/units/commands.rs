@@ -4,9 +4,9 @@ use super::Application;
 use crate::transactions::Net;
 
 /// All keys in ascending order. Regions are split at them and between them.
-pub(crate) const KEYS: [&str; 14] = [
+pub(crate) const KEYS: [&str; 15] = [
     "active", "cache", "count", "delayed", "fields", "job:0", "job:1", "job:2", "lease", "log",
-    "online", "queue", SECRET, SIGNALS,
+    "notes", "online", "queue", SECRET, SIGNALS,
 ];
 
 /// A key that restricted callers may not read.
@@ -31,7 +31,7 @@ pub(super) enum Topic {
     Queues,
     /// Scripts with undeclared keys.
     Jobs,
-    /// Collections of many pages.
+    /// Collections and a string of many pages.
     Trees,
     KeyExpiry,
     FieldExpiry,
@@ -49,7 +49,7 @@ impl Topic {
 /// Returns the command that reads all of a key.
 pub(super) fn read(key: &str) -> String {
     match key {
-        "count" | "lease" | SECRET => format!("GET {key}"),
+        "count" | "lease" | "notes" | SECRET => format!("GET {key}"),
         "active" | "cache" | "log" | "queue" | SIGNALS => format!("LRANGE {key} 0 -1"),
         "delayed" => format!("ZRANGE {key} 0 -1"),
         _ => (0..FIELDS).fold(format!("HMGET {key}"), |line, it| format!("{line} f{it}")),
@@ -107,7 +107,7 @@ impl Application {
     }
 
     fn tree_command(&self) -> String {
-        match self.net.random_below(16) {
+        match self.net.random_below(20) {
             0..2 => format!("RPUSH log {}", self.values(8)),
             2 => "LTRIM log -20 -1".to_owned(),
             3 => "LMOVE log active LEFT RIGHT".to_owned(),
@@ -126,6 +126,14 @@ impl Application {
             12 => self
                 .pick(&["COPY log cache REPLACE", "DEL active"])
                 .to_owned(),
+            // With small pages, a string is divided above 1,024 bytes, and these writes cross their edges.
+            13..15 => format!(
+                "SETRANGE notes {} {}",
+                self.pick(&["250", "1020", "1275"]),
+                self.value()
+            ),
+            15 => format!("APPEND notes {}", self.value()),
+            16 => read("notes"),
             _ => read(self.pick(&["log", "fields", "fields", "delayed"])),
         }
     }

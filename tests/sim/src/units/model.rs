@@ -120,6 +120,18 @@ impl<'a> Model<'a> {
                     .extend(options.contains(&"PX").then_some((key, None)));
                 "OK".to_owned()
             }
+            ["APPEND", key, value] => {
+                let text = open!(self, key, String);
+                text.push_str(value);
+                text.len().to_string()
+            }
+            ["SETRANGE", key, offset, value] => {
+                let start: usize = offset.parse().expect("offsets are integers");
+                let (text, end) = (open!(self, key, String), start + value.len());
+                text.push_str(&"\0".repeat(end.saturating_sub(text.len())));
+                text.replace_range(start..end, value);
+                text.len().to_string()
+            }
             ["EXPORT", key] => self
                 .values
                 .get(key)
