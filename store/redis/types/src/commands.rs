@@ -25,7 +25,7 @@ mod sorted_sets;
 mod sorting;
 mod streams;
 mod strings;
-mod table;
+pub(crate) mod table;
 
 use bytes::Bytes;
 use tinykv_keys::Database;

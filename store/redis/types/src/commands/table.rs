@@ -57,7 +57,7 @@ pub(crate) fn lookup(name: &[u8]) -> Option<&'static Command> {
 }
 
 /// Returns the names and arities of a command's subcommands.
-pub(super) fn subcommands(name: &str) -> &'static [(&'static str, i64)] {
+pub(crate) fn subcommands(name: &str) -> &'static [(&'static str, i64)] {
     match name {
         "object" => &[
             ("encoding", 3),

@@ -1,3 +1,4 @@
+mod complexity;
 mod costs;
 mod damage;
 mod elements;
