@@ -46,6 +46,9 @@ pub const ADDRESS_REUSE_FROM: u32 = 7;
 /// A leader tells the sender of units that it is overloaded, or that a call is still running.
 pub const PROGRESS_FROM: u32 = 7;
 
+/// Collections that are built in drafts.
+pub const DRAFTS_FROM: u32 = 7;
+
 /// The setting `move_kib_per_s`.
 pub const BANDWIDTH_FROM: u32 = 7;
 

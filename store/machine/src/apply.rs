@@ -6,6 +6,7 @@
 //! it, that is, when an expiring value is read or written. Regions without expiring values
 //! therefore never rewrite it.
 
+mod draft;
 mod effects;
 mod ingest;
 mod integer;
@@ -100,6 +101,7 @@ impl StateMachine for StoreMachine {
                 let homes = effects.receipts.iter().map(|receipt| &receipt.home);
                 effects::check(region, effects.keys().chain(homes))
             }
+            Operation::Draft(change) => inside(&change.key),
             Operation::DropPages(garbage) => {
                 effects::check(region, garbage.iter().map(|it| &it.key))
             }
@@ -133,6 +135,7 @@ impl StateMachine for StoreMachine {
             Operation::Percolator(command) => Slot::keys_to_read(command),
             Operation::DropBodies(keys) => keys.clone(),
             Operation::Effects(effects) => effects::keys_to_read(effects),
+            Operation::Draft(change) => draft::keys_to_read(change),
             _ => Vec::new(),
         }
     }
@@ -256,6 +259,7 @@ fn execute(
             return Ok(Reply::Destroyed(space::resume_key(region, &end)));
         }
         Operation::Effects(effects) => return effects::apply(*effects, now, context),
+        Operation::Draft(change) => return draft::apply(*change, now, context),
         Operation::DropPages(garbage) => effects::drop_pages(garbage, context),
         Operation::RaiseSafePoint(safe_point) => raise_safe_point(safe_point, context),
         Operation::Journal(command) => journal::execute(region, entry, &command, now, context),

@@ -25,6 +25,7 @@
 //!          28 effects            (see `effects`)
 //!          29 drop pages         count:u32 garbage*
 //!          30 journal            (see `journal`)
+//!          31 draft              (see `draft`)
 //! write     = ttl_ms:u64 bytes bytes
 //! swap      = 0 | 1 ttl_ms:u64 bytes
 //! optional  = 0 | 1 bytes
@@ -37,6 +38,7 @@
 //! Integers are little-endian. Decoding slices the input and copies nothing. It never panics and
 //! never allocates more than the length of the input.
 
+mod draft;
 mod effects;
 mod journal;
 mod locking;
@@ -76,6 +78,7 @@ const INGEST_NEW: u8 = 27;
 const EFFECTS: u8 = 28;
 const DROP_PAGES: u8 = 29;
 const JOURNAL: u8 = 30;
+const DRAFT: u8 = 31;
 
 /// An error decoding a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -141,6 +144,10 @@ impl Command {
             Operation::Effects(effects) => {
                 out.put_u8(EFFECTS);
                 effects::put(out, effects);
+            }
+            Operation::Draft(change) => {
+                out.put_u8(DRAFT);
+                draft::put(out, change);
             }
             Operation::DropPages(list) => {
                 out.put_u8(DROP_PAGES);
@@ -227,6 +234,7 @@ impl Command {
                 Operation::Percolator(command) => percolator::len(command),
                 Operation::Locking(command) => locking::len(command),
                 Operation::Effects(effects) => effects.encoded_len(),
+                Operation::Draft(change) => draft::len(change),
                 Operation::DropPages(list) => {
                     4 + list.iter().map(effects::garbage_len).sum::<usize>()
                 }
@@ -294,6 +302,7 @@ impl Command {
             INGEST => Operation::Ingest(input.list(Input::bytes)?),
             INGEST_NEW => Operation::IngestNew(input.list(Input::bytes)?),
             EFFECTS => Operation::Effects(Box::new(effects::get(&mut input)?)),
+            DRAFT => Operation::Draft(Box::new(draft::get(&mut input)?)),
             DROP_PAGES => Operation::DropPages(input.list(effects::get_garbage)?),
             JOURNAL => Operation::Journal(Box::new(journal::get(&mut input)?)),
             DESTROY => Operation::Destroy {

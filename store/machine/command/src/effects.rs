@@ -55,7 +55,7 @@ pub struct PageChange {
 }
 
 /// Distinguishes a collection from earlier ones under the same key. A generation is never used again,
-/// so pages stay garbage once neither a live head nor a lock refers to them.
+/// so pages stay garbage once no live head, lock or [draft](crate::draft) refers to them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation(pub u64);
 

@@ -12,6 +12,7 @@
 //! encounters an unknown operation.
 
 pub mod decimal;
+pub mod draft;
 pub mod effects;
 pub mod journal;
 pub mod limits;
@@ -25,12 +26,13 @@ mod shorthand;
 
 use bytes::{Bytes, BytesMut};
 use tinykv_keys::cluster_version::{
-    FEEDS_FROM, INGEST_FROM, INGEST_NEW_FROM, PERCOLATOR_FROM, STEPS_FROM, UNITS_FROM,
+    DRAFTS_FROM, FEEDS_FROM, INGEST_FROM, INGEST_NEW_FROM, PERCOLATOR_FROM, STEPS_FROM, UNITS_FROM,
 };
 use tinykv_transaction::Timestamp;
 use tinykv_transaction::answer::{Answer, Refusal};
 
 use crate::value::{CollectionKind, PlacementTime, ValueError};
+use draft::DraftChange;
 use effects::{Effects, Garbage, Verdict};
 use journal::JournalCommand;
 use locking::{Blocker, Locking};
@@ -123,6 +125,8 @@ pub enum Operation {
     DropPages(Vec<Garbage>),
     /// Starts, trims or ends the journals of a watched region.
     Journal(Box<JournalCommand>),
+    /// Writes pages of a collection that is being built, and finally its head.
+    Draft(Box<DraftChange>),
 }
 
 impl Operation {
@@ -176,6 +180,7 @@ impl Operation {
             )
             | Operation::Effects(_)
             | Operation::DropPages(_) => UNITS_FROM,
+            Operation::Draft(_) => DRAFTS_FROM,
         }
     }
 
@@ -200,6 +205,7 @@ impl Operation {
             Operation::BatchDelete { keys } => keys.iter().collect(),
             Operation::Shorthand(update) => update.keys().iter().collect(),
             Operation::Steps(list) => list.keys().collect(),
+            Operation::Draft(change) => change.publication.iter().map(|_| &change.key).collect(),
             Operation::AdvanceTime
             | Operation::DeleteRange { .. }
             | Operation::Percolator(_)

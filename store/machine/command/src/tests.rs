@@ -429,7 +429,7 @@ fn decode_errors_identify_newer_formats_and_corruption() {
 }
 
 /// The last kind of operation that each cluster version added, by its number in the encoding.
-const LAST_KINDS: [(u32, u8); 5] = [(1, 11), (3, 12), (4, 25), (5, 26), (6, 30)];
+const LAST_KINDS: [(u32, u8); 6] = [(1, 11), (3, 12), (4, 25), (5, 26), (6, 30), (7, 31)];
 
 /// The last kind of locking command that each cluster version added.
 const LAST_LOCKING_KINDS: [(u32, u8); 2] = [(4, 5), (6, 10)];

@@ -342,6 +342,7 @@ fn needs_time(operation: &Operation) -> NeedsTime {
         | Operation::RaiseSafePoint(_)
         | Operation::DropBodies(_)
         | Operation::DropPages(_)
+        | Operation::Draft(_)
         | Operation::Journal(_)
         | Operation::Ingest(_)
         | Operation::IngestNew(_)

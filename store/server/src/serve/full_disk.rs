@@ -53,6 +53,7 @@ pub(super) fn adds_data(operation: &Operation) -> bool {
     match operation {
         Operation::Put(_)
         | Operation::BatchPut(_)
+        | Operation::Draft(_)
         | Operation::Ingest(_)
         | Operation::IngestNew(_) => true,
         Operation::AdvanceTime

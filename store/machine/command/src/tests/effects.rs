@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::bytes;
 use crate::Operation;
+use crate::draft::{DraftChange, Publication};
 use crate::effects::{
     CallId, Check, Effects, Garbage, Generation, KeyChange, PageChange, PageId, Receipt,
 };
@@ -14,7 +15,7 @@ use crate::value::{Digest, PlacementTime};
 
 pub(super) fn operation() -> impl Strategy<Value = Operation> {
     let parts = (
-        0..7_usize,
+        0..8_usize,
         bytes(),
         vec(of(bytes()), 0..3),
         any::<[u64; 2]>(),
@@ -94,6 +95,17 @@ pub(super) fn operation() -> impl Strategy<Value = Operation> {
                 };
                 Operation::Locking(Locking::PrepareAt(time, vec![lock]))
             }
+            6 => Operation::Draft(Box::new(DraftChange {
+                key,
+                state: id,
+                revision: change.stored.clone(),
+                valid_until: time,
+                pages: change.pages,
+                publication: (count > 0).then_some(Publication {
+                    head: change.stored,
+                    keeps_value: count == 1,
+                }),
+            })),
             _ => Operation::Locking(Locking::Commit {
                 owner,
                 keys: vec![key; count],

@@ -27,6 +27,9 @@ impl Events {
         match operation {
             Operation::Shorthand(update) => events.add_steps(&update.steps()),
             Operation::Steps(list) => events.add_steps(list),
+            Operation::Draft(change) if change.publication.iter().any(|it| it.head.is_some()) => {
+                events.add(&change.key, "restore");
+            }
             Operation::Effects(effects) => {
                 let changes = effects.changes.iter();
                 events

@@ -1,6 +1,7 @@
 //! Effects, staged intents, and raw commands on collections.
 
 use bytes::Bytes;
+use tinykv_command::draft::{DraftChange, Publication};
 use tinykv_command::effects::{
     CallId, Check, Effects, Generation, KeyChange, PageChange, PageId, Receipt, Verdict,
 };
@@ -105,6 +106,38 @@ fn effects_apply_once_and_only_if_their_reads_are_unchanged() {
         Verdict::Outdated,
         "the deadline"
     );
+}
+
+#[test]
+fn a_draft_changes_only_from_its_current_revision_and_in_time() {
+    let mut single = Single::open();
+    let mut apply = |revision: Option<&'static str>, keeps_value: Option<bool>, now| {
+        let operation = Operation::Draft(Box::new(DraftChange {
+            key: RAW,
+            state: page(7).id,
+            revision: revision.map(Bytes::from),
+            valid_until: PlacementTime(1000),
+            pages: vec![page(7)],
+            publication: keeps_value.map(|keeps_value| Publication {
+                head: Some(head().encode()),
+                keeps_value,
+            }),
+        }));
+        let now = PlacementTime(now);
+        match single.reply(&Command { now, operation }) {
+            Reply::Effects(verdict) => (verdict, single.engine.data.contains_key(&RAW)),
+            other => panic!("a draft is answered by {other:?}"),
+        }
+    };
+    assert_eq!(apply(Some("pa"), None, 1), (Verdict::Outdated, false));
+    assert_eq!(apply(None, None, 1), (Verdict::Applied, false));
+    assert_eq!(apply(None, None, 1), (Verdict::Outdated, false));
+    assert_eq!(apply(Some("x"), Some(true), 1), (Verdict::Outdated, false));
+    assert_eq!(apply(Some("pa"), Some(true), 1), (Verdict::Applied, true));
+    assert_eq!(apply(Some("pa"), Some(true), 499).0, Verdict::Changed(KEY));
+    assert_eq!(apply(Some("pa"), Some(false), 499).0, Verdict::Applied);
+    assert_eq!(apply(Some("pa"), Some(true), 500).0, Verdict::Applied);
+    assert_eq!(apply(Some("pa"), None, 1000).0, Verdict::Outdated);
 }
 
 #[test]

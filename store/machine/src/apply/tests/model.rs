@@ -168,6 +168,7 @@ impl Model {
             | Operation::RaiseSafePoint(_)
             | Operation::DropBodies(_)
             | Operation::DropPages(_)
+            | Operation::Draft(_)
             | Operation::Journal(_)
             | Operation::Effects(_)
             | Operation::Ingest(_)
