@@ -7,10 +7,12 @@
 //!
 //! `budget` limits each unit, and `costs` remembers the heavy ones.
 //! `wait` serves blocked clients, and `garbage` removes the pages of deleted collections.
+//! `drafts` builds the long collections of imports and restores.
 
 mod batch;
 mod budget;
 mod costs;
+mod drafts;
 mod fetch;
 pub(crate) mod garbage;
 mod locked;
@@ -31,6 +33,7 @@ use tinykv_machine::space::Space;
 use tinykv_process::security::Session;
 use tinykv_proto::store::{RawUnitsRequest, RawUnitsResponse};
 use tinykv_types::call::{Call, Request, Response};
+use tinykv_types::portable::draft;
 use tinykv_types::unit::{Grants, Unit};
 use tinykv_types::workspace::PAGE_BYTES;
 use xxhash_rust::xxh3::xxh3_64;
@@ -186,6 +189,9 @@ impl UnitService {
     /// Executes a call, and returns its encoded response.
     async fn execute(&self, to: Destination, call: Arc<Call>) -> Result<Bytes, ServeError> {
         self.check(&to, &call)?;
+        if draft::is_step(&call.units[0]) {
+            return Box::pin(self.run_draft(&to, &call)).await;
+        }
         if call.is_repeated
             && let Some(response) = Box::pin(self.join_long_call(&to, &call)).await?
         {

@@ -31,12 +31,12 @@ const HASH_COUNT: u64 = 1 << 48;
 pub(crate) const ORDERED_LEN_MAX: usize = 512;
 
 /// Returns the name of a member in the hashed section.
-fn hashed_name(member: &[u8]) -> Vec<u8> {
+pub(crate) fn hashed_name(member: &[u8]) -> Vec<u8> {
     [&(xxh3_64(member) % HASH_COUNT).to_be_bytes()[1..], member].concat()
 }
 
 /// Returns the name of a member in section 1, which is ordered by a number.
-fn numbered_name(number: u64, member: &[u8]) -> Vec<u8> {
+pub(crate) fn numbered_name(number: u64, member: &[u8]) -> Vec<u8> {
     [&[1][..], &number.to_be_bytes(), member].concat()
 }
 

@@ -3,18 +3,23 @@
 //! A [`Chunk`] is a bounded run of [`Element`]s. Neither it nor its encoding depends on heads or pages.
 //! [`read`] takes chunks from stored records. A [`Request`] dumps, compares or loads a chunk as a unit,
 //! through commands that are not offered to Redis's clients or to scripts.
+//! A collection of several chunks is built in a [`draft`], so that it appears whole or not at all.
 
 mod codec;
+pub mod draft;
 mod dump;
 mod element;
 mod load;
 pub(crate) mod request;
+mod validator;
 
 use tinykv_command::value::{CollectionKind, PlacementTime};
 
 pub use dump::read;
 pub use element::{Element, EntryId};
+pub use load::OnConflict;
 pub use request::{Answer, Request};
+pub use validator::Validator;
 
 /// A chunk ends with the element that reaches either limit, so that loading it takes one short turn.
 const CHUNK_ELEMENTS: usize = 512;
@@ -39,6 +44,46 @@ impl Chunk {
     /// Returns the offset of the next chunk.
     pub fn end(&self) -> u64 {
         self.offset.saturating_add(self.elements.len() as u64)
+    }
+
+    /// Returns the total [size](Element::size) of the elements.
+    pub fn size(&self) -> usize {
+        self.elements.iter().map(Element::size).sum()
+    }
+
+    /// Returns whether the chunk is a whole collection that any store can load as one unit.
+    pub fn is_small_collection(&self) -> bool {
+        self.offset == 0
+            && self.is_last
+            && self.elements.len() <= CHUNK_ELEMENTS
+            && self.size() <= 2 * CHUNK_BYTES
+    }
+
+    /// Returns whether a draft accepts this chunk [joined](Chunk::join) with one more.
+    pub fn has_room(&self) -> bool {
+        // Each of these may change another page.
+        let is_scattered = |it: &Element| {
+            matches!(
+                it,
+                Element::Group { .. } | Element::Consumer { .. } | Element::Pending { .. }
+            )
+        };
+        !self.is_last && self.size() < CHUNK_BYTES && !self.elements.iter().any(is_scattered)
+    }
+
+    /// Appends the next chunk.
+    pub fn join(&mut self, mut next: Chunk) {
+        self.elements.append(&mut next.elements);
+        self.is_last = next.is_last;
+    }
+
+    /// Returns an empty chunk at the end of this one.
+    pub fn tail(&self) -> Chunk {
+        Chunk {
+            offset: self.end(),
+            elements: Vec::new(),
+            ..*self
+        }
     }
 
     /// Divides the chunk into one or more that are small enough to load.

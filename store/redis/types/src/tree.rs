@@ -19,6 +19,7 @@ mod read;
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tinykv_command::effects::{Generation, PageId};
 use tinykv_command::value::{Collection, CollectionKind, PlacementTime, StoredValue};
 use tinykv_keys::VALUE_BYTES_MAX;
@@ -29,22 +30,25 @@ use crate::state::Key;
 use crate::varint;
 
 pub(crate) use node::{Entry, Node, Part};
-pub(crate) use read::Direction;
+pub(crate) use read::{Direction, Handle};
 
 /// The version of the head's format.
 const FORMAT: u8 = 1;
 
 /// The size from which a collection refuses to grow.
-const COLLECTION_BYTES_MAX: u64 = 4 << 30;
+pub(crate) const COLLECTION_BYTES_MAX: u64 = 4 << 30;
 
 /// Maximum length of a name or a value: an element, with room for the bytes that its type adds.
-const PART_BYTES_MAX: usize = VALUE_BYTES_MAX + 2048;
+pub(crate) const PART_BYTES_MAX: usize = VALUE_BYTES_MAX + 2048;
 
 /// The number of leading bytes of a part that can always be read without its page.
 const PREFIX_BYTES_MIN: usize = 20;
 
 /// The number of [`Tree::counters`].
 const COUNTERS: usize = 7;
+
+/// The name and the value of an entry outside a tree.
+pub(crate) type OwnedEntry = (Bytes, Bytes);
 
 /// A copy of a collection's head. Changes to it take effect with [`Context::save`].
 #[derive(Clone, Debug)]

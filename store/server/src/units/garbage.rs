@@ -1,9 +1,9 @@
 //! Removes the pages of collections and strings that were deleted, replaced or have expired.
 //!
 //! Such an operation touches only the head. The leader later walks over the region's generations, with one
-//! seek for each. A generation without a live head and without a lock never becomes live again, so the
+//! seek for each. A generation without a live head, draft or lock never becomes live again, so the
 //! entry that removes it needs no check. A region is walked again only after it has changed, or when a
-//! head expires.
+//! head or a draft expires.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_raft::GroupId;
 use tinykv_replica::Region;
+use tinykv_types::portable::draft;
 
 use crate::context::StoreContext;
 use crate::context::background::{propose, published_state, read_region};
@@ -42,7 +43,7 @@ struct Walk {
     applied: u64,
     /// The engine key at which the walk continues, or `None` if it is complete.
     resume: Option<Bytes>,
-    /// The earliest expiry of a head that was found alive.
+    /// The earliest expiry of a head or a draft that was found alive.
     expiry: Option<PlacementTime>,
     /// The number of live generations found.
     live: usize,
@@ -146,7 +147,9 @@ impl Walk {
                 engine::page(&key, generation, u64::MAX),
                 Generation(generation),
             );
-            if self.is_live(snapshot, &key, generation, time)? {
+            if self.is_live(snapshot, &key, generation, time)?
+                || self.is_in_draft(snapshot, &key, generation, time)?
+            {
                 self.live += 1;
             } else {
                 let mut numbers = Vec::new();
@@ -170,6 +173,21 @@ impl Walk {
         }
         self.resume = iter.valid().then(|| Bytes::copy_from_slice(iter.key()));
         Ok(garbage)
+    }
+
+    /// Returns whether a draft still needs a generation.
+    fn is_in_draft(
+        &mut self,
+        snapshot: &Snapshot,
+        key: &[u8],
+        generation: Generation,
+        time: PlacementTime,
+    ) -> Result<bool, LsmError> {
+        let state = snapshot.get(&draft::state_page(generation).engine_key(key))?;
+        let until = state.and_then(|it| draft::needed_until(&it, generation));
+        let until = until.filter(|until| *until > time);
+        self.expiry = self.expiry.into_iter().chain(until).min();
+        Ok(until.is_some())
     }
 
     /// Returns whether a generation may still be read. The pages of an undecodable head are kept.

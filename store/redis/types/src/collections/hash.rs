@@ -68,6 +68,19 @@ impl Hash {
         Ok(Hash(tree))
     }
 
+    /// Completes the head of a tree that has the entries of both sections.
+    pub(crate) fn from_entries(
+        cx: &mut Context<'_>,
+        mut tree: Tree,
+        next_sequence: u64,
+    ) -> Outcome<Hash> {
+        tree.counters[SEQUENCE_COUNTER] = next_sequence;
+        tree.counters[EXPIRING_COUNTER] = tree.len() - tree.rank(cx, &numbered_name(0, &[]))?;
+        let mut hash = Hash(tree);
+        hash.0.collection.empty_at = hash.empty_at(cx)?;
+        Ok(hash)
+    }
+
     /// Saves a changed hash, after removing some expired fields.
     pub(crate) fn save(mut self, cx: &mut Context<'_>) -> Outcome<()> {
         if !self.0.is_changed {
@@ -193,7 +206,7 @@ impl Hash {
         let (position, old) = self.find(cx, &hashed)?;
         let live = old.filter(|old| self.is_alive(cx, name, *old));
         let sequence = live.map_or(self.0.counters[SEQUENCE_COUNTER], |old| old.sequence);
-        let stored = varint::join(&[sequence, expires_at.map_or(0, |time| time.0)], value);
+        let stored = stored_field(sequence, expires_at, value);
         match old {
             Some(_) => self.0.replace(cx, position, &stored)?,
             None => self.0.insert(cx, position, &hashed, &stored)?,
@@ -358,4 +371,13 @@ impl Hash {
             parse_numbered_name(cx, &self.0, last.entry())?.0,
         )))
     }
+}
+
+/// Returns a field's value in the hashed section.
+pub(crate) fn stored_field(
+    sequence: u64,
+    expires_at: Option<PlacementTime>,
+    value: &[u8],
+) -> Vec<u8> {
+    varint::join(&[sequence, expires_at.map_or(0, |time| time.0)], value)
 }

@@ -150,7 +150,7 @@ impl SortedSet {
         score: f64,
     ) -> Outcome<()> {
         let name = hashed_name(member);
-        let value = varint::join(&[(score + 0.0).to_bits().swap_bytes()], &[]);
+        let value = stored_score(score);
         let (position, found) = self.0.find(cx, &name)?;
         match found
             .map(|found| self.score_of(cx, found.entry()))
@@ -239,7 +239,7 @@ impl SortedSet {
         Ok((first == last).then_some(first))
     }
 
-    fn score_of(&self, cx: &Context<'_>, mut entry: Entry<'_>) -> Outcome<f64> {
+    pub(crate) fn score_of(&self, cx: &Context<'_>, mut entry: Entry<'_>) -> Outcome<f64> {
         let score =
             varint::take(&mut entry.value.inline).map(|bits| f64::from_bits(bits.swap_bytes()));
         self.0.require(cx, score.filter(|score| !score.is_nan()))
@@ -254,6 +254,11 @@ impl SortedSet {
         let existed = self.0.delete(cx, name)?;
         self.0.expect(cx, existed)
     }
+}
+
+/// Returns a member's value in the hashed section.
+pub(crate) fn stored_score(score: f64) -> Vec<u8> {
+    varint::join(&[(score + 0.0).to_bits().swap_bytes()], &[])
 }
 
 /// Maps scores to integers of the same order.

@@ -15,7 +15,7 @@ use crate::collections::stream::Id;
 use crate::varint;
 
 /// Bounds the memory of a chunk whose elements are limited. No unit can add an entry with as many words.
-const STRINGS_MAX: usize = 2 << 20;
+pub(super) const STRINGS_MAX: usize = 2 << 20;
 
 /// The unread part of an encoded chunk.
 struct Input<'a> {
@@ -48,6 +48,22 @@ impl Chunk {
         Chunk::decode_within(encoded, usize::MAX)
     }
 
+    /// Decodes a chunk without its elements.
+    pub fn decode_header(mut encoded: &[u8]) -> Option<Chunk> {
+        Chunk::take_header(&mut encoded)
+    }
+
+    fn take_header(input: &mut &[u8]) -> Option<Chunk> {
+        let [kind, expiry, offset, is_last] = varint::take_array(input)?;
+        Some(Chunk {
+            kind: *CollectionKind::ALL.get(usize::try_from(kind).ok()?)?,
+            expires_at: expiry.checked_sub(1).map(PlacementTime),
+            offset,
+            is_last: is_last > 0,
+            elements: Vec::new(),
+        })
+    }
+
     /// Like `decode`, and also returns `None` for more than `elements_max` elements.
     pub(super) fn decode_within(encoded: &Bytes, elements_max: usize) -> Option<Chunk> {
         let mut input = Input {
@@ -55,13 +71,7 @@ impl Chunk {
             rest: encoded,
             strings_left: elements_max.max(STRINGS_MAX),
         };
-        let mut chunk = Chunk {
-            kind: *CollectionKind::ALL.get(usize::try_from(input.number()?).ok()?)?,
-            expires_at: input.number()?.checked_sub(1).map(PlacementTime),
-            offset: input.number()?,
-            is_last: input.number()? > 0,
-            elements: Vec::new(),
-        };
+        let mut chunk = Chunk::take_header(&mut input.rest)?;
         while !input.rest.is_empty() && chunk.elements.len() < elements_max {
             chunk.elements.push(input.element()?);
         }

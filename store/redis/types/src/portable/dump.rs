@@ -38,7 +38,7 @@ pub(super) struct Collector {
 type Run<'a> = &'a dyn Fn(&mut Context<'_>, u64) -> Outcome<Element>;
 
 /// A source that has only the pages of one key.
-struct Pages<'a>(&'a mut dyn FnMut(PageId) -> Option<Bytes>);
+pub(super) struct Pages<'a>(pub(super) &'a mut dyn FnMut(PageId) -> Option<Bytes>);
 
 /// Returns the chunk at `offset` of the collection with this head, or `None` if a record is missing or
 /// malformed.

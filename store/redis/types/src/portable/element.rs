@@ -109,6 +109,16 @@ impl Element {
             .fold(OVERHEAD_BYTES, |sum, it| sum + OVERHEAD_BYTES + it.len())
     }
 
+    /// Returns a lower bound for the element's size in a tree, in bytes.
+    pub(super) fn stored_size_min(&self) -> u64 {
+        let size = match self {
+            Element::Scored { member, .. } => 2 * member.len(),
+            Element::Consumer { name, .. } | Element::Pending { consumer: name, .. } => name.len(),
+            _ => self.strings().map(Bytes::len).sum(),
+        };
+        2 + size as u64
+    }
+
     pub(super) fn check(&self) -> Result<(), &'static str> {
         match self {
             _ if self.strings().any(|it| it.len() > VALUE_BYTES_MAX) => {

@@ -17,12 +17,15 @@ use crate::tree::Direction;
 
 const CHANGED_ERROR: &str =
     "the collection changed between two of its parts; stop its clients, and start again";
-const NO_OWNER: &str = "a consumer or a pending entry comes before its group or its consumer";
+pub(super) const NO_OWNER: &str =
+    "a consumer or a pending entry comes before its group or its consumer";
 
-/// The treatment of an existing key, and of an element that a client writes between two chunks.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum OnConflict {
+/// The treatment of an existing key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnConflict {
+    /// The collection replaces the key's value.
     Replace,
+    /// The key keeps its value.
     Keep,
 }
 
@@ -206,7 +209,11 @@ fn find_in_stream(
     })
 }
 
-fn put_in_stream(cx: &mut Context<'_>, stream: &mut Stream, element: &Element) -> Outcome<()> {
+pub(super) fn put_in_stream(
+    cx: &mut Context<'_>,
+    stream: &mut Stream,
+    element: &Element,
+) -> Outcome<()> {
     match (element, group_of(cx, stream, element)?) {
         (
             Element::Stream {

@@ -3,22 +3,26 @@
 //! Each has the words `name key wall_ms argument…`; a long argument takes several. The reply is a bulk
 //! string of three varints, the first of which selects the [`Answer`], and then possibly a chunk.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use tinykv_command::value::PlacementTime;
 use tinykv_keys::{Database, VALUE_BYTES_MAX};
 
+use super::draft::DraftId;
 use super::dump::Collector;
 use super::load::{self, OnConflict};
 use super::{CHUNK_ELEMENTS, Chunk, Element};
 use crate::context::Context;
 use crate::failure::{Outcome, error, syntax_error};
-use crate::reply::Reply;
+use crate::reply::{Protocol, Reply};
 use crate::time::Times;
 use crate::unit::{Ending, Unit, UnitResult};
 use crate::varint;
 
 /// The [size](Element::size) at which a dump ends. A smaller collection is dumped atomically.
 const DUMP_BYTES: usize = 16 << 20;
+
+/// The name of the command of [`Request::Build`].
+pub(super) const BUILD: &str = "chunk.build";
 
 /// An operation on one key. Chunks are encoded, and no larger than [`Chunk::split`] leaves them.
 #[derive(Clone, Debug)]
@@ -35,6 +39,17 @@ pub enum Request {
     Load(Bytes),
     /// Like `Load`, but replaces neither a key nor an element.
     Add(Bytes),
+    /// Adds a chunk, which may be [joined](Chunk::has_room), to a draft. It must be the first unit of its call.
+    /// After the last chunk, its [tail](Chunk::tail) is sent until the answer is not `Building`. Building may
+    /// start again from any earlier chunk.
+    Build {
+        /// The draft, or `None` to begin one.
+        draft: Option<DraftId>,
+        /// The treatment of a value that the key has before the draft is complete.
+        existing: OnConflict,
+        /// The chunk.
+        chunk: Bytes,
+    },
 }
 
 /// The answer to a [`Request`].
@@ -55,6 +70,10 @@ pub enum Answer {
     },
     /// The dump.
     Chunk(Chunk),
+    /// The draft has the chunk, and is not complete.
+    Building(DraftId),
+    /// The cluster's version has no drafts.
+    Unsupported,
 }
 
 impl Request {
@@ -62,11 +81,21 @@ impl Request {
     /// shows this time now, and otherwise to placement time.
     pub fn unit(self, raw_key: &Bytes, wall_ms: Option<u64>) -> Unit {
         let number = |number| Bytes::from(varint::join(&[number], &[]));
+        let mut options = None;
         let (name, argument) = match self {
             Request::Dump { offset } => ("chunk.dump", number(offset)),
             Request::Compare(chunk) => ("chunk.compare", chunk),
             Request::Load(chunk) => ("chunk.load", chunk),
             Request::Add(chunk) => ("chunk.add", chunk),
+            Request::Build {
+                draft,
+                existing,
+                chunk,
+            } => {
+                let keeps = u64::from(existing == OnConflict::Keep);
+                options = Some(varint::join(&[draft.map_or(0, |it| it.0), keeps], &[]));
+                (BUILD, chunk)
+            }
         };
         let (database, key) = Database::of(raw_key).unwrap_or((Database::default(), raw_key));
         let mut words = vec![
@@ -74,6 +103,7 @@ impl Request {
             raw_key.slice_ref(key),
             number(wall_ms.unwrap_or(0)),
         ];
+        words.extend(options.map(Bytes::from));
         words.extend(
             argument
                 .chunks(VALUE_BYTES_MAX)
@@ -96,6 +126,8 @@ impl Answer {
         let reply = result.replies.first().cloned().unwrap_or_default();
         let message = match (&result.ending, reply.strip_prefix(b"-")) {
             (Ending::Failed(message), _) => message.into(),
+            // The reply of a store from before cluster version 7.
+            (_, Some(b"ERR unknown command 'chunk.build'\r\n")) => return Ok(Answer::Unsupported),
             (_, Some(message)) => String::from_utf8_lossy(message),
             _ => {
                 return Answer::decode(&reply)
@@ -118,8 +150,20 @@ impl Answer {
                 len,
                 at: PlacementTime(at),
             },
+            [5, draft, _] => Answer::Building(DraftId(draft)),
+            [6, ..] => Answer::Unsupported,
             _ => Answer::Chunk(Chunk::decode(&reply.slice_ref(body))?),
         })
+    }
+
+    /// Returns the result of a unit with this answer.
+    pub fn into_result(self) -> UnitResult {
+        let mut out = BytesMut::new();
+        self.into_reply().encode(Protocol::default(), &mut out);
+        UnitResult {
+            replies: vec![out.freeze()],
+            ..UnitResult::default()
+        }
     }
 
     fn into_reply(self) -> Reply {
@@ -129,6 +173,8 @@ impl Answer {
             Answer::Loaded => vec![2, 0, 0],
             Answer::Contained { len, at } => varint::join(&[3, len, at.0], &[]),
             Answer::Chunk(chunk) => varint::join(&[4, 0, 0], &chunk.encode()),
+            Answer::Building(draft) => varint::join(&[5, draft.0, 0], &[]),
+            Answer::Unsupported => vec![6, 0, 0],
         }))
     }
 }
@@ -164,6 +210,11 @@ pub(crate) fn load(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     load::load(cx, &words[1], &chunk, OnConflict::Replace).map(Answer::into_reply)
 }
 
+/// Refuses the command inside a workspace, because a leader runs it as a [step](super::draft::Step).
+pub(crate) fn build(_: &mut Context<'_>, _: &[Bytes]) -> Outcome {
+    Err(error("a draft's request must be alone in its call"))
+}
+
 fn parse_chunk(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome<Chunk> {
     cx.meter
         .charge_for_command(words[3..].iter().map(Bytes::len).sum())?;
@@ -174,7 +225,7 @@ fn parse_chunk(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome<Chunk> {
     Ok(chunk)
 }
 
-fn parse_times(cx: &Context<'_>, words: &[Bytes]) -> Outcome<Times> {
+pub(super) fn parse_times(cx: &Context<'_>, words: &[Bytes]) -> Outcome<Times> {
     Ok(match parse_number(&words[2])? {
         0 => Times::default(),
         wall_ms => Times::new(cx.now(), wall_ms),
@@ -185,7 +236,10 @@ fn parse_number(mut word: &[u8]) -> Outcome<u64> {
     varint::take(&mut word).ok_or_else(syntax_error)
 }
 
-fn convert_expiries(chunk: &mut Chunk, convert: &dyn Fn(PlacementTime) -> PlacementTime) {
+pub(super) fn convert_expiries(
+    chunk: &mut Chunk,
+    convert: &dyn Fn(PlacementTime) -> PlacementTime,
+) {
     chunk.expires_at = chunk.expires_at.map(convert);
     for element in &mut chunk.elements {
         if let Element::Field { expires_at, .. } = element {

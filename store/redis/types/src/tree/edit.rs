@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tinykv_command::effects::Generation;
 
 use super::node::{Link, Separator};
-use super::{COLLECTION_BYTES_MAX, Node, PART_BYTES_MAX, PREFIX_BYTES_MIN, Part, Tree};
+use super::{COLLECTION_BYTES_MAX, Node, OwnedEntry, PART_BYTES_MAX, PREFIX_BYTES_MIN, Part, Tree};
 use crate::context::Context;
 use crate::failure::{Outcome, ensure};
 use crate::meter::NODE_WORK;
@@ -28,6 +28,19 @@ impl Tree {
         self.expect(cx, position <= self.len())?;
         let mut root = self.take_root(cx)?;
         self.write_below(cx, &mut root, position, Some(name), value)?;
+        self.put_root(cx, root)
+    }
+
+    /// Adds entries at the end, and writes each page once. The names must agree with that order.
+    pub(crate) fn append(&mut self, cx: &mut Context<'_>, entries: &[OwnedEntry]) -> Outcome<()> {
+        let mut items = Vec::new();
+        for (name, value) in entries {
+            self.new_part(cx, name, cx.state.page_bytes / 16)?
+                .put(&mut items);
+            self.new_part(cx, value, 0)?.put(&mut items);
+        }
+        let mut root = self.take_root(cx)?;
+        self.append_below(cx, &mut root, &items)?;
         self.put_root(cx, root)
     }
 
@@ -131,6 +144,16 @@ impl Tree {
             }
         }
         Ok(())
+    }
+
+    fn append_below(&mut self, cx: &mut Context<'_>, node: &mut Node, items: &[u8]) -> Outcome<()> {
+        let len = node.len();
+        if node.is_leaf() {
+            return self.require(cx, node.splice(len..len, items));
+        }
+        let mut child = self.take_child(cx, node, len - 1)?;
+        self.append_below(cx, &mut child, items)?;
+        self.put_child(cx, node, len - 1..len, child)
     }
 
     /// Inserts an entry if there is a name, and replaces a value otherwise.

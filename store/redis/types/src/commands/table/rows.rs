@@ -436,6 +436,8 @@ pub(super) static ROWS: &[Command] = rows! {
             "Writes a chunk";
         "chunk.add" -4 [write denyoom] ONE_KEY request::add()
             "Writes a chunk without replacing anything";
+        "chunk.build" -5 [write denyoom] ONE_KEY request::build()
+            "Adds a chunk to a draft";
     }
     "server" for Scripts {
         "info" -1 [loading stale] NO_KEY server::info()
