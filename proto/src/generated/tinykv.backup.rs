@@ -221,6 +221,7 @@ pub struct Cursor {
     #[prost(enumeration = "Likeness", tag = "3")]
     pub likeness: i32,
     /// The number of the cluster's elements that no chunk has matched yet.
+    /// For a `MISSING` key, the id of its draft instead, or 0 if it has none.
     #[prost(uint64, tag = "4")]
     pub unmatched: u64,
     /// The time at which the cluster's elements were counted.
@@ -352,7 +353,7 @@ impl Family {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Likeness {
-    /// The key is absent, or holds exactly some leading chunks, as after an interrupted restore.
+    /// The key is absent. Below cluster version 7, it may also hold exactly some leading chunks.
     Missing = 0,
     Matching = 1,
     Different = 2,

@@ -48,12 +48,13 @@ fn collections_round_trip_through_a_backup_and_a_clone() {
     assert_eq!(contents(&mut redis), before);
     assert_eq!(export(&cluster), exported);
 
-    // An interrupted restore leaves the first chunks of a key.
+    // A key with exactly its first chunks is the work of a client, and not of an interrupted restore.
     run(
         &mut redis,
         "LTRIM k:list 0 511; ZREMRANGEBYRANK k:zset 1024 -1",
     );
-    assert_eq!(restore(&cluster, "--prefix k:"), [2, 0, 6]);
+    cluster.assert_refused("restore b", "would overwrite 2 keys");
+    assert_eq!(restore(&cluster, "--prefix k: --yes"), [0, 2, 6]);
     assert_eq!(export(&cluster), exported);
 
     let clone = cluster.json("clone create trial")["placement"].clone();

@@ -2,13 +2,18 @@
 //!
 //! The chunks of a key are processed in order, possibly by several calls and leaders. The [`Cursor`]
 //! carries the state between them. Processing may start again from any earlier cursor.
+//!
+//! A long collection is written through a draft. Below cluster version 7, its chunks go directly into the key.
 
 use bytes::Bytes;
 use tinykv_backup::{Error, file};
 use tinykv_command::value::PlacementTime;
+use tinykv_keys::cluster_version::DRAFTS_FROM;
 use tinykv_proto::backup::{Cursor, Likeness, Pair, RestoreFileRequest, Tally};
 use tinykv_types::call::{Attempts, NextStep};
-use tinykv_types::portable::{Answer, Chunk, Request};
+use tinykv_types::portable::draft::DraftId;
+use tinykv_types::portable::{Answer, Chunk, OnConflict, Request};
+use tinykv_types::unit::Unit;
 
 use super::BackupService;
 use super::restore::{count, is_expired};
@@ -29,6 +34,7 @@ struct KeyChunk<'a> {
 
 impl BackupService {
     /// Processes the leading pairs. Returns their number, their tally and the cursor after them.
+    /// The number is 0 while a draft is being completed.
     pub(super) async fn restore_chunks(
         &self,
         to: &Destination,
@@ -37,8 +43,17 @@ impl BackupService {
         cursor: &Cursor,
     ) -> Result<(usize, Tally, Cursor), ServeError> {
         let mut pieces = decode_leading(pairs, cursor)?;
-        if !request.writes || request.keeps_values {
+        if (!request.writes || request.keeps_values) && draft_of(cursor).is_none() {
             self.compare_chunks(to, &mut pieces).await?;
+        }
+        let first = &pieces[0];
+        let begins_draft =
+            self.has_drafts() && first.chunk.offset == 0 && !first.chunk.is_small_collection();
+        if request.writes
+            && first.is_wanted(self.time())
+            && (begins_draft || draft_of(cursor).is_some())
+        {
+            return self.build_draft(to, request, pairs, pieces.remove(0)).await;
         }
         if request.writes {
             let load = match request.keeps_values {
@@ -56,6 +71,56 @@ impl BackupService {
         Ok((pieces.len(), tally, pieces[pieces.len() - 1].next_cursor()))
     }
 
+    fn has_drafts(&self) -> bool {
+        self.shared.cluster.require(DRAFTS_FROM).is_ok()
+    }
+
+    /// Takes one step of the draft of the first pair, which `piece` holds.
+    async fn build_draft(
+        &self,
+        to: &Destination,
+        request: &RestoreFileRequest,
+        pairs: &[Pair],
+        mut piece: KeyChunk<'_>,
+    ) -> Result<(usize, Tally, Cursor), ServeError> {
+        let (key, mut taken) = (&pairs[0].key, 1);
+        while piece.chunk.has_room()
+            && let Some(pair) = pairs.get(taken)
+        {
+            piece.chunk.join(decode_chunk(pair, piece.chunk.end())?);
+            taken += 1;
+        }
+        let step = Request::Build {
+            draft: draft_of(&piece.state),
+            existing: match request.keeps_values {
+                true => OnConflict::Keep,
+                false => OnConflict::Replace,
+            },
+            chunk: piece.chunk.encode(),
+        };
+        let units = vec![step.unit(key, None)];
+        match self.run_leading(to, &[piece.pair], units).await?.remove(0) {
+            Answer::Building(draft) => {
+                piece.state.unmatched = draft.0;
+                if piece.chunk.is_last {
+                    piece.state.key = key.clone();
+                    return Ok((0, Tally::default(), piece.state));
+                }
+            }
+            Answer::Different => piece.state.set_likeness(Likeness::Different),
+            // The previous leader learned of the cluster version before this one.
+            Answer::Unsupported => return Err(RegionError::StaleCommand.into()),
+            _ => {}
+        }
+        let now = self.time();
+        let mut tally = Tally {
+            bytes: count(&pairs[..taken], now).bytes,
+            ..Tally::default()
+        };
+        piece.add_to(&mut tally, now);
+        Ok((taken, tally, piece.next_cursor()))
+    }
+
     async fn compare_chunks(
         &self,
         to: &Destination,
@@ -66,7 +131,13 @@ impl BackupService {
         let open: Vec<_> = pieces.iter_mut().filter(|it| is_open(it)).collect();
         let answers = self.run_requests(to, &open, Request::Compare).await?;
         for (piece, answer) in open.into_iter().zip(answers) {
-            let likeness = piece.on_compared(&answer);
+            let likeness = match piece.on_compared(&answer) {
+                // Only a restore without drafts leaves the first chunks of a key.
+                Likeness::Missing if piece.chunk.offset > 0 && self.has_drafts() => {
+                    Likeness::Different
+                }
+                likeness => likeness,
+            };
             piece.state.set_likeness(likeness);
         }
         Ok(())
@@ -79,10 +150,7 @@ impl BackupService {
         load: fn(Bytes) -> Request,
     ) -> Result<(), ServeError> {
         let now = self.time();
-        let is_wanted = |it: &KeyChunk<'_>| {
-            it.state.likeness() == Likeness::Missing && !is_expired(it.pair, now)
-        };
-        let wanted: Vec<_> = pieces.iter_mut().filter(|it| is_wanted(it)).collect();
+        let wanted: Vec<_> = pieces.iter_mut().filter(|it| it.is_wanted(now)).collect();
         let answers = self.run_requests(to, &wanted, load).await?;
         for (piece, answer) in wanted.into_iter().zip(answers) {
             if answer == Answer::Different {
@@ -100,35 +168,51 @@ impl BackupService {
         request: fn(Bytes) -> Request,
     ) -> Result<Vec<Answer>, ServeError> {
         let mut answers = Vec::with_capacity(pieces.len());
-        while let left @ [first, ..] = &pieces[answers.len()..] {
+        let pairs = Vec::from_iter(pieces.iter().map(|it| it.pair));
+        while let left @ [_, ..] = &pairs[answers.len()..] {
             let units = left
                 .iter()
-                .map(|it| request(it.pair.value.clone()).unit(&it.pair.key, None));
-            let nonce = self.shared.platform.env().random_u64();
-            let mut attempts = Attempts::new(units.collect(), None, self.time(), nonce);
-            (attempts.call.home, attempts.call.may_move) = (first.pair.key.clone(), false);
-            let results = loop {
-                let run = || {
-                    self.units
-                        .run(to.target, attempts.call.clone(), to.deadline)
-                };
-                let response = self.retry_while_busy(to, run).await?;
-                match attempts.on_response(response) {
-                    NextStep::Done(results) => break results,
-                    NextStep::Send => {}
-                    _ => return Err(RegionError::StaleCommand.into()),
-                }
-            };
-            for (piece, result) in left.iter().zip(&results) {
-                answers
-                    .push(Answer::from_result(result).map_err(|it| chunk_error(piece.pair, &it))?);
-            }
+                .map(|it| request(it.value.clone()).unit(&it.key, None));
+            answers.extend(self.run_leading(to, left, units.collect()).await?);
         }
         Ok(answers)
+    }
+
+    /// Makes one call with a unit for each pair, and returns the leading answers; at least one.
+    async fn run_leading(
+        &self,
+        to: &Destination,
+        pairs: &[&Pair],
+        units: Vec<Unit>,
+    ) -> Result<Vec<Answer>, ServeError> {
+        let nonce = self.shared.platform.env().random_u64();
+        let mut attempts = Attempts::new(units, None, self.time(), nonce);
+        (attempts.call.home, attempts.call.may_move) = (pairs[0].key.clone(), false);
+        let results = loop {
+            let run = || {
+                self.units
+                    .run(to.target, attempts.call.clone(), to.deadline)
+            };
+            let response = self.retry_while_busy(to, run).await?;
+            match attempts.on_response(response) {
+                NextStep::Done(results) => break results,
+                NextStep::Send => {}
+                _ => return Err(RegionError::StaleCommand.into()),
+            }
+        };
+        let results = pairs.iter().zip(&results);
+        results
+            .map(|(pair, result)| Answer::from_result(result).map_err(|it| chunk_error(pair, &it)))
+            .collect()
     }
 }
 
 impl KeyChunk<'_> {
+    /// Returns whether a restore writes the chunk.
+    fn is_wanted(&self, now: PlacementTime) -> bool {
+        self.state.likeness() == Likeness::Missing && !is_expired(self.pair, now)
+    }
+
     /// Returns the key's likeness including this chunk. A key equals the backup if it contains all chunks
     /// and has as many elements. Both sides are counted as of one time, because fields may expire.
     fn on_compared(&mut self, answer: &Answer) -> Likeness {
@@ -182,15 +266,17 @@ impl KeyChunk<'_> {
     }
 }
 
-/// Decodes the pairs of one step: at least one, and at most one of each key.
+/// Decodes the pairs of one step: some small collections, or one chunk of a long one.
 fn decode_leading<'a>(pairs: &'a [Pair], cursor: &Cursor) -> Result<Vec<KeyChunk<'a>>, ServeError> {
     let (mut pieces, mut bytes, mut state) = (Vec::new(), 0, cursor.clone());
     for pair in pairs.iter().take(STEP_CHUNKS_MAX) {
-        let chunk = Chunk::decode(&pair.value)
-            .filter(|chunk| chunk.offset == state.offset)
-            .ok_or_else(|| chunk_error(pair, "a part of it is missing or damaged in the backup"))?;
+        let chunk = decode_chunk(pair, state.offset)?;
+        let is_long = !chunk.is_small_collection();
+        if is_long && !pieces.is_empty() {
+            break;
+        }
         bytes += pair.key.len() + pair.value.len();
-        let is_full = !chunk.is_last || bytes >= STEP_BYTES_MAX;
+        let is_full = is_long || bytes >= STEP_BYTES_MAX;
         let state = std::mem::take(&mut state);
         pieces.push(KeyChunk { pair, chunk, state });
         if is_full {
@@ -198,6 +284,18 @@ fn decode_leading<'a>(pairs: &'a [Pair], cursor: &Cursor) -> Result<Vec<KeyChunk
         }
     }
     Ok(pieces)
+}
+
+fn decode_chunk(pair: &Pair, offset: u64) -> Result<Chunk, ServeError> {
+    Chunk::decode(&pair.value)
+        .filter(|chunk| chunk.offset == offset)
+        .ok_or_else(|| chunk_error(pair, "a part of it is missing or damaged in the backup"))
+}
+
+/// Returns the draft of the cursor's key. It has no field of its own, which an older coordinator would drop.
+fn draft_of(cursor: &Cursor) -> Option<DraftId> {
+    (cursor.likeness() == Likeness::Missing && cursor.unmatched > 0)
+        .then_some(DraftId(cursor.unmatched))
 }
 
 fn chunk_error(pair: &Pair, reason: &str) -> ServeError {

@@ -123,11 +123,40 @@ impl BackupService {
             }
             let outside = batch.drain(inside..).next();
             check(family, to.space, &batch)?;
-            self.restore_batch(&to, &request, family, batch, progress)
-                .await?;
+            if family != Family::Collections {
+                self.restore_batch(&to, &request, family, batch, progress)
+                    .await?;
+            } else if !self
+                .restore_collections(&to, &request, &batch, until, progress)
+                .await?
+            {
+                return Ok(());
+            }
             if let Some(outside) = outside {
                 progress.cursor.key = outside.key;
                 return Ok(());
+            }
+        }
+    }
+
+    /// Processes chunks until the time `until`. Returns whether all are done.
+    async fn restore_collections(
+        &self,
+        to: &Destination,
+        request: &RestoreFileRequest,
+        mut left: &[Pair],
+        until: Duration,
+        progress: &mut Progress,
+    ) -> Result<bool, ServeError> {
+        loop {
+            let to = self.with_batch_deadline(to);
+            let (done, tally, cursor) = self
+                .restore_chunks(&to, request, left, &progress.cursor)
+                .await?;
+            add_tally(&mut progress.tally, &tally);
+            (left, progress.cursor) = (&left[done..], cursor);
+            if left.is_empty() || self.shared.platform.now() > until {
+                return Ok(left.is_empty());
             }
         }
     }
@@ -140,21 +169,7 @@ impl BackupService {
         batch: Vec<Pair>,
         progress: &mut Progress,
     ) -> Result<(), ServeError> {
-        if family == Family::Collections {
-            let mut left = &batch[..];
-            while !left.is_empty() {
-                let (done, tally, cursor) = self
-                    .restore_chunks(
-                        &self.with_batch_deadline(to),
-                        request,
-                        left,
-                        &progress.cursor,
-                    )
-                    .await?;
-                add_tally(&mut progress.tally, &tally);
-                (left, progress.cursor) = (&left[done..], cursor);
-            }
-        } else if request.writes {
+        if request.writes {
             let existing = match request.keeps_values {
                 true => OnConflict::Keep,
                 false => OnConflict::Replace,
