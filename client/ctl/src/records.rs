@@ -125,6 +125,22 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// Returns the record's chunk without its elements, or `None` for a string.
+    pub(crate) fn chunk_header(&self) -> Option<Chunk> {
+        self.is_chunk
+            .then(|| Chunk::decode_header(&self.value).expect("the reader has checked it"))
+    }
+
+    /// Returns whether the record continues a collection.
+    pub(crate) fn is_continuation(&self) -> bool {
+        self.chunk_header().is_some_and(|it| it.offset > 0)
+    }
+
+    /// Returns whether the record completes its key's value.
+    pub(crate) fn is_last(&self) -> bool {
+        self.chunk_header().is_none_or(|it| it.is_last)
+    }
+
     /// Returns the record's chunk, or `None` for a string.
     pub(crate) fn chunk(&self) -> Option<Chunk> {
         self.is_chunk

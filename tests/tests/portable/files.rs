@@ -1,9 +1,10 @@
 //! Exports and imports of collections, and the other commands on keys.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::json;
+use tinykv_cluster::resp::Answer;
 use tinykv_cluster::{Cluster, Node};
 
 use super::{KEYS, contents, export, fill, run, start};
@@ -13,6 +14,7 @@ pub(super) fn spawn(cluster: &Cluster, line: &str) -> Child {
     Command::new(cluster.binary())
         .args(["-u", &cluster.placements().join(","), "--timeout", "30"])
         .args(line.split(' '))
+        .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -46,13 +48,10 @@ fn collections_round_trip_through_an_export() {
 
     // The sixth record is the second of the list.
     run(&mut redis, "LTRIM k:list 0 99");
-    cluster.assert_refused(
-        "import --skip 5 all.jsonl",
-        "changed between two of its parts",
-    );
+    for command in ["import", "import --check"] {
+        cluster.assert_refused(&format!("{command} --skip 5 all.jsonl"), "use --skip 4");
+    }
     cluster.json("import --skip 4 all.jsonl");
-    run(&mut redis, "LTRIM k:list 0 1023");
-    cluster.json("import --skip 5 all.jsonl");
     assert_eq!(export(&cluster), exported);
 
     cluster.assert_refused("get k:hash", "holds a Redis hash");
@@ -87,4 +86,30 @@ fn collections_round_trip_through_an_export() {
         cluster.ctl_ok(&["export", "--records", "jsonl", "--data-dir", &dir]),
         exported
     );
+}
+
+#[test]
+fn an_imported_set_appears_whole_or_not_at_all() {
+    let (cluster, mut redis) = start(1);
+    run(&mut redis, "SADD tags old");
+    let members = Vec::from_iter((0..8_000).map(|it| (it / 2).to_string()));
+    let first = json!({"key": "tags", "type": "set", "members": members, "more": true});
+    let last = json!({"key": "tags", "type": "set", "members": ["7", "x"], "offset": 8_000});
+    for (rest, code, len) in [(String::new(), 1, 2), (format!("{last}\n"), 0, 4_001)] {
+        let mut import = spawn(&cluster, "import --records jsonl");
+        let mut input = import.stdin.take().expect("piped");
+        input
+            .write_all(format!("{first}\n").as_bytes())
+            .expect("it reads");
+        cluster.ctl_ok(&["region", "split", &format!("t{len}"), "--wait"]);
+        assert_eq!(
+            run(&mut redis, "SADD tags new; SCARD tags")[1],
+            Answer::Integer(2)
+        );
+        input.write_all(rest.as_bytes()).expect("it reads");
+        drop(input);
+        let ended = import.wait_with_output().expect("it ends");
+        assert_eq!(ended.status.code(), Some(code), "{ended:?}");
+        assert_eq!(run(&mut redis, "SCARD tags"), [Answer::Integer(len)]);
+    }
 }

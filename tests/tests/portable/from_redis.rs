@@ -64,6 +64,13 @@ fn a_running_redis_is_imported() {
         run(&mut tinykv, "TTL later")[0],
         Answer::Integer(800..=1_030)
     ));
+    let before = contents(&mut tinykv);
+    run(
+        &mut redis,
+        "LPOP k:list; EVAL redis.call('RPUSH','k:list',redis.call('GET','huge')) 0",
+    );
+    cluster.assert_refused(&import, "`k:list` of database 0");
+    assert_eq!(contents(&mut tinykv), before);
     run(&mut redis, "SELECT 16; SET a b");
     cluster.assert_refused(&import, "database 16 has keys");
     cluster.assert_refused(&format!("{import} --skip 1"), "--skip needs a file");

@@ -474,6 +474,14 @@ fn an_invalid_or_incomplete_collection_is_refused() {
         (r#""set","members":["a"],"more":true"#, "ends inside a set"),
         (r#""set","members":["a"],"offset":1"#, "are missing"),
         (
+            r#""stream","entries":[["2-0",["f","v"]]],"more":true}|{"key":"k","type":"stream","offset":1,"entries":[["1-0",["f","v"]]]"#,
+            "must ascend",
+        ),
+        (
+            r#""stream","consumers":[{"group":"g","name":"c","seen_at":"2026-01-01T00:00:00Z"}]"#,
+            "before its group",
+        ),
+        (
             r#""set","members":["a"],"more":true}|{"key":"b","value":"""#,
             "must continue here, at offset 1",
         ),

@@ -25,9 +25,11 @@ mod target;
 mod window;
 mod written_prefix;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -108,6 +110,7 @@ impl Import {
         if self.check || source.is_file() {
             let to_the_end = ReaderOptions {
                 skip: 0,
+                resumes_after: self.skip,
                 continues_on_error: true,
                 is_transactional: self.kind.txn,
             };
@@ -130,13 +133,14 @@ impl Import {
         account.done = WrittenPrefix::new(self.skip);
         let plan = ReaderOptions {
             skip: self.skip,
+            resumes_after: self.skip,
             continues_on_error: false,
             is_transactional: self.kind.txn,
         };
         let batches = start(plan)?;
         let target = match self.kind.txn {
             true => Target::Transactional(self.kind.connect(global).await?),
-            false => Target::Raw(Client::new(global)),
+            false => Target::Raw(Client::new(global), load::Uploads::default()),
         };
         let mut import = Importer {
             target,
@@ -251,6 +255,8 @@ impl Importer {
 #[derive(Debug, Default)]
 struct Totals {
     written: TransferStats,
+    /// The records of incomplete collections, by key. They count as written with the last one.
+    incomplete: BTreeMap<Bytes, TransferStats>,
     undetermined: u64,
     not_written: u64,
     /// Number of resent records, counting every resend.
@@ -296,7 +302,7 @@ impl Totals {
     }
 
     fn add(&mut self, batch: &Batch, fate: &BatchOutcome) {
-        if fate.undetermined.is_empty() && fate.not_written.is_empty() {
+        if fate.undetermined.is_empty() && fate.not_written.is_empty() && batch.before < batch.end {
             self.done.add(batch.before, batch.end);
         }
         for record in &batch.records {
@@ -306,12 +312,26 @@ impl Totals {
             } else if fate.not_written.contains(&record.key) {
                 self.not_written += 1;
             } else {
-                self.written.add(&record.key, &record.value);
+                self.add_written(record);
             }
         }
         self.resent += fate.resent;
         if self.undetermined_error.is_none() {
             self.undetermined_error.clone_from(&fate.undetermined_error);
+        }
+    }
+
+    fn add_written(&mut self, record: &Record) {
+        let earlier = self.incomplete.remove(&record.key);
+        let mut value = earlier
+            .filter(|_| record.is_continuation())
+            .unwrap_or_default();
+        value.add(&record.key, &record.value);
+        if record.is_last() {
+            self.written.records += value.records;
+            self.written.bytes += value.bytes;
+        } else {
+            self.incomplete.insert(record.key.clone(), value);
         }
     }
 
@@ -417,8 +437,6 @@ impl Totals {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     #[test]

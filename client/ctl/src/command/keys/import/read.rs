@@ -24,9 +24,9 @@ pub(super) type RecordSink<'a> =
 /// Records that are written together, in input order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Batch {
-    /// Number of input records before this batch.
+    /// The `end` of the previous batch, or the number of skipped records.
     pub(super) before: u64,
-    /// Number of input records up to and including this batch.
+    /// Number of input records up to the last one that completes a value. An import can resume there.
     pub(super) end: u64,
     pub(super) records: Vec<Record>,
     /// Total size of the keys and values.
@@ -71,6 +71,8 @@ pub(super) enum ReaderEvent {
 pub(super) struct ReaderOptions {
     /// Number of leading records to skip.
     pub(super) skip: u64,
+    /// The value of `--skip`, which must not divide a collection. A check skips nothing itself.
+    pub(super) resumes_after: u64,
     /// Whether to continue reading after a problem.
     pub(super) continues_on_error: bool,
     /// Whether the records become transactional keys, which cannot expire.
@@ -116,7 +118,7 @@ fn read(
     plan: ReaderOptions,
 ) {
     let mut batch = Batch::default();
-    let mut count = 0;
+    let (mut count, mut complete) = (0, 0);
     let send = |event| match sender.blocking_send(event) {
         Ok(()) => ControlFlow::Continue(()),
         Err(_gone) => ControlFlow::Break(()),
@@ -127,6 +129,12 @@ fn read(
                 let what = "transactional keys cannot hold collections; import without --txn";
                 Err(Problem::at(record.line, None, what.to_owned()))
             }
+            _ if count == plan.resumes_after && complete < count => {
+                let what =
+                    format!("--skip {count} ends inside a collection; use --skip {complete}");
+                count += 1;
+                Err(Problem::at(record.line, None, what))
+            }
             Some(_) if plan.is_transactional => {
                 let what =
                     "transactional keys cannot expire; remove expires_at, or import without --txn";
@@ -134,6 +142,9 @@ fn read(
             }
             _ => Ok(record),
         });
+        if read.as_ref().is_ok_and(Record::is_last) {
+            complete = count + 1;
+        }
         match read {
             Ok(record) if count < plan.skip => {
                 count += 1;
@@ -144,13 +155,13 @@ fn read(
             Ok(record) => {
                 count += 1;
                 batch.push(record);
-                batch.end = count;
+                batch.end = complete;
             }
             Err(problem) => {
                 if !batch.records.is_empty() {
                     send(ReaderEvent::Batch(std::mem::replace(
                         &mut batch,
-                        Batch::after(count),
+                        Batch::after(complete),
                     )))?;
                 }
                 send(ReaderEvent::Problem(problem))?;
@@ -164,7 +175,7 @@ fn read(
         if batch.is_full() || (may_wait && writer_is_idle) {
             send(ReaderEvent::Batch(std::mem::replace(
                 &mut batch,
-                Batch::after(count),
+                Batch::after(complete),
             )))?;
         }
         ControlFlow::Continue(())
@@ -199,6 +210,7 @@ mod tests {
 
     const TO_THE_END: ReaderOptions = ReaderOptions {
         skip: 0,
+        resumes_after: 0,
         continues_on_error: true,
         is_transactional: false,
     };
@@ -260,6 +272,26 @@ mod tests {
         let (batches, _) = all("a\tb\nc\td\n\ne\tf\n", plan);
         assert_eq!(lines(&batches), [4]);
         assert_eq!((batches[0].before, batches[0].text_bytes), (2, 12));
+    }
+
+    #[test]
+    fn an_import_never_resumes_inside_a_collection() {
+        let part = |offset| {
+            let more = offset < 1_100;
+            format!(r#"{{"key":"k","type":"list","offset":{offset},"more":{more},"items":["a"]}}"#)
+        };
+        let input = Vec::from_iter((0..=1_100).map(part)).join("\n");
+        let (mut batches, _) = all(input.clone(), TO_THE_END);
+        assert_eq!(batches.pop().map(|it| it.before..it.end), Some(0..1_101));
+        assert!(batches.iter().all(|it| it.end == 0));
+        let plan = ReaderOptions {
+            resumes_after: 7,
+            ..TO_THE_END
+        };
+        assert_eq!(
+            all(input, plan).1,
+            ["line 8: --skip 7 ends inside a collection; use --skip 0"]
+        );
     }
 
     #[test]

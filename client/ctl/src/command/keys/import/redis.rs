@@ -1,7 +1,8 @@
 //! Reads the keys of a running Redis as records, with `SCAN` and the commands of each type.
 //!
 //! Strings and small collections are read in pipelines. A second connection reads long collections page by
-//! page, under `WATCH`, so that a change between two pages is noticed. Nothing is written to the server.
+//! page, under `WATCH`, so that a change between two pages is noticed. Such a collection gets no last record,
+//! and so is not published. Nothing is written to the server.
 
 mod address;
 mod connection;
@@ -11,7 +12,7 @@ mod stream;
 use bytes::Bytes;
 use tinykv_command::value::CollectionKind;
 use tinykv_keys::{Database, check_key, check_value};
-use tinykv_types::portable::{Chunk, Element};
+use tinykv_types::portable::{Chunk, Element, Validator};
 
 use super::read::RecordSink;
 use crate::failure::Failure;
@@ -108,7 +109,7 @@ impl Server {
             output.refused.describe("keys that cannot be imported"),
             output
                 .changed
-                .describe("collections that changed while they were read, and may be inconsistent"),
+                .describe("collections that changed while they were read, and are not imported"),
         ];
         let problems: Vec<String> = problems.into_iter().flatten().collect();
         if !problems.is_empty() {
@@ -232,7 +233,11 @@ impl Server {
         }
         for (key, mut elements) in whole {
             pages::receive_expiries(&mut self.pager, &mut elements)?;
-            output.emit_chunk(key, 0, elements)?;
+            let chunk = Chunk {
+                is_last: true,
+                ..key.chunk(0, elements)
+            };
+            output.emit_chunk(key, &chunk, &mut Validator::default())?;
         }
         Ok(())
     }
@@ -241,16 +246,13 @@ impl Server {
         let kind = key.kind.expect("only collections have pages");
         let is_watched = self.pager.call(&[b"WATCH", &key.name])?.bytes().is_ok();
         let (mut offset, refused_before) = (0, output.refused.count);
+        let mut validator = Validator::default();
         let mut pass = |elements: Vec<Element>| {
-            let len = elements.len() as u64;
-            if output.refused.count == refused_before {
-                output.emit_chunk(key, offset, elements)?;
+            if output.refused.count == refused_before && !elements.is_empty() {
+                let chunk = key.chunk(offset, elements);
+                output.emit_chunk(key, &chunk, &mut validator)?;
+                offset = chunk.end();
             }
-            // Only a list needs exact offsets, and the pages of other types may repeat elements.
-            offset = match kind {
-                CollectionKind::List => offset + len,
-                _ => (offset + len).min(1),
-            };
             Ok(())
         };
         let read = match kind {
@@ -267,9 +269,30 @@ impl Server {
                 output
                     .changed
                     .add(key, "pause its writers, and import again");
+                return Ok(());
             }
         }
+        if output.refused.count == refused_before {
+            let last = Chunk {
+                is_last: true,
+                ..key.chunk(offset, Vec::new())
+            };
+            output.emit_chunk(key, &last, &mut validator)?;
+        }
         Ok(())
+    }
+}
+
+impl Key {
+    /// Returns a chunk of the key's collection that is not the last.
+    fn chunk(&self, offset: u64, elements: Vec<Element>) -> Chunk {
+        Chunk {
+            kind: self.kind.expect("only collections have chunks"),
+            expires_at: self.expires_at.map(Into::into),
+            offset,
+            is_last: false,
+            elements,
+        }
     }
 }
 
@@ -277,20 +300,12 @@ impl Output<'_> {
     fn emit_chunk(
         &mut self,
         key: &Key,
-        offset: u64,
-        elements: Vec<Element>,
+        chunk: &Chunk,
+        validator: &mut Validator,
     ) -> Result<(), Failure> {
-        let Some(kind) = elements.first().map(Element::kind) else {
-            return Ok(());
-        };
-        let chunk = Chunk {
-            kind,
-            expires_at: key.expires_at.map(Into::into),
-            offset,
-            is_last: true,
-            elements,
-        };
-        match chunk.check() {
+        match validator.admit(chunk) {
+            // The key was deleted after the scan.
+            Ok(()) if chunk.end() == 0 => {}
             Ok(()) => self.emit_record(key, chunk.encode())?,
             Err(reason) => self.refused.add(key, reason),
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tinykv_client::{BatchError, RawClient, TransactionClient};
 
-use super::load::PendingChunks;
+use super::load::{PendingChunks, Uploads};
 use super::outcome::BatchOutcome;
 use super::read::Batch;
 use crate::command::keys::collections::Client;
@@ -17,7 +17,7 @@ const RESENDS_MAX: usize = 8;
 /// The client that writes the records.
 #[derive(Clone)]
 pub(super) enum Target {
-    Raw(Client),
+    Raw(Client, Uploads),
     /// Each batch is one transaction.
     Transactional(TransactionClient),
 }
@@ -49,15 +49,16 @@ impl Target {
 
     async fn send(&self, records: &[Record], fate: &mut BatchOutcome) {
         match self {
-            Target::Raw(client) if records.iter().any(|record| record.is_chunk) => {
+            Target::Raw(client, uploads) if records.iter().any(|record| record.is_chunk) => {
                 let (strings, mut loads) = PendingChunks::separate(records);
-                let (put, loaded) = tokio::join!(put(&client.raw, &strings), loads.write(client));
+                let (put, loaded) =
+                    tokio::join!(put(&client.raw, &strings), loads.write(client, uploads));
                 fate.on_answer(put);
                 if let Err(error) = loaded {
                     fate.on_load_failed(loads.into_keys(), error);
                 }
             }
-            Target::Raw(client) => fate.on_answer(put(&client.raw, records).await),
+            Target::Raw(client, _) => fate.on_answer(put(&client.raw, records).await),
             Target::Transactional(client) => {
                 let committed = client.transaction(async |transaction| {
                     for record in records {
