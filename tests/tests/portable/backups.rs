@@ -163,3 +163,29 @@ fn a_consistent_backup_has_each_moved_element_once() {
         assert_eq!(found, Vec::from_iter(0..300));
     }
 }
+
+#[test]
+fn expired_fields_stay_out_of_backups_and_exports() {
+    let (cluster, mut redis) = start(1);
+    let names = Vec::from_iter((0..2_000).map(|it| format!("f{it}")));
+    run(
+        &mut redis,
+        &format!("HSET h keep 1 {} v", names.join(" v ")),
+    );
+    run(
+        &mut redis,
+        &format!("HPEXPIRE h 1 FIELDS 2000 {}", names.join(" ")),
+    );
+    while run(&mut redis, "HLEN h") != [Answer::Integer(1)] {}
+    create(&cluster);
+    let plan = cluster.json("restore b --dry-run");
+    assert!(
+        plan["equal"] == 1 && plan["bytes"].as_u64() < Some(40),
+        "{plan}"
+    );
+    let exported = export(&cluster);
+    assert!(exported.contains(r#""fields":[["keep","1"]]"#));
+    run(&mut redis, "DEL h");
+    assert_eq!(restore(&cluster, "--prefix h"), [1, 0, 0]);
+    assert_eq!(export(&cluster), exported);
+}

@@ -83,12 +83,14 @@ impl BackupService {
         while let Some(family) = families.pop_front() {
             let (source, start, end) =
                 (source.clone(), part.start_key.clone(), part.end_key.clone());
+            let now = self.time();
             let pairs = self.on_pool(move || {
                 Ok(Pairs::new(
                     source,
                     &Bounds::new(&start, &end),
                     family,
                     version,
+                    now,
                 )?)
             });
             let (Some(mut pairs), mut writer) = (pairs.await?, Writer::default()) else {

@@ -32,12 +32,16 @@ pub(super) struct Pairs {
     family: Family,
     reader: Reader,
     region_time: PlacementTime,
+    /// The time by which the fields of hashes have expired. An idle region's time lags behind it.
+    now: PlacementTime,
     stored: Iter,
     /// Whether `stored` is positioned at a record.
     has_stored: bool,
     pending: VecDeque<Record>,
     /// The key and head of the collection that is being read, and the offset of its next chunk.
     collection: Option<(Bytes, StoredValue, u64)>,
+    /// The number of its elements that are exported so far, which excludes expired fields.
+    exported: u64,
     /// Whether a collection was skipped because it belongs to another family.
     pub(super) has_collections: bool,
     /// Whether a version was skipped because it is newer than the backup's timestamp.
@@ -51,6 +55,7 @@ impl Pairs {
         bounds: &Bounds<'_>,
         family: Family,
         version: Timestamp,
+        now: PlacementTime,
     ) -> Result<Option<Pairs>, ViewError> {
         let kind = match family {
             Family::Raw | Family::Collections => Kind::Raw,
@@ -77,6 +82,8 @@ impl Pairs {
                 .filter(|(key, _)| range.contains(key))
                 .collect(),
             collection: None,
+            exported: 0,
+            now,
             has_collections: false,
             has_later: false,
             source,
@@ -91,40 +98,49 @@ impl Pairs {
     pub(super) fn export_batch(&mut self, writer: &mut Writer) -> Result<(), ServeError> {
         let mut bytes = 0;
         while bytes < BATCH_BYTES && !writer.is_full() && !self.is_finished() {
-            let mut pair = self.next_chunk()?;
-            if pair.is_none()
-                && let Some((key, Some(record))) = self.next_record()?
-            {
-                bytes += key.len();
+            let mut pair = None;
+            if self.collection.is_some() {
+                pair = self.next_chunk(&mut bytes)?;
+            } else if let Some((key, Some(record))) = self.next_record()? {
                 pair = self.pair(key.slice(1..), record)?;
+                bytes += key.len() + pair.as_ref().map_or(0, |it| it.value.len());
             }
             if let Some(pair) = pair {
-                bytes += pair.value.len();
                 writer.add(pair);
             }
         }
         Ok(())
     }
 
-    fn next_chunk(&mut self) -> Result<Option<Pair>, ServeError> {
+    /// Reads a chunk, and adds its size to `bytes`. Returns no pair if all its fields have expired, unless it ends
+    /// a collection with earlier pairs.
+    fn next_chunk(&mut self, bytes: &mut usize) -> Result<Option<Pair>, ServeError> {
         let Some((key, head, offset)) = self.collection.take() else {
             return Ok(None);
         };
         let chunk = portable::read(&head, offset, |id| self.source.get(&id.engine_key(&key)))?;
-        let chunk = chunk.ok_or_else(|| {
+        let mut chunk = chunk.ok_or_else(|| {
             tinykv_backup::Error::Refused(format!(
                 "the collection `{}` is damaged: see `tinykv-ctl check`",
                 key.escape_ascii()
             ))
         })?;
-        let pair = Pair {
-            key: key.clone(),
+        *bytes += chunk.size();
+        let (expires_at_ms, now) = (
+            head.ends_at().unwrap_or_default().0,
+            self.now.max(self.region_time),
+        );
+        self.collection = (!chunk.is_last).then(|| (key.clone(), head, chunk.end()));
+        chunk.elements.retain(|element| !element.is_expired(now));
+        chunk.offset = self.exported;
+        self.exported = if chunk.is_last { 0 } else { chunk.end() };
+        let is_needed = !chunk.elements.is_empty() || (chunk.is_last && chunk.offset > 0);
+        Ok(is_needed.then(|| Pair {
+            key,
             value: chunk.encode(),
-            expires_at_ms: head.ends_at().unwrap_or_default().0,
-            offset,
-        };
-        self.collection = (!chunk.is_last).then(|| (key, head, chunk.end()));
-        Ok(Some(pair))
+            expires_at_ms,
+            offset: chunk.offset,
+        }))
     }
 
     fn next_record(&mut self) -> Result<Option<Record>, ViewError> {
