@@ -11,6 +11,7 @@ pub mod lcs;
 pub mod memory;
 pub mod number;
 pub mod portable;
+pub mod purge;
 pub mod reply;
 pub mod script;
 pub mod source;

@@ -134,4 +134,4 @@ impl Chunk {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -4,13 +4,17 @@
 //! seek for each. A generation without a live head, draft or lock never becomes live again, so the
 //! entry that removes it needs no check. A region is walked again only after it has changed, or when a
 //! head or a draft expires.
+//!
+//! The walk also finds the hashes whose expired `fields` are due to be removed.
+
+mod fields;
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tinykv_command::Operation;
 use tinykv_command::effects::{Garbage, Generation};
-use tinykv_command::value::{PlacementTime, StoredValue};
+use tinykv_command::value::{CollectionKind, PlacementTime, StoredValue};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::{LsmError, OriginId, Snapshot};
 use tinykv_machine::{probe, space};
@@ -19,6 +23,7 @@ use tinykv_node::regions::directory::RegionEntry;
 use tinykv_raft::GroupId;
 use tinykv_replica::Region;
 use tinykv_types::portable::draft;
+use tinykv_types::purge;
 
 use crate::context::StoreContext;
 use crate::context::background::{propose, published_state, read_region};
@@ -39,14 +44,16 @@ const SINGLE_PAGES_MAX: usize = 64;
 /// The state of a walk over a region.
 #[derive(Clone, Default)]
 struct Walk {
-    /// The region's applied index when the walk began.
+    /// The region's applied index when the walk began, or 0 if another walk must follow.
     applied: u64,
     /// The engine key at which the walk continues, or `None` if it is complete.
     resume: Option<Bytes>,
-    /// The earliest expiry of a head or a draft that was found alive.
+    /// The earliest expiry of a head or a draft that was found alive, or the earliest future purge.
     expiry: Option<PlacementTime>,
     /// The number of live generations found.
     live: usize,
+    /// The hashes of the last step that are due to be purged.
+    due: Vec<Bytes>,
 }
 
 /// Sweeps the regions that this store leads until it stops.
@@ -64,12 +71,13 @@ pub(crate) async fn run(context: StoreContext) {
         led.retain(|entry| entry.view().leads && published_state(entry).time > PlacementTime(0));
         led.sort_by_key(|entry| (entry.group() <= last, entry.group()));
         let (mut before, mut budget) = (std::mem::take(&mut walks), LIVE_PER_ROUND_MAX);
+        let mut purge_bytes = fields::ROUND_BYTES_MAX;
         for entry in led {
             let mut walk = before.remove(&entry.group()).unwrap_or_default();
             if budget > 0 {
                 last = entry.group();
                 let _retried_in_the_next_round =
-                    sweep(&context, &entry, &mut walk, &mut budget).await;
+                    sweep(&context, &entry, &mut walk, &mut budget, &mut purge_bytes).await;
             }
             walks.insert(entry.group(), walk);
         }
@@ -82,6 +90,7 @@ async fn sweep(
     entry: &RegionEntry,
     walk: &mut Walk,
     budget: &mut usize,
+    purge_bytes: &mut usize,
 ) -> Option<()> {
     let platform = &context.platform;
     if walk.resume.is_none() {
@@ -116,6 +125,13 @@ async fn sweep(
         }
         *budget = budget.saturating_sub(next.live - walk.live);
         *walk = next;
+        let due = std::mem::take(&mut walk.due);
+        if fields::purge(context, &region, due, time, purge_bytes)
+            .await
+            .is_none()
+        {
+            walk.applied = 0;
+        }
     }
     Some(())
 }
@@ -214,6 +230,20 @@ impl Walk {
         if is_live {
             self.expiry = self.expiry.into_iter().chain(head.ends_at()).min();
         }
+        if is_live
+            && head
+                .collection
+                .is_some_and(|it| it.kind == CollectionKind::Hash)
+        {
+            let key = Bytes::copy_from_slice(key);
+            match purge::due_at(&mut fields::Records { snapshot, time }, &key) {
+                Some(at) if at <= time => self.due.push(key),
+                later => self.expiry = self.expiry.into_iter().chain(later).min(),
+            }
+        }
         Ok(is_live)
     }
 }
+
+#[cfg(test)]
+mod tests;

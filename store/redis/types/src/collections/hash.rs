@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The sequence number gives a small hash its order of insertion. An expired field stays in the tree,
-//! unseen, until a write removes it.
+//! unseen, until a write or a [purge](crate::purge) removes it.
 
 use std::ops::Range;
 
@@ -349,8 +349,22 @@ impl Hash {
         self.0.require(cx, (start <= end).then_some(start..end))
     }
 
+    /// Returns the expiry that follows `index` earlier ones, if there are as many.
+    pub(crate) fn nth_expiry(
+        &self,
+        cx: &mut Context<'_>,
+        index: u64,
+    ) -> Outcome<Option<PlacementTime>> {
+        if index >= self.0.counters[EXPIRING_COUNTER] {
+            return Ok(None);
+        }
+        let found = self.0.at(cx, self.stored_len() + index)?;
+        let (time, _) = parse_numbered_name(cx, &self.0, found.entry())?;
+        Ok(Some(PlacementTime(time)))
+    }
+
     /// Removes up to `count` expired fields.
-    fn purge(&mut self, cx: &mut Context<'_>, count: u64) -> Outcome<()> {
+    pub(crate) fn purge(&mut self, cx: &mut Context<'_>, count: u64) -> Outcome<()> {
         let mark = cx.meter.mark();
         for _ in Direction::Forward.window(self.expired_positions(cx)?, 0, count) {
             let oldest = self.0.at(cx, self.stored_len())?;

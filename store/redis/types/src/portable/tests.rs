@@ -7,10 +7,10 @@ use crate::memory::{Memory, NoScripts};
 use crate::unit::Unit;
 use crate::verify::verify;
 
-pub(super) const KEY: Bytes = Bytes::from_static(b"k");
+pub(crate) const KEY: Bytes = Bytes::from_static(b"k");
 
 /// Runs commands that are separated by semicolons, and returns their replies.
-pub(super) fn run(memory: &mut Memory, commands: &str) -> Vec<Bytes> {
+pub(crate) fn run(memory: &mut Memory, commands: &str) -> Vec<Bytes> {
     let words = |line: &str| line.split(' ').map(|it| it.to_owned().into()).collect();
     let unit = Unit {
         commands: commands.split("; ").map(words).collect(),
@@ -21,7 +21,7 @@ pub(super) fn run(memory: &mut Memory, commands: &str) -> Vec<Bytes> {
     replies
 }
 
-pub(super) fn ask(
+pub(crate) fn ask(
     memory: &mut Memory,
     request: fn(Bytes) -> Request,
     chunk: &Chunk,
@@ -30,7 +30,7 @@ pub(super) fn ask(
     Answer::from_result(&memory.run(&unit, &NoScripts, 256).expect("it runs"))
 }
 
-pub(super) fn chunks(memory: &Memory) -> Vec<Chunk> {
+pub(crate) fn chunks(memory: &Memory) -> Vec<Chunk> {
     let page = |id| Ok::<_, ()>(memory.pages.get(&(KEY, id)).cloned());
     let at = |offset| {
         read(&memory.values[&KEY], offset, page)
@@ -41,7 +41,7 @@ pub(super) fn chunks(memory: &Memory) -> Vec<Chunk> {
 }
 
 /// Runs a command 1,100 times, with ascending numbers for `#`.
-pub(super) fn filled(command: &str) -> Memory {
+pub(crate) fn filled(command: &str) -> Memory {
     let all: Vec<_> = (1..=1_100)
         .map(|it| command.replace('#', &it.to_string()))
         .collect();
