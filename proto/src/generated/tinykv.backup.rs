@@ -196,6 +196,9 @@ pub struct RestoreFileRequest {
     /// Existing keys keep their values, including keys written during the call.
     #[prost(bool, tag = "8")]
     pub keeps_values: bool,
+    /// Keys of Redis's databases 1 to 15 are left out, because other requests rename them.
+    #[prost(bool, tag = "9")]
+    pub skips_databases: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestoreFileResponse {

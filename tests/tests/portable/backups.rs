@@ -189,3 +189,20 @@ fn expired_fields_stay_out_of_backups_and_exports() {
     assert_eq!(restore(&cluster, "--prefix h"), [1, 0, 0]);
     assert_eq!(export(&cluster), exported);
 }
+
+#[test]
+fn a_new_prefix_keeps_keys_in_their_databases() {
+    let (cluster, mut redis) = start(1);
+    run(
+        &mut redis,
+        "MSET a 0 ~~~ 0; SELECT 3; SET a 3; SELECT 15; SADD a 15",
+    );
+    create(&cluster);
+    assert_eq!(restore(&cluster, "--to z:"), [4, 0, 0]);
+    assert_eq!(cluster.json("count")["count"], 8);
+    let read = "SELECT 0; MGET #a #~~~; SELECT 3; GET #a; SELECT 15; SMEMBERS #a";
+    assert_eq!(
+        run(&mut redis, &read.replace('#', "z:")),
+        run(&mut redis, &read.replace('#', ""))
+    );
+}

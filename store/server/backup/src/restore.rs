@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{TryStreamExt, stream};
 use parking_lot::Mutex;
 use tinykv_keys::cluster_version::UNITS_FROM;
-use tinykv_keys::{Bounds, RoutingKey};
+use tinykv_keys::{Bounds, Database, RoutingKey};
 use tinykv_proto::backup::{
     Cursor, Family, File, Manifest, RestoreFileRequest, RestoreFileResponse, Tally,
 };
@@ -48,7 +48,8 @@ pub struct Restore<'a> {
     pub manifest: &'a Manifest,
     /// The prefix that selects keys in the backup.
     pub prefix: Bytes,
-    /// The prefix that replaces `prefix` in the cluster.
+    /// The prefix that replaces `prefix` in the cluster. If `prefix` is empty, keys stay in their Redis
+    /// databases, unless this prefix names one: then database 0 moves there, and the others are left out.
     pub new_prefix: Bytes,
 }
 
@@ -83,11 +84,46 @@ impl Restore<'_> {
         let share_a_key =
             |one: &&File, next: &&File| one.family == next.family && one.last_key == next.first_key;
         let at_once = self.cluster.store_count() + 1;
-        stream::iter(files.chunk_by(share_a_key))
-            .map(Ok)
-            .try_for_each_concurrent(at_once, |files| self.run_in_order(files, pass, &on_step))
+        let (databases, mut parts) = (self.of_databases(), vec![(self, files)]);
+        for restore in &databases {
+            let files = restore.files().into_iter().filter(|it| has_databases(it));
+            parts.push((restore, files.collect()));
+        }
+        let mut runs = Vec::new();
+        for (restore, files) in &parts {
+            runs.extend(
+                files
+                    .chunk_by(share_a_key)
+                    .map(|files| Ok((*restore, files))),
+            );
+        }
+        stream::iter(runs)
+            .try_for_each_concurrent(at_once, |(restore, files)| {
+                restore.run_in_order(files, pass, &on_step)
+            })
             .await?;
         Ok(total.into_inner())
+    }
+
+    /// Returns whether the new prefix would take keys out of their databases.
+    fn prefixes_all_keys(&self) -> bool {
+        self.prefix.is_empty() && !self.new_prefix.is_empty()
+    }
+
+    /// Returns the restores that put the new prefix after those of databases 1 to 15, if that is needed.
+    fn of_databases(&self) -> Vec<Restore<'_>> {
+        if !self.prefixes_all_keys() || self.new_prefix.starts_with(Database::RESERVED) {
+            return Vec::new();
+        }
+        let of_database = |number: u8| {
+            let database = Database::new(number.into())?;
+            Some(Restore {
+                prefix: database.raw_key(&[])?.into(),
+                new_prefix: database.raw_key(&self.new_prefix)?.into(),
+                ..*self
+            })
+        };
+        (1..Database::COUNT).filter_map(of_database).collect()
     }
 
     /// Processes files one after the other, because a collection continues from each into the next.
@@ -156,6 +192,7 @@ impl Restore<'_> {
             start_key: encode_cursor(file.family(), cursor),
             writes: pass != Pass::Compare,
             keeps_values: pass == Pass::Add,
+            skips_databases: self.prefixes_all_keys() && has_databases(file),
         };
         let answer = self
             .cluster
@@ -218,6 +255,11 @@ impl Restore<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns whether a file's family is divided into Redis's databases.
+fn has_databases(file: &File) -> bool {
+    matches!(file.family(), Family::Raw | Family::Collections)
 }
 
 /// Returns whether a range of routing keys contains `key` of the given family.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_backup::file;
+use tinykv_keys::Database;
 use tinykv_proto::backup::{Cursor, File, Pair, RestoreFileRequest};
 
 use super::pairs::is_internal;
@@ -76,6 +77,10 @@ fn select_pairs(request: &RestoreFileRequest, start: &Cursor, mut pairs: Vec<Pai
         let Some(rest) = pair.key.strip_prefix(&request.prefix[..]) else {
             return false;
         };
+        if request.skips_databases && Database::of(&pair.key).is_some_and(|(it, _)| it.number() > 0)
+        {
+            return false;
+        }
         if request.prefix != request.new_prefix {
             // Backups from older releases contain internal keys, which cannot be moved to another
             // prefix.
