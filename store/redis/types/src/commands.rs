@@ -180,6 +180,7 @@ pub(crate) fn execute(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     cx.meter.release(mark);
     match outcome.map_err(|failure| *failure) {
         Ok(reply) => {
+            cx.meter.refund(cx.state.forget_unneeded());
             cx.state.commit_command();
             Ok(reply)
         }

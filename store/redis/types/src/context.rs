@@ -14,13 +14,10 @@ use crate::failure::{Failure, Outcome};
 use crate::glob;
 use crate::meter::{Meter, NODE_WORK, READ_WORK};
 use crate::source::{Source, ValuePart};
-use crate::state::{Key, Page, State, UNDO_BYTES, Value};
+use crate::state::{KEY_OVERHEAD_BYTES, Key, Page, State, UNDO_BYTES, Value};
 use crate::tree::{Node, Tree};
 use crate::unit::{Budget, Limit, Stop};
 use session::{Access, Session};
-
-/// The memory that the workspace needs for a key, besides its bytes.
-const KEY_OVERHEAD_BYTES: usize = 192;
 
 /// Everything that a command can use.
 pub(crate) struct Context<'a> {

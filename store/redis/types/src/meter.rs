@@ -84,6 +84,11 @@ impl Meter<'_> {
         self.charge_pass(len)
     }
 
+    /// Returns memory that was [charged for the unit](Meter::charge_for_unit).
+    pub(crate) fn refund(&mut self, len: usize) {
+        self.retained = self.retained.saturating_sub(len);
+    }
+
     /// Charges an encoded reply or a message.
     pub(crate) fn charge_output(&mut self, len: usize) -> Outcome<()> {
         self.output = self.output.saturating_add(len);

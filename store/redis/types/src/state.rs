@@ -27,6 +27,12 @@ const CACHE_BYTES_MAX: usize = 2 << 20;
 /// Maximum length of an unchanged string that is kept for later units.
 const KEPT_PAYLOAD_BYTES_MAX: usize = 4 << 10;
 
+/// Number of accessed keys from which a unit keeps only what it cannot read again. A turn has fewer.
+const KEPT_KEYS_MAX: usize = 32 << 10;
+
+/// The memory that the workspace needs for a key, besides its bytes and its value.
+pub(crate) const KEY_OVERHEAD_BYTES: usize = 400;
+
 /// The size of a record of an undo log.
 pub(crate) const UNDO_BYTES: usize = size_of::<Undo>();
 
@@ -77,6 +83,12 @@ pub(crate) struct State {
     keys: BTreeMap<Bytes, Key>,
     /// The keys that the current unit has accessed.
     touched: Vec<Key>,
+    /// The number of those that [`State::forget_unneeded`] has examined.
+    examined: usize,
+    /// The slots that the current unit has added and no longer needs.
+    free_slots: Vec<Key>,
+    /// The number of slots before the current unit.
+    earlier_slots: usize,
     /// The keys that the current command has changed, in the order of their first change.
     changed: Vec<Key>,
     /// See [`State::name_events`].
@@ -98,7 +110,6 @@ pub(crate) struct State {
 
 /// The state that a stopped unit restores besides its undo log.
 pub(crate) struct Savepoint {
-    slots: usize,
     random: Random,
     validity: (Option<PlacementTime>, Option<PlacementTime>),
 }
@@ -183,6 +194,9 @@ impl State {
             slots: Vec::new(),
             keys: BTreeMap::new(),
             touched: Vec::new(),
+            examined: 0,
+            free_slots: Vec::new(),
+            earlier_slots: 0,
             changed: Vec::new(),
             named_events: BTreeMap::new(),
             cache: BTreeMap::new(),
@@ -198,10 +212,11 @@ impl State {
 
     /// Notes an access to a raw key. Also returns whether it is the unit's first.
     pub(crate) fn touch(&mut self, raw_key: &Bytes) -> (Key, bool) {
-        let key = *self
-            .keys
-            .entry(raw_key.clone())
-            .or_insert(Key(self.slots.len()));
+        let key = *self.keys.entry(raw_key.clone()).or_insert_with(|| {
+            let free = self.free_slots.pop();
+            free.inspect(|key| self.slots[key.0].raw_key = raw_key.clone())
+                .unwrap_or(Key(self.slots.len()))
+        });
         if key.0 == self.slots.len() {
             self.slots.push(Slot {
                 raw_key: raw_key.clone(),
@@ -345,6 +360,37 @@ impl State {
         }
     }
 
+    /// In a unit with very many keys, drops the missing keys and the replaced collections of a command that
+    /// has succeeded. Returns the bytes that were charged for them.
+    pub(crate) fn forget_unneeded(&mut self) -> usize {
+        if self.touched.len() <= KEPT_KEYS_MAX {
+            return 0;
+        }
+        let mut freed = 0;
+        for undo in &mut self.command_log {
+            if let Undo::Value(_, old @ Value::Collection(_), 0) = undo {
+                let head = std::mem::replace(old, Value::Unread).to_stored();
+                freed += head.map_or(0, |head| head.payload.len());
+            }
+        }
+        for key in self.touched.split_off(self.examined.max(KEPT_KEYS_MAX)) {
+            let slot = &mut self.slots[key.0];
+            if key.0 >= self.earlier_slots
+                && slot.serial == 0
+                && matches!(slot.value, Value::Missing)
+            {
+                freed += KEY_OVERHEAD_BYTES + slot.raw_key.len();
+                self.keys.remove(&std::mem::take(&mut slot.raw_key));
+                (slot.value, slot.touched_by) = (Value::Unread, 0);
+                self.free_slots.push(key);
+            } else {
+                self.touched.push(key);
+            }
+        }
+        self.examined = self.touched.len();
+        freed
+    }
+
     pub(crate) fn commit_command(&mut self) {
         self.end_command();
         for undo in self.command_log.drain(..) {
@@ -374,8 +420,9 @@ impl State {
     pub(crate) fn begin_unit(&mut self) -> Savepoint {
         self.serial += 1;
         self.unit_serial = self.serial;
+        (self.examined, self.earlier_slots) = (0, self.slots.len());
+        self.free_slots.clear();
         Savepoint {
-            slots: self.slots.len(),
             random: self.random,
             validity: self.validity,
         }
@@ -404,7 +451,7 @@ impl State {
         self.roll_back_command();
         std::mem::swap(&mut self.command_log, &mut self.unit_log);
         self.roll_back_command();
-        for slot in self.slots.drain(savepoint.slots..) {
+        for slot in self.slots.drain(self.earlier_slots..) {
             self.keys.remove(&slot.raw_key);
         }
         self.clear_cache();

@@ -52,6 +52,7 @@ pub struct Run {
     /// The unit's result. After a stop, the workspace is as it was before the unit.
     pub result: Result<UnitResult, Stop>,
     /// The distinct raw keys that the unit accessed or tried to, in the order of their first access.
+    /// After the first 32,768, those that stayed missing are left out.
     pub touched: Vec<Bytes>,
     /// Whether the unit changed a key.
     pub has_written: bool,
