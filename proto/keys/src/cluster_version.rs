@@ -49,6 +49,9 @@ pub const PROGRESS_FROM: u32 = 7;
 /// Collections that are built in drafts.
 pub const DRAFTS_FROM: u32 = 7;
 
+/// Transactions that lock no missing keys, and whose record has only the span of their keys.
+pub const LARGE_TRANSACTIONS_FROM: u32 = 7;
+
 /// The setting `move_kib_per_s`.
 pub const BANDWIDTH_FROM: u32 = 7;
 

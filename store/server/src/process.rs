@@ -238,7 +238,7 @@ impl Store {
         let platform = platform(&servers);
         let memories = (&shares, memory.clone());
         let calls = Calls::new(Arc::new(platform), &context, serving.clone(), memories);
-        let options = resp::unit_options(&settings, &shares);
+        let options = resp::unit_options(&settings, &shares, &hooks);
         let services = Services::new(calls, &context, options, Arc::clone(&hooks.tails));
         let probes = Probes::new(fatal, stop.clone(), readiness_check(cluster, node.handle()));
         let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());

@@ -3,7 +3,7 @@
 //! Calls that may write wait in their region's `queue`. A `turn` evaluates all waiting calls against one
 //! snapshot (`batch`) and proposes their effects as one log entry. A call that only reads is a turn of
 //! its own. A call that needs another region, keeps meeting conflicts or is too long for a turn runs
-//! under locks instead (`locked`), and reads other stores' pages through `fetch`.
+//! under locks instead (`locked`), and reads other stores' records through `fetch` and `recordings`.
 //!
 //! `budget` limits each unit, and `costs` remembers the heavy ones.
 //! `wait` serves blocked clients, and `garbage` removes the pages of deleted collections.
@@ -17,6 +17,7 @@ mod fetch;
 pub(crate) mod garbage;
 mod locked;
 mod queue;
+mod recordings;
 mod turn;
 mod wait;
 
@@ -50,6 +51,7 @@ use batch::{Outcome, Step};
 use budget::BudgetClass;
 
 pub use budget::UnitLimits;
+pub use recordings::Recordings;
 
 /// Number of conflicts and foreign locks after which a call takes locks itself, and so cannot starve.
 const CONFLICTS_MAX: u32 = 3;
@@ -67,6 +69,10 @@ pub struct UnitOptions {
     pub page_bytes: usize,
     /// The size above which a key's pages are staged, and the size of a staged part.
     pub stage_bytes: usize,
+    /// The number of keys from which a transaction no longer locks missing ones.
+    pub large_transaction_keys: usize,
+    /// The receiver of the node's writes.
+    pub recordings: Arc<Recordings>,
 }
 
 /// Executes units. Clones share their state.
@@ -96,6 +102,8 @@ impl Default for UnitOptions {
             },
             page_bytes: PAGE_BYTES,
             stage_bytes: 4 << 20,
+            large_transaction_keys: 4 << 10,
+            recordings: Arc::default(),
         }
     }
 }
@@ -144,6 +152,12 @@ impl call::Call for RawUnitsRequest {
                 return Err(RequestError::Unsupported("a store's request from a client").into());
             }
             Request::Wait(wait) => Box::pin(units.wait(&to, wait)).await?.encode(),
+            Request::CheckMissing(nonce, keys) => Box::pin(units.check_missing(&to, nonce, keys))
+                .await?
+                .encode(),
+            Request::ReadRecording(token) => {
+                Box::pin(units.read_recording(&to, token)).await?.encode()
+            }
             Request::Fetch(fetch) => Box::pin(units.fetch(&to, fetch)).await?.encode(),
         };
         Ok(RawUnitsResponse {

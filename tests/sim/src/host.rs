@@ -35,6 +35,7 @@ use tinykv_replica::{
     StoreLiveness, ValueFetch, WaiterId,
 };
 use tinykv_store::feed::Tails;
+use tinykv_store::units::Recordings;
 use tinykv_wal::{Wal, WalError, WalOptions};
 
 use super::envelope::destination;
@@ -104,6 +105,7 @@ pub(super) struct ProcessState<S: StateMachine> {
     pub(super) directory: Arc<Directory>,
     /// The ends of the journals at which reads wait.
     pub(super) tails: Arc<Tails>,
+    pub(super) recordings: Arc<Recordings>,
     /// The groups that this host leads, with their terms.
     pub(super) leads: BTreeMap<GroupId, Term>,
     /// Responses from the shard that have not been collected yet.

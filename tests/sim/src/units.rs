@@ -44,6 +44,7 @@ pub(super) use records::find_record_problem;
 pub(super) struct UnitSettings {
     page_bytes: usize,
     stage_bytes: usize,
+    large_transaction_keys: usize,
 }
 
 /// The clients of one seed.
@@ -79,6 +80,7 @@ impl UnitSettings {
         UnitSettings {
             page_bytes: if random.chance(6) { PAGE_BYTES } else { 64 },
             stage_bytes: if random.chance(2) { 1 << 20 } else { 200 },
+            large_transaction_keys: if random.chance(2) { usize::MAX } else { 0 },
         }
     }
 
@@ -86,6 +88,7 @@ impl UnitSettings {
         UnitOptions {
             page_bytes: self.page_bytes,
             stage_bytes: self.stage_bytes,
+            large_transaction_keys: self.large_transaction_keys,
             ..UnitOptions::default()
         }
     }

@@ -228,6 +228,9 @@ impl World {
         let random = &mut self.context.random;
         self.context.units = Some(UnitSettings::generate(random));
         self.clients.clear();
+        for store in &mut self.stores {
+            store.host.config.observe_writes = true;
+        }
         self.keys = units::KEYS.map(str::to_owned).into();
         self.bank = Some(Bank::new(0, Vec::new(), random.fork()).only_units());
         self

@@ -28,6 +28,11 @@ pub enum Request {
     Wait(Wait),
     /// Reads pages of a key that the calling store has locked. Answered by [`Response::Pages`].
     Fetch(Fetch),
+    /// Checks that some ascending keys are missing, and starts to record the region's writes for the
+    /// transaction with this nonce. Answered by [`Response::Checked`].
+    CheckMissing(u64, Vec<Bytes>),
+    /// Returns the writes of the recording with this token. Answered by [`Response::Written`].
+    ReadRecording(u64),
 }
 
 /// Units of one connection, which run in order.
@@ -75,6 +80,17 @@ pub struct Fetch {
     pub ahead_bytes: u64,
 }
 
+/// The result of a check for missing keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Checked {
+    /// The number of leading keys that are in the region; at least one.
+    pub count: u64,
+    /// Those of them that have a record or a lock.
+    pub present: Vec<Bytes>,
+    /// Identifies the recording, which began before the check.
+    pub token: u64,
+}
+
 /// The response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
@@ -97,6 +113,10 @@ pub enum Response {
     Overloaded,
     /// A wait has ended. Holds whether a key may have changed; if not, it can be sent again.
     Woken(bool),
+    /// The result of a check for missing keys.
+    Checked(Checked),
+    /// The hashes of the keys that were written or locked, or `None` if the recording is incomplete.
+    Written(Option<Vec<u64>>),
     /// The pages of a fetch.
     Pages {
         /// The pages, without contents if they do not exist.

@@ -208,7 +208,7 @@ pub trait ClusterCalls {
         request: RawLockingRequest,
         deadline: Duration,
     ) -> PlatformFuture<'_, Option<RawLockingResponse>>;
-    /// Like `call_raw_leader`, but reads pages of a collection.
+    /// Like `call_raw_leader`, but reads pages or other records for a coordinator.
     fn fetch_pages(
         &self,
         key: Bytes,

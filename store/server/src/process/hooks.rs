@@ -15,6 +15,7 @@ use crate::context::cluster::ClusterState;
 use crate::feed::Tails;
 use crate::feed::legacy::Watchers;
 use crate::regions::changed::ChangedRegions;
+use crate::units::Recordings;
 
 /// The receivers of a store's node events.
 pub(super) struct StoreHooks {
@@ -23,6 +24,7 @@ pub(super) struct StoreHooks {
     pub(super) changed_regions: Arc<ChangedRegions>,
     pub(super) watchers: Arc<Watchers>,
     pub(super) tails: Arc<Tails>,
+    pub(super) recordings: Arc<Recordings>,
 }
 
 impl StoreHooks {
@@ -32,6 +34,7 @@ impl StoreHooks {
             clock: Arc::default(),
             changed_regions: Arc::default(),
             watchers: Arc::default(),
+            recordings: Arc::default(),
             tails: Arc::new(Tails::new(shares.minor_cache_bytes_max())),
         }
     }
@@ -60,11 +63,12 @@ impl Hooks for StoreHooks {
     }
 
     fn wants_writes(&self) -> bool {
-        !self.watchers.is_empty()
+        !self.watchers.is_empty() || self.recordings.is_active()
     }
 
     fn on_observed(&self, observed: &ObservedEntry) {
         self.tails.on_observed(observed);
+        self.recordings.on_observed(observed);
         self.watchers.on_applied(observed);
     }
 }

@@ -20,6 +20,7 @@ use tinykv_types::time::Times;
 
 use super::bus::{self, BusService};
 use super::config::{Settings, Switch};
+use super::hooks::StoreHooks;
 use super::local_reads::LeaseReads;
 use super::local_routes::OwnRegions;
 use super::placement_addresses;
@@ -120,7 +121,11 @@ impl ClusterSettings for ClusterState {
 }
 
 /// Returns the settings for the units that this store runs as a leader.
-pub(super) fn unit_options(settings: &Settings, shares: &Shares) -> UnitOptions {
+pub(super) fn unit_options(
+    settings: &Settings,
+    shares: &Shares,
+    hooks: &StoreHooks,
+) -> UnitOptions {
     UnitOptions {
         allows_scripts: settings.resp_scripts == Switch::On,
         scripts: Scripts::with_thread_clock().with_capacity(shares.minor_cache_bytes_max()),
@@ -128,6 +133,7 @@ pub(super) fn unit_options(settings: &Settings, shares: &Shares) -> UnitOptions 
             time_ms: settings.resp_time_limit_ms,
             memory_bytes: usize::try_from(shares.calls).unwrap_or(usize::MAX),
         },
+        recordings: Arc::clone(&hooks.recordings),
         ..UnitOptions::default()
     }
 }

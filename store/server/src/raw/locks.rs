@@ -19,7 +19,8 @@ use tinykv_command::limits::STEPS_MAX;
 use tinykv_command::locking::{Answer, Decision, Locking, Owner, Preparation, Status};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::kvrpcpb::{Context, DiskFullOpt};
-use tinykv_proto::store::RawLockingRequest;
+use tinykv_proto::store::{RawLockingRequest, RawUnitsRequest};
+use tinykv_types::call::{Request, Response};
 
 use super::RawService;
 use crate::context::platform::Platform;
@@ -90,6 +91,18 @@ impl Participants {
         let response = self.platform.call_raw_leader(key, request, self.deadline);
         let answer = response.await.ok_or(NO_RESPONSE)?.answer;
         Answer::decode(&answer).map_err(|_| NO_RESPONSE)
+    }
+
+    /// Sends a request that only reads to the region that contains `key`.
+    pub(crate) async fn ask(&self, key: &Bytes, request: Request) -> Result<Response, RegionError> {
+        let request = RawUnitsRequest {
+            context: None,
+            request: request.encode(),
+        };
+        let response = self
+            .platform
+            .fetch_pages(key.clone(), request, self.deadline);
+        Response::decode(&response.await.ok_or(NO_RESPONSE)?.response).map_err(|_| NO_RESPONSE)
     }
 
     /// Sends commands until every item of every group is processed. Each group was originally

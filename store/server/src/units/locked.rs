@@ -6,6 +6,7 @@
 //! (`records`). `transaction` sends the commands of [`tinykv_command::locking`].
 
 mod long_calls;
+mod missing;
 mod records;
 mod schedule;
 mod transaction;
@@ -21,6 +22,7 @@ use tinykv_keys::KEY_BYTES_MAX;
 use tinykv_machine::limits::RequestError;
 use tinykv_machine::probe;
 use tinykv_types::call::Call;
+use tinykv_types::source::ValuePart;
 use tinykv_types::unit::Unit;
 
 use super::UnitService;
@@ -191,18 +193,30 @@ impl UnitService {
         // The seed stays the same, so that every evaluation makes the same random choices.
         let seed = platform.env().random_u64();
         loop {
-            let (mut batch, misses) = self.evaluate_locked(transaction, calls, seed, pace).await?;
+            let (mut batch, mut misses) =
+                self.evaluate_locked(transaction, calls, seed, pace).await?;
             if matches!(batch.outcomes[0].step, Step::NeedsMemory) {
                 return Err(Abort::NoMemory(transaction.allowance().refused_bytes()));
             }
             // A script that names new keys until its budget ends fails at once. Locking them all
             // would take far longer than the budget.
-            if misses.is_empty() || (batch.is_runaway && misses.keys.len() > KEYS_MAX) {
+            let is_hopeless =
+                batch.is_runaway && misses.keys.len() + misses.unlocked.len() > KEYS_MAX;
+            let unlocked = std::mem::take(&mut misses.unlocked);
+            if misses.is_empty() && unlocked.len() > 0 && !is_hopeless {
+                let present = Box::pin(unlocked.find_present(transaction.participants())).await?;
+                misses
+                    .keys
+                    .extend(present.into_iter().map(|key| (key, ValuePart::Payload)));
+            }
+            drop(unlocked);
+            if misses.is_empty() || is_hopeless {
                 transaction
                     .commit(&mut batch, self.state.options.stage_bytes)
                     .await?;
                 return Ok(batch.outcomes);
             }
+            drop(batch.changes);
             if !transaction.lock_late(misses.keys).await? {
                 // The next transaction knows these keys from the start, and waits for them in order.
                 probe::hit("late_key_taken");
@@ -234,10 +248,16 @@ impl UnitService {
     ) -> Result<(Batch, Misses), Abort> {
         let platform = &self.shared.platform;
         let (state, calls) = (Arc::clone(&self.state), Arc::clone(calls));
-        let mut records = LockedRecords::new(transaction.held(), platform.lsm().snapshot());
+        let (held, snapshot) = (transaction.held(), platform.lsm().snapshot());
+        let locks_max = if transaction.may_be_large() {
+            state.options.large_transaction_keys
+        } else {
+            usize::MAX
+        };
         let allowance = transaction.allowance();
         let form = self.shared.cluster.string_form();
         let evaluated = platform.on_pool(move || {
+            let mut records = LockedRecords::new(held, snapshot, locks_max, &allowance);
             let now = records.time();
             let batch = Evaluation::new(
                 &state.options,
@@ -249,7 +269,8 @@ impl UnitService {
             )
             .with_string_form(form)
             .run(&calls);
-            (batch, records.into_misses())
+            let misses = records.into_misses(&batch);
+            (batch, misses)
         });
         evaluated.await.map_err(|_| NO_TURN.into())
     }

@@ -95,6 +95,9 @@ impl<S: StateMachine> Host<S> {
             observed.events
         ));
         context.invariants.on_applied(id, observed)?;
+        if let Some(running) = &self.running {
+            running.recordings.on_observed(observed);
+        }
         if let Some((feeds, running)) = context.feeds.as_ref().zip(self.running.as_ref())
             && self.config.observe_writes
         {

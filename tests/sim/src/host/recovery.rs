@@ -115,6 +115,7 @@ impl<S: StateMachine> Host<S> {
             outcomes: Vec::new(),
             changed: Vec::new(),
             tails: Arc::default(),
+            recordings: Arc::default(),
             next_snapshot: self.life << 32,
             flushed: FlushedIndexes::default(),
             idle_since: None,

@@ -113,9 +113,10 @@ impl RunningStore {
         let shares = Shares::from_budget(MEMORY_BYTES);
         let memories = (&shares, MemoryMonitor::new(&shares));
         let calls = Calls::new(platform.clone(), &reporting, Stop::new(), memories);
-        let options = context
+        let mut options = context
             .units
             .map_or_else(UnitOptions::default, UnitSettings::options);
+        options.recordings = Arc::clone(&running.recordings);
         RunningStore {
             runtime: Runtime::new(syscalls),
             services: Services::new(calls, &reporting, options, Arc::clone(&running.tails)),

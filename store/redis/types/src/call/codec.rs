@@ -8,7 +8,7 @@ use tinykv_command::effects::{CallId, Check, Generation, PageChange, PageId};
 use tinykv_command::value::{Digest, PlacementTime};
 use tinykv_keys::Database;
 
-use super::{Call, Fetch, Request, Response, Wait};
+use super::{Call, Checked, Fetch, Request, Response, Wait};
 use crate::reply::Protocol;
 use crate::script::ScriptId;
 use crate::time::Times;
@@ -39,6 +39,11 @@ impl Request {
             Request::Call(call) => call.encode(),
             Request::Wait(wait) => encode(|out| put_tagged(out, 1, wait)),
             Request::Fetch(fetch) => encode(|out| put_tagged(out, 2, fetch)),
+            Request::CheckMissing(nonce, keys) => encode(|out| {
+                put_tagged(out, 8, nonce);
+                keys.put(out);
+            }),
+            Request::ReadRecording(token) => encode(|out| put_tagged(out, 9, token)),
         }
     }
 
@@ -53,6 +58,8 @@ impl Request {
             0 => input.get().map(Request::Call),
             1 => input.get().map(Request::Wait),
             2 => input.get().map(Request::Fetch),
+            8 => Some(Request::CheckMissing(input.get()?, input.get()?)),
+            9 => input.get().map(Request::ReadRecording),
             _ => None,
         })
     }
@@ -75,6 +82,8 @@ impl Response {
             Response::ResultsLost => out.put_u8(5),
             Response::Running => out.put_u8(8),
             Response::Overloaded => out.put_u8(9),
+            Response::Checked(checked) => put_tagged(out, 10, checked),
+            Response::Written(hashes) => put_tagged(out, 11, hashes),
             Response::Woken(has_changed) => put_tagged(out, 6, has_changed),
             Response::Pages { pages, next } => {
                 put_tagged(out, 7, pages);
@@ -94,6 +103,8 @@ impl Response {
             5 => Some(Response::ResultsLost),
             8 => Some(Response::Running),
             9 => Some(Response::Overloaded),
+            10 => input.get().map(Response::Checked),
+            11 => input.get().map(Response::Written),
             6 => input.get().map(Response::Woken),
             7 => input
                 .get()
@@ -313,6 +324,7 @@ structs! {
     Message { channel, payload, is_sharded }
     Wait { keys, is_exclusive, since }
     Fetch { key, pages, ahead_from, ahead_bytes }
+    Checked { count, present, token }
     PageId { generation, number }
     PageChange { id, contents }
 }

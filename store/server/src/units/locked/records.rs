@@ -6,11 +6,13 @@
 //! Pages come from the local replica if that has the locked head, even as a follower: a head's revision
 //! determines all its pages. Otherwise they are fetched from the leader.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_command::effects::PageId;
+use tinykv_command::limits::Allowance;
 use tinykv_command::locking::Serial;
 use tinykv_command::value::{PlacementTime, StoredValue};
 use tinykv_keys::engine;
@@ -20,7 +22,12 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_types::call::Call;
 use tinykv_types::source::{Source, Unavailable, ValuePart};
 
-use crate::units::batch::{Records, Step};
+use super::missing::MissingKeys;
+use crate::serve::memory::CallMemory;
+use crate::units::batch::{Batch, Records, Step};
+
+/// The memory of a missed key, whose bytes the workspace counts.
+const MISS_BYTES: usize = 64;
 
 /// The locked keys of a transaction.
 #[derive(Clone, Default)]
@@ -54,16 +61,40 @@ pub(super) struct LockedKey {
 pub(super) struct Misses {
     pub(super) keys: BTreeMap<Bytes, ValuePart>,
     pub(super) pages: BTreeMap<Bytes, BTreeSet<PageId>>,
+    /// The keys that were assumed to be missing, and need only a check.
+    pub(super) unlocked: MissingKeys,
+}
+
+/// The memory of an evaluation, on top of the records that its transaction holds.
+#[derive(Debug)]
+pub(super) struct EvaluationMemory {
+    pub(super) memory: Arc<CallMemory>,
+    pub(super) held_bytes: usize,
+    pub(super) misses_bytes: Cell<usize>,
+}
+
+impl Allowance for EvaluationMemory {
+    fn grow_to(&self, bytes: usize) -> bool {
+        self.memory
+            .grow_to(bytes.saturating_add(self.held_bytes + self.misses_bytes.get()))
+    }
+
+    fn refused_bytes(&self) -> usize {
+        self.memory.refused_bytes()
+    }
 }
 
 /// The source of one evaluation under locks.
-pub(super) struct LockedRecords {
+pub(super) struct LockedRecords<'a> {
     held: Arc<LockedKeys>,
     /// The local replicas, which may be outdated or missing.
     snapshot: Snapshot,
     /// Whether the snapshot has a key's locked head.
     is_local: BTreeMap<Bytes, bool>,
     misses: Misses,
+    /// The number of keys from which missing ones are left unlocked.
+    locks_max: usize,
+    memory: &'a EvaluationMemory,
 }
 
 impl Misses {
@@ -72,13 +103,20 @@ impl Misses {
     }
 }
 
-impl LockedRecords {
-    pub(super) fn new(held: Arc<LockedKeys>, snapshot: Snapshot) -> LockedRecords {
+impl<'a> LockedRecords<'a> {
+    pub(super) fn new(
+        held: Arc<LockedKeys>,
+        snapshot: Snapshot,
+        locks_max: usize,
+        memory: &'a EvaluationMemory,
+    ) -> LockedRecords<'a> {
         LockedRecords {
             held,
             snapshot,
             is_local: BTreeMap::new(),
             misses: Misses::default(),
+            locks_max,
+            memory,
         }
     }
 
@@ -86,12 +124,40 @@ impl LockedRecords {
         self.held.time
     }
 
-    pub(super) fn into_misses(self) -> Misses {
+    /// Returns the misses of an evaluation, which include the unlocked keys that it has created.
+    pub(super) fn into_misses(mut self, batch: &Batch) -> Misses {
+        for (key, _) in &batch.changes.keys {
+            if !self.held.keys.contains_key(key) {
+                self.misses
+                    .keys
+                    .entry(key.clone())
+                    .or_insert(ValuePart::Metadata);
+            }
+        }
+        if self.misses.is_empty() {
+            self.misses.unlocked.sort();
+        }
         self.misses
+    }
+
+    /// Notes a miss, and returns the local replica's value.
+    fn guess(&mut self, key: &Bytes, need: ValuePart) -> Option<StoredValue> {
+        let (value, held) = (local_value(&self.snapshot, key), &self.held.keys);
+        let Misses { keys, unlocked, .. } = &mut self.misses;
+        if value.is_none() && held.len() + keys.len() >= self.locks_max && !held.contains_key(key) {
+            unlocked.push(key);
+        } else {
+            let missed = keys.entry(key.clone()).or_insert(need);
+            *missed = need.max(*missed);
+        }
+        self.memory
+            .misses_bytes
+            .set(keys.len() * MISS_BYTES + unlocked.memory_bytes());
+        value
     }
 }
 
-impl Source for LockedRecords {
+impl Source for LockedRecords<'_> {
     fn value(&mut self, key: &Bytes, need: ValuePart) -> Result<Option<StoredValue>, Unavailable> {
         let suffices = |held: &&LockedKey| {
             held.loaded_part >= need
@@ -102,11 +168,7 @@ impl Source for LockedRecords {
         };
         let value = match self.held.keys.get(key).filter(suffices) {
             Some(held) => held.value.clone(),
-            None => {
-                let missed = self.misses.keys.entry(key.clone()).or_insert(need);
-                *missed = need.max(*missed);
-                local_value(&self.snapshot, key)
-            }
+            None => self.guess(key, need),
         };
         Ok(value.filter(|value| !value.expired_at(self.held.time)))
     }
@@ -132,7 +194,7 @@ impl Source for LockedRecords {
     }
 }
 
-impl Records for LockedRecords {
+impl Records for LockedRecords<'_> {
     /// The snapshot may lack a recent receipt. The commit then fails.
     fn receipt(&mut self, call: &Call) -> Result<Option<Bytes>, ViewError> {
         Ok(self.snapshot.get(&call.id.engine_key(&call.home))?)

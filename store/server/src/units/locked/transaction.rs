@@ -1,5 +1,6 @@
 //! The locks of one transaction of units, from its record to their release.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +13,13 @@ use tinykv_command::locking::{
     Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Status,
 };
 use tinykv_command::value::PlacementTime;
+use tinykv_keys::cluster_version::LARGE_TRANSACTIONS_FROM;
 use tinykv_machine::probe;
 use tinykv_mutants::{Mutant, planted};
-use tinykv_proto::store::RawUnitsRequest;
 use tinykv_types::call::{Fetch, Request, Response};
 use tinykv_types::source::ValuePart;
 
-use super::records::{LockedKey, LockedKeys};
+use super::records::{EvaluationMemory, LockedKey, LockedKeys};
 use crate::raw::RawService;
 use crate::raw::locks::coordinator::IN_DOUBT;
 use crate::raw::locks::{
@@ -59,23 +60,6 @@ pub(super) enum Abort {
     TooLarge,
     /// This many bytes of memory were refused. Nothing was changed.
     NoMemory(usize),
-}
-
-/// The memory of an evaluation, on top of the records that its transaction holds.
-#[derive(Debug)]
-pub(super) struct EvaluationMemory {
-    memory: Arc<CallMemory>,
-    held_bytes: usize,
-}
-
-impl Allowance for EvaluationMemory {
-    fn grow_to(&self, bytes: usize) -> bool {
-        self.memory.grow_to(self.held_bytes.saturating_add(bytes))
-    }
-
-    fn refused_bytes(&self) -> usize {
-        self.memory.refused_bytes()
-    }
 }
 
 /// A transaction that this store coordinates.
@@ -145,11 +129,21 @@ impl Transaction {
         EvaluationMemory {
             memory: Arc::clone(&self.memory),
             held_bytes: self.bytes + self.key_bytes + self.held.keys.len() * LOCK_OVERHEAD_BYTES,
+            misses_bytes: Cell::new(0),
         }
     }
 
     pub(super) fn is_committed(&self) -> bool {
         self.status == Status::Committed
+    }
+
+    pub(super) fn participants(&self) -> &Participants {
+        &self.participants
+    }
+
+    /// Returns whether all stores know the requests and the record of a large transaction.
+    pub(super) fn may_be_large(&self) -> bool {
+        self.raw.shared.cluster.cluster_version() >= LARGE_TRANSACTIONS_FROM
     }
 
     pub(super) fn held(&self) -> Arc<LockedKeys> {
@@ -288,10 +282,7 @@ impl Transaction {
         &mut self,
         pages: BTreeMap<Bytes, BTreeSet<PageId>>,
     ) -> Result<(), Abort> {
-        let (platform, deadline) = (
-            Arc::clone(&self.participants.platform),
-            self.participants.deadline,
-        );
+        let participants = &self.participants;
         let room = (self.memory_capacity() / PAGES_AHEAD_FRACTION).saturating_sub(self.bytes)
             / pages.len().max(1);
         let mut calls = Vec::new();
@@ -308,23 +299,11 @@ impl Transaction {
                 ahead_bytes: doublings.map_or(0, |it| room.min(4096 << it.min(12)) as u64),
                 pages,
             });
-            let request = RawUnitsRequest {
-                context: None,
-                request: fetch.encode(),
-            };
-            let platform = &platform;
-            calls.push(async move {
-                (
-                    key.clone(),
-                    platform.fetch_pages(key, request, deadline).await,
-                )
-            });
+            calls.push(async move { (participants.ask(&key, fetch).await, key) });
         }
         let mut responses = stream::iter(calls).buffer_unordered(FETCHES_AT_ONCE);
-        while let Some((key, response)) = responses.next().await {
-            let Some(Ok(Response::Pages { pages, next })) =
-                response.map(|it| Response::decode(&it.response))
-            else {
+        while let Some((response, key)) = responses.next().await {
+            let Response::Pages { pages, next } = response? else {
                 return Err(NO_RESPONSE.into());
             };
             self.bytes += pages.iter().map(PageChange::encoded_len).sum::<usize>();
