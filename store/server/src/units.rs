@@ -69,7 +69,7 @@ pub struct UnitOptions {
     pub page_bytes: usize,
     /// The size above which a key's pages are staged, and the size of a staged part.
     pub stage_bytes: usize,
-    /// The number of keys from which a transaction no longer locks missing ones.
+    /// The number of keys from which a transaction neither locks missing ones nor lists all in its record.
     pub large_transaction_keys: usize,
     /// The receiver of the node's writes.
     pub recordings: Arc<Recordings>,
@@ -158,6 +158,9 @@ impl call::Call for RawUnitsRequest {
             Request::ReadRecording(token) => {
                 Box::pin(units.read_recording(&to, token)).await?.encode()
             }
+            Request::FindLocks(owner, from) => Box::pin(units.raw.find_locks(&to, owner, from))
+                .await?
+                .encode(),
             Request::Fetch(fetch) => Box::pin(units.fetch(&to, fetch)).await?.encode(),
         };
         Ok(RawUnitsResponse {

@@ -172,6 +172,7 @@ const MUST_HIT_RARELY: &[&str] = &[
     "late_key_taken",
     "pages_fetched",
     "pages_staged",
+    "span_of_locks_swept",
     "missing_keys_checked",
     "collection_restored",
     "unit_undetermined",

@@ -185,7 +185,7 @@ pub enum Locking {
     Commit {
         /// The transaction.
         owner: Owner,
-        /// All locked keys.
+        /// All locked keys, or their [span](Record::span_keys).
         keys: Vec<Bytes>,
         /// The receipts of the transaction's calls.
         receipts: Vec<Receipt>,
@@ -235,8 +235,25 @@ pub struct Record {
     /// Whether the transaction is committed; otherwise it is open.
     pub is_committed: bool,
     /// All keys of the transaction, so that another store can finish it. After
-    /// [`Locking::Open`] this is only the primary, until the commit.
+    /// [`Locking::Open`] this is only the primary, until the commit. A large transaction has only its
+    /// [span](Record::span) here.
     pub keys: Vec<Bytes>,
+}
+
+impl Record {
+    /// Returns the list that stands for all keys from `first` to `last`. It begins with the empty key, which
+    /// no other list has. It needs cluster version 7.
+    pub fn span_keys(first: Bytes, last: Bytes) -> Vec<Bytes> {
+        vec![Bytes::new(), first, last]
+    }
+
+    /// Returns the first and the last locked key, if the record lists no others.
+    pub fn span(&self) -> Option<(&Bytes, &Bytes)> {
+        match &self.keys[..] {
+            [mark, first, last] if mark.is_empty() => Some((first, last)),
+            _ => None,
+        }
+    }
 }
 
 /// A lock or record that a request has to wait for.

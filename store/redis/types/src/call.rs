@@ -8,6 +8,7 @@ mod codec;
 
 use bytes::Bytes;
 use tinykv_command::effects::{CallId, Check, PageChange, PageId};
+use tinykv_command::locking::Owner;
 use tinykv_command::value::PlacementTime;
 
 use crate::script::ScriptId;
@@ -33,6 +34,8 @@ pub enum Request {
     CheckMissing(u64, Vec<Bytes>),
     /// Returns the writes of the recording with this token. Answered by [`Response::Written`].
     ReadRecording(u64),
+    /// Lists a transaction's locks from this key on. Answered by [`Response::Locks`].
+    FindLocks(Owner, Bytes),
 }
 
 /// Units of one connection, which run in order.
@@ -117,6 +120,8 @@ pub enum Response {
     Checked(Checked),
     /// The hashes of the keys that were written or locked, or `None` if the recording is incomplete.
     Written(Option<Vec<u64>>),
+    /// Some locked keys, and the key at which the search continues, unless the key space ends.
+    Locks(Vec<Bytes>, Option<Bytes>),
     /// The pages of a fetch.
     Pages {
         /// The pages, without contents if they do not exist.

@@ -5,6 +5,7 @@
 //! the regions through [`Participants`].
 
 pub(crate) mod coordinator;
+mod span;
 pub(crate) mod sweeper;
 
 use std::collections::BTreeSet;

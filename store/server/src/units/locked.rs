@@ -211,9 +211,7 @@ impl UnitService {
             }
             drop(unlocked);
             if misses.is_empty() || is_hopeless {
-                transaction
-                    .commit(&mut batch, self.state.options.stage_bytes)
-                    .await?;
+                transaction.commit(&mut batch, &self.state.options).await?;
                 return Ok(batch.outcomes);
             }
             drop(batch.changes);

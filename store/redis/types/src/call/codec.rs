@@ -5,6 +5,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tinykv_command::effects::{CallId, Check, Generation, PageChange, PageId};
+use tinykv_command::locking::{Owner, Serial};
 use tinykv_command::value::{Digest, PlacementTime};
 use tinykv_keys::Database;
 
@@ -44,6 +45,10 @@ impl Request {
                 keys.put(out);
             }),
             Request::ReadRecording(token) => encode(|out| put_tagged(out, 9, token)),
+            Request::FindLocks(owner, from) => encode(|out| {
+                put_tagged(out, 10, owner);
+                from.put(out);
+            }),
         }
     }
 
@@ -60,6 +65,7 @@ impl Request {
             2 => input.get().map(Request::Fetch),
             8 => Some(Request::CheckMissing(input.get()?, input.get()?)),
             9 => input.get().map(Request::ReadRecording),
+            10 => Some(Request::FindLocks(input.get()?, input.get()?)),
             _ => None,
         })
     }
@@ -84,6 +90,10 @@ impl Response {
             Response::Overloaded => out.put_u8(9),
             Response::Checked(checked) => put_tagged(out, 10, checked),
             Response::Written(hashes) => put_tagged(out, 11, hashes),
+            Response::Locks(keys, next) => {
+                put_tagged(out, 12, keys);
+                next.put(out);
+            }
             Response::Woken(has_changed) => put_tagged(out, 6, has_changed),
             Response::Pages { pages, next } => {
                 put_tagged(out, 7, pages);
@@ -105,6 +115,7 @@ impl Response {
             9 => Some(Response::Overloaded),
             10 => input.get().map(Response::Checked),
             11 => input.get().map(Response::Written),
+            12 => Some(Response::Locks(input.get()?, input.get()?)),
             6 => input.get().map(Response::Woken),
             7 => input
                 .get()
@@ -293,6 +304,7 @@ converted! {
     Digest as [u8; 16]: |it| it.0.to_le_bytes(), Some(Digest(u128::from_le_bytes(it)));
     ScriptId as [u8; 20]: |it| it.0, Some(ScriptId(it));
     PlacementTime as u64: |it| it.0, Some(PlacementTime(it));
+    Serial as u64: |it| it.0, Some(Serial(it));
     Generation as u64: |it| it.0, Some(Generation(it));
 }
 
@@ -325,6 +337,7 @@ structs! {
     Wait { keys, is_exclusive, since }
     Fetch { key, pages, ahead_from, ahead_bytes }
     Checked { count, present, token }
+    Owner { primary, serial }
     PageId { generation, number }
     PageChange { id, contents }
 }

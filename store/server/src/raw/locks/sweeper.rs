@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tinykv_command::Operation;
-use tinykv_command::locking::{Decision, Lock, Locking, Owner, Record, Serial};
+use tinykv_command::locking::{Decision, Lock, Locking, Owner, Record, Serial, Status};
 use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::{Lsm, LsmError};
 use tinykv_machine::space;
@@ -171,6 +171,13 @@ async fn resolve(
         let status = participants.decide(owner, Decision::Ask).await?;
         return participants.finish(owner, status, &locked).await;
     };
+    if let Some(span) = record.span() {
+        participants
+            .finish(owner, Status::Committed, &locked)
+            .await?;
+        participants.finish_span(owner, span).await?;
+        return participants.decide(owner, Decision::Forget).await.map(drop);
+    }
     // The local keys form separate groups, so they do not wait for an earlier region that is down.
     locked.push(record.keys);
     let status = participants.decide(owner, Decision::RollBack).await?;

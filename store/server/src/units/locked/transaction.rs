@@ -10,7 +10,7 @@ use futures::{StreamExt, stream};
 use tinykv_command::effects::{KeyChange, PageChange, PageId};
 use tinykv_command::limits::Allowance;
 use tinykv_command::locking::{
-    Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Status,
+    Answer, Claim, Decision, Intent, Locking, Owner, Preparation, Record, Status,
 };
 use tinykv_command::value::PlacementTime;
 use tinykv_keys::cluster_version::LARGE_TRANSACTIONS_FROM;
@@ -28,9 +28,10 @@ use crate::raw::locks::{
 use crate::serve::ServeError;
 use crate::serve::memory::CallMemory;
 use crate::serve::routing::RegionError;
+use crate::units::UnitOptions;
 use crate::units::batch::Batch;
 
-/// Maximum size of the locked keys, which the record lists.
+/// Maximum size of the keys that a record lists.
 const KEY_BYTES_MAX: usize = 8 << 20;
 
 /// The fractions of the memory for calls up to which strings and pages are read before they are needed.
@@ -324,13 +325,13 @@ impl Transaction {
     pub(super) async fn commit(
         &mut self,
         batch: &mut Batch,
-        stage_bytes: usize,
+        options: &UnitOptions,
     ) -> Result<(), Abort> {
         self.extend_deadline();
         self.participants.adds_data = batch.adds_data;
         let mut intents = BTreeMap::new();
         for (key, change) in std::mem::take(&mut batch.changes.keys) {
-            let intent = self.stage(&key, change, stage_bytes).await?;
+            let intent = self.stage(&key, change, options.stage_bytes).await?;
             intents.insert(key, intent);
         }
         let mut preparation = |key: &Bytes| Preparation {
@@ -347,14 +348,11 @@ impl Transaction {
         let time = self.held.time;
         let prepare = |locks: &[Preparation]| Locking::PrepareAt(time, fitting_locks(locks));
         self.participants.process_groups(&locks, prepare).await?;
-        let receipts = batch.take_receipts(self.key_bytes);
+        let keys = self.recorded_keys(options);
+        let receipts = batch.take_receipts(keys.iter().map(|key| 4 + key.len()).sum());
         if receipts.is_empty() {
             return Ok(());
         }
-        let keys = match planted(Mutant::LateKeyUnrecorded) {
-            false => self.held.keys.keys().cloned().collect(),
-            true => self.groups[..self.early_groups].concat(),
-        };
         self.status = Status::Open;
         let commit = Locking::Commit {
             owner: self.owner(),
@@ -368,6 +366,20 @@ impl Transaction {
         }
         probe::hit("units_committed_under_locks");
         Ok(())
+    }
+
+    /// Returns the keys for the record, by which a sweeper finds all locks.
+    fn recorded_keys(&self, options: &UnitOptions) -> Vec<Bytes> {
+        let keys = self.held.keys.keys();
+        let is_large =
+            keys.len() >= options.large_transaction_keys || self.key_bytes > KEY_BYTES_MAX;
+        match keys.clone().next().zip(keys.clone().next_back()) {
+            _ if planted(Mutant::LateKeyUnrecorded) => self.groups[..self.early_groups].concat(),
+            Some((first, last)) if is_large && self.may_be_large() => {
+                Record::span_keys(first.clone(), last.clone())
+            }
+            _ => keys.cloned().collect(),
+        }
     }
 
     /// Returns the intent of a change, after staging its pages if they are large.
@@ -448,7 +460,7 @@ impl Transaction {
     }
 
     fn check_size(&self) -> Result<(), Abort> {
-        if self.key_bytes > KEY_BYTES_MAX {
+        if self.key_bytes > KEY_BYTES_MAX && !self.may_be_large() {
             Err(Abort::TooLarge)
         } else if self.allowance().grow_to(0) {
             Ok(())
