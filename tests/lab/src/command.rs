@@ -18,6 +18,7 @@ mod hosts;
 mod instructions;
 mod kill9;
 mod locks;
+mod overload;
 mod redis;
 mod regions;
 mod scaling;
@@ -46,6 +47,7 @@ pub(crate) enum Command {
     Kill9(kill9::Args),
     Hosts(hosts::Args),
     Locks(locks::Args),
+    Overload(overload::Args),
     Containers(containers::Args),
     Descriptors(descriptors::Args),
     Diskfull(diskfull::Args),
@@ -78,6 +80,7 @@ impl Command {
             Command::Kill9(args) => kill9::main(args),
             Command::Hosts(args) => hosts::main(args),
             Command::Locks(args) => locks::main(args),
+            Command::Overload(args) => overload::main(args),
             Command::Containers(args) => containers::main(args),
             Command::Descriptors(args) => descriptors::main(args),
             Command::Diskfull(args) => diskfull::main(args),

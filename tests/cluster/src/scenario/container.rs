@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use clap::ValueEnum;
 use serde::Serialize;
 use tinykv_client::{RawClient, Scan};
 use tokio::task::JoinSet;
@@ -16,6 +17,7 @@ use crate::group::ControlGroup;
 use crate::load::{Load, client};
 use crate::{Cluster, Node, Usage};
 
+use super::overload::{CallKind, Offer, Rates, Target};
 use super::start;
 
 /// Length of a large value, in bytes.
@@ -24,6 +26,11 @@ const LARGE_VALUE_BYTES: usize = 1 << 20;
 const CLIENTS: u64 = 8;
 /// Number of large values per client. They total twice the memory of a 128 MiB store.
 const KEYS: u64 = 32;
+/// Number of clients of each kind of overload, and of those beside them that never read their replies.
+const OVERLOAD_CLIENTS: usize = 300;
+const SLOW_READERS: usize = 48;
+/// Duration of each kind of overload.
+const OVERLOAD_TIME: Duration = Duration::from_secs(8);
 /// Timeout for the workload.
 const TIME_MAX: Duration = Duration::from_secs(600);
 
@@ -40,12 +47,14 @@ pub struct ContainerReport {
     pub scanned_bytes: u64,
     /// Number of failed writes and scans of large values.
     pub refused: u64,
+    /// The results of each kind of overload.
+    pub overloads: Vec<(CallKind, Rates)>,
     /// The peak resident memory of each store.
     pub resident_peak_bytes: Vec<u64>,
 }
 
 /// Writes `records` small records into three stores with `limit` bytes of memory each, while other
-/// clients write and scan large values.
+/// clients write and scan large values. Then overloads them with each kind of call, beside slow readers.
 ///
 /// # Errors
 /// The outer result is [`Err`] if a control group cannot be created. The inner result is an error
@@ -82,11 +91,8 @@ async fn load(cluster: Cluster, records: u64, writers: usize) -> Result<Containe
     let small = Load::start(&client, writers, records.div_ceil(writers as u64), true, 1);
     let ledger = timeout(TIME_MAX, small.finish()).await;
     heavy.shutdown().await;
-    for node in cluster.nodes() {
-        if let Some(status) = cluster.poll_exit(node).map_err(|error| error.to_string())? {
-            return Err(format!("{node:?} ended: {status}\n{}", cluster.logs()));
-        }
-    }
+    check_running(&mut cluster)?;
+    let overloads = overload(&mut cluster).await?;
     let ledger = ledger.map_err(|_| format!("writes go on for ever\n{}", cluster.logs()))?;
     let keys = ledger.verify(&client).await;
     let keys = keys.map_err(|problem| format!("{problem}\n{}", cluster.logs()))?;
@@ -96,6 +102,7 @@ async fn load(cluster: Cluster, records: u64, writers: usize) -> Result<Containe
         large_writes: counts.written.load(Ordering::Relaxed),
         scanned_bytes: counts.scanned_bytes.load(Ordering::Relaxed),
         refused: counts.refused.load(Ordering::Relaxed),
+        overloads,
         resident_peak_bytes: Vec::new(),
     };
     for store in (0..cluster.stores().len()).map(Node::Store) {
@@ -106,6 +113,37 @@ async fn load(cluster: Cluster, records: u64, writers: usize) -> Result<Containe
             .extend(usage.map(|usage| usage.resident_peak_bytes));
     }
     Ok(report)
+}
+
+async fn overload(cluster: &mut Cluster) -> Result<Vec<(CallKind, Rates)>, String> {
+    let (target, mut results) = (Target::fill(cluster).await?, Vec::new());
+    for &kind in CallKind::value_variants() {
+        let _slow = target
+            .open_slow_readers(SLOW_READERS)
+            .map_err(|error| error.to_string())?;
+        let offer = Offer {
+            kind,
+            clients: OVERLOAD_CLIENTS,
+            rate: f64::INFINITY,
+            time: OVERLOAD_TIME,
+        };
+        let rates = offer.run(&target).await.map_err(|error| error.to_string());
+        let rates = check_running(cluster).and(rates);
+        results.push((
+            kind,
+            rates.map_err(|problem| format!("{kind:?}: {problem}"))?,
+        ));
+    }
+    Ok(results)
+}
+
+fn check_running(cluster: &mut Cluster) -> Result<(), String> {
+    for node in cluster.nodes() {
+        if let Some(status) = cluster.poll_exit(node).map_err(|error| error.to_string())? {
+            return Err(format!("{node:?} ended: {status}\n{}", cluster.logs()));
+        }
+    }
+    Ok(())
 }
 
 #[derive(Debug, Default)]

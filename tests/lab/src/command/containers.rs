@@ -8,7 +8,7 @@ use tinykv_cluster::scenario::{ContainerReport, container};
 use crate::program;
 
 /// Runs three stores in memory-limited control groups, with a mix of small writes and large writes
-/// and scans. Fails if a store is killed. Needs root.
+/// and scans, and then the loads of `overload` beside slow readers. Fails if a store is killed. Needs root.
 #[derive(Debug, Parser)]
 pub(crate) struct Args {
     /// Memory limit of each store, in MiB
