@@ -13,6 +13,7 @@ mod full_disk;
 mod hosts;
 mod kill9;
 mod limits;
+mod load;
 mod newcomer;
 mod offline;
 mod portable;

@@ -543,6 +543,18 @@ async fn k3_a_read_bypasses_an_unresponsive_leader() {
     assert_eq!(got.expect("store 2 leads"), Some(bytes("1")));
 }
 
+#[tokio::test]
+async fn a_slow_read_is_repeated_only_at_a_new_leader() {
+    let fake = Fake::start().await;
+    let client = fake.warm_client(LONG).await;
+    fake.world().inject(1, [Fault::Hang]);
+    let mut get = Box::pin(client.get("k"));
+    let waited = timeout(2 * tinykv_client::retry::READ_TIMEOUT_FIRST, &mut get).await;
+    assert!(waited.is_err(), "a second attempt would have succeeded");
+    fake.world().lead_from(2);
+    assert_eq!(get.await.expect("store 2 leads"), None);
+}
+
 /// Kills store 1, leaving no leader, and waits until the client has noticed. Before that, a write
 /// could use the broken connection and be undetermined.
 async fn kill_store_1(fake: &mut Fake, client: &RawClient) {

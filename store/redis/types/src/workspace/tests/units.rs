@@ -184,3 +184,28 @@ fn scripts_cannot_call_forbidden_or_unknown_commands() {
         );
     }
 }
+
+#[test]
+fn a_unit_that_forgets_missing_keys_still_writes_and_rolls_back() {
+    let mut store = Store::new(64);
+    store.say("HSET job a 1");
+    let missing = (0..70_000).map(|it| format!("DEL side{it}; "));
+    let commands = String::from_iter(missing) + "DEL job; SET side69999 new; DEL other";
+    store.budget.memory_bytes = 20 << 20;
+    let mut workspace = store.workspace();
+    let too_large =
+        format!("{commands}; SETRANGE large 8000000 x; GET large; GET large; GET large");
+    assert!(
+        store
+            .run_in(&mut workspace, &unit(&too_large))
+            .result
+            .is_err()
+    );
+    let unchanged = store.run_in(&mut workspace, &unit("HLEN job; EXISTS side69999"));
+    assert_eq!(
+        unchanged.result.expect("it runs").replies,
+        [":1\r\n", ":0\r\n"]
+    );
+    store.say(&commands);
+    assert_eq!(store.say("EXISTS job other; GET side69999"), ":0 new");
+}

@@ -1,0 +1,184 @@
+//! Tests calls that are slow, large or many. `lab overload` and `lab containers` measure them at full size.
+
+use std::thread;
+
+use tinykv_cluster::operator::split;
+use tinykv_cluster::resp::{Answer, Connection};
+use tinykv_cluster::{Cluster, Node, Usage, scenario};
+
+use crate::{TIME_LIMIT, binary, within_limit};
+
+fn one_store(arguments: &[&str]) -> Cluster {
+    let cluster = Cluster::new(binary(), 1, 1).expect("a cluster");
+    within_limit(scenario::start(cluster.with_store_arguments(arguments)))
+}
+
+fn connect(cluster: &Cluster) -> Connection {
+    Connection::open(&cluster.resp()[0]).expect("a server")
+}
+
+fn ask(client: &mut Connection, command: &str) -> Answer {
+    client
+        .call(&Vec::from_iter(command.split(' ')))
+        .expect("a reply")
+}
+
+fn eval(client: &mut Connection, key: &str, script: &str) -> Answer {
+    client.call(&["EVAL", script, "1", key]).expect("a reply")
+}
+
+/// Runs the Lua statements in `body` for each `n` below `count`, in scripts of `step` iterations.
+fn fill(client: &mut Connection, key: &str, (count, step): (usize, usize), body: &str) {
+    for first in (0..count).step_by(step) {
+        let script = format!("for n = {first}, {} do {body} end", first + step - 1);
+        assert_eq!(eval(client, key, &script), Answer::Null);
+    }
+}
+
+#[test]
+fn scans_end_while_keys_keep_expiring() {
+    let cluster = one_store(&[]);
+    let client = &mut connect(&cluster);
+    // A key expires in every millisecond, for longer than a scan is retried.
+    fill(
+        client,
+        "k",
+        (20_000, 1_000),
+        "redis.call('SET', 'k' .. n, 'v', 'PX', 20000 - n)",
+    );
+    let count = ask(client, "DBSIZE");
+    assert!(matches!(count, Answer::Integer(..20_000)), "{count:?}");
+    assert!(matches!(ask(client, "KEYS k*"), Answer::Array(_)));
+}
+
+#[test]
+fn many_long_reads_succeed_or_are_refused_as_busy() {
+    let cluster = one_store(&[]);
+    fill(
+        &mut connect(&cluster),
+        "s",
+        (30_000, 1_000),
+        "redis.call('SADD', 's', n)",
+    );
+    let mut clients = Vec::from_iter((0..48).map(|_| connect(&cluster)));
+    for client in &mut clients {
+        client.send(b"SINTERCARD 2 s s\r\n").expect("it is open");
+    }
+    assert_eq!(
+        ask(&mut connect(&cluster), "SISMEMBER s 7"),
+        Answer::Integer(1)
+    );
+    let replies = Vec::from_iter(clients.iter_mut().map(|it| it.read().expect("a reply")));
+    let (served, refused): (Vec<_>, Vec<_>) = replies
+        .iter()
+        .partition(|it| **it == Answer::Integer(30_000));
+    assert!(served.len() >= 2, "{replies:?}");
+    assert!(
+        refused.iter().all(|it| it.is_error("TRYAGAIN")),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn a_script_removes_a_backlog_with_its_side_keys_across_regions() {
+    let cluster = one_store(&["--memory", "128MiB"]);
+    within_limit(split(
+        &cluster.placements(),
+        &["job:3", "job:7"],
+        TIME_LIMIT,
+    ));
+    let client = &mut connect(&cluster);
+    fill(
+        client,
+        "job:0",
+        (3_000, 500),
+        "redis.call('HSET', 'job:' .. n, 'data', '{}')",
+    );
+    assert_eq!(ask(client, "SET job:2999:19 side"), Answer::ok());
+    // With a lock and a slot for each, the missing keys would not fit into the store's memory for calls.
+    let trim = "local removed = 0
+        for n = 0, 2999 do
+            local keys = {'job:' .. n}
+            for side = 1, 19 do keys[side + 1] = keys[1] .. ':' .. side end
+            removed = removed + redis.call('DEL', unpack(keys))
+        end
+        redis.call('SET', 'job:2998:7', 'new')
+        return removed";
+    assert_eq!(eval(client, "job:0", trim), Answer::Integer(3_001));
+    assert_eq!(
+        ask(client, "KEYS *"),
+        Answer::Array(vec![Answer::bulk("job:2998:7")])
+    );
+}
+
+#[test]
+fn a_script_past_a_limit_changes_nothing_and_names_the_setting() {
+    let cluster = one_store(&["--memory", "128MiB", "--resp-time-limit-ms", "200"]);
+    let client = &mut connect(&cluster);
+    for (script, setting) in [
+        ("while true do end", "--resp-time-limit-ms"),
+        (
+            "for n = 1, 40 do redis.call('SET', 'k' .. n, string.rep('x', 2^20)) end",
+            "--memory",
+        ),
+    ] {
+        let reply = eval(client, "k", &format!("redis.call('SET', 'k', 1) {script}"));
+        assert!(
+            matches!(&reply, Answer::Error(text) if text.contains(setting)),
+            "{reply:?}"
+        );
+        assert_eq!(ask(client, "DBSIZE"), Answer::Integer(0));
+    }
+}
+
+#[test]
+fn slow_readers_and_transactions_on_large_values_stay_near_the_budget() {
+    let cluster = one_store(&["--memory", "128MiB"]);
+    let client = &mut connect(&cluster);
+    fill(
+        client,
+        "list",
+        (1_000, 100),
+        "redis.call('RPUSH', 'list', string.rep('x', 10000))",
+    );
+    fill(
+        client,
+        "s",
+        (240, 2),
+        "redis.call('SET', 's' .. n, string.rep('x', 1000000))",
+    );
+    let usage =
+        || Usage::of(cluster.process_id(Node::Store(0)).expect("it runs")).expect("its usage");
+    let before = usage().resident_peak_bytes;
+    let mut slow = Vec::from_iter((0..30).map(|_| connect(&cluster)));
+    for reader in &mut slow {
+        reader.send(b"LRANGE list 0 -1\r\n").expect("it is open");
+    }
+    thread::scope(|scope| {
+        for number in 0..8 {
+            let mut client = connect(&cluster);
+            let keys =
+                Vec::from_iter((0..30).map(|it| format!("'s{}'", 30 * number + it))).join(",");
+            let script = format!("redis.call('INCR', KEYS[1]) return redis.call('DEL', {keys})");
+            scope.spawn(move || {
+                assert_eq!(
+                    until_served(|| eval(&mut client, &format!("a{number}"), &script)),
+                    Answer::Integer(30)
+                )
+            });
+        }
+    });
+    let list = until_served(|| ask(client, "LRANGE list 0 -1"));
+    assert!(matches!(list, Answer::Array(items) if items.len() == 1_000));
+    // The replies alone have 300 MB, and the values 240 MB.
+    let growth = usage().resident_peak_bytes.saturating_sub(before);
+    assert!(growth < 128 << 20, "{growth}");
+}
+
+/// Repeats a call that the store refuses as busy.
+fn until_served(call: impl FnMut() -> Answer) -> Answer {
+    std::iter::repeat_with(call)
+        .take(20)
+        .find(|it| !it.is_error("TRYAGAIN"))
+        .expect("the store serves it")
+}
