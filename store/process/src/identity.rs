@@ -337,7 +337,16 @@ fn read_identity(
 
 /// Rejects a directory without an identity if it holds anything but leftovers of a crashed setup.
 fn refuse_foreign(env: &dyn Env, path: &Path) -> Result<(), Failure> {
-    let ours = ["LOCK", "IDENTITY.new", "lost+found"];
+    // A process audits calls while it waits for its identity, and a joining member first saves its group.
+    let ours = [
+        "LOCK",
+        "IDENTITY.new",
+        "lost+found",
+        "audit.log",
+        "audit.log.1",
+        "MEMBERS",
+        "MEMBERS.new",
+    ];
     let entries = env
         .list_dir(path)
         .map_err(|error| Failure::storage(format!("data directory {error}")))?;

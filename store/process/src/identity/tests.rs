@@ -155,3 +155,13 @@ fn the_marker_of_a_failed_sync_needs_no_descriptor() {
     let dir = DataDir::open(env.shared(), Path::new("data"), Role::Store).expect("ours");
     assert!(dir.failed_sync_marker().is_some());
 }
+
+#[test]
+fn a_process_that_stopped_before_it_had_an_identity_starts_again() {
+    let temp = tempfile::tempdir().expect("temp dir");
+    for name in ["audit.log", "MEMBERS"] {
+        std::fs::write(temp.path().join(name), "").expect("written");
+    }
+    let dir = DataDir::open(tinykv_env::OsEnv::shared(), temp.path(), Role::Placement);
+    assert_eq!(dir.expect("accepted").identity(), None);
+}
