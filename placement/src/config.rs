@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Parser;
 use tinykv_process::failure::Failure;
@@ -15,6 +16,12 @@ pub const PORT: u16 = 2379;
 
 /// The default member name.
 pub(crate) const NAME: &str = "placement-1";
+
+/// The default of `--founding-delay-ms`. A store calls placement every second.
+const FOUNDING_DELAY_MS: u32 = 3_000;
+
+/// The longest member list whose subsets are searched for the founders. No group is that large.
+const SEARCHED_MAX: usize = 12;
 
 /// A member of TinyKV's placement driver. It tracks all stores and regions, allocates ids and
 /// timestamps, and keeps every region at its replica count.
@@ -40,8 +47,8 @@ pub struct Args {
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
 
-    /// All founding members of the placement driver; give each of them the same list [default: this
-    /// member alone]
+    /// All members of the placement driver; give each of them the same list. An empty member joins
+    /// their group, or founds it if all are empty [default: this member alone]
     #[arg(long, value_name = "NAME=http://HOST:PORT", value_delimiter = ',')]
     pub(crate) initial_cluster: Vec<String>,
 
@@ -54,6 +61,11 @@ pub struct Args {
         conflicts_with = "initial_cluster"
     )]
     pub(crate) join: Vec<String>,
+
+    /// Time for which an empty member listens for stores of an existing cluster before it founds a
+    /// new one; 0 ignores them [default: 3000; 0 on loopback without --initial-cluster]
+    #[arg(long, value_name = "MS")]
+    pub(crate) founding_delay_ms: Option<u32>,
 
     /// Offset added to every port
     #[arg(long, value_name = "N", default_value_t = 0)]
@@ -150,6 +162,13 @@ impl Args {
         }
     }
 
+    /// Returns the time for which an empty member listens for stores before it founds a group.
+    pub(crate) fn founding_delay(&self) -> Duration {
+        let is_local = self.initial_cluster.is_empty() && self.addr.ip().is_loopback();
+        let default = if is_local { 0 } else { FOUNDING_DELAY_MS };
+        Duration::from_millis(self.founding_delay_ms.unwrap_or(default).into())
+    }
+
     /// Returns this member's address as listed in `--initial-cluster`.
     fn listed_address(&self) -> Option<String> {
         let entries = self.initial_cluster.iter().map(|entry| parse_entry(entry));
@@ -244,6 +263,32 @@ impl InitialCluster {
             group,
             is_founding: false,
         }
+    }
+
+    /// Drops the members that were listed after the founding of the group with fingerprint `group`.
+    /// The list stays as it is if no part of it has that fingerprint.
+    pub(crate) fn without_later_members(self, group: u64) -> InitialCluster {
+        let mut subsets = 1..1_u32 << self.members.len().min(SEARCHED_MAX);
+        let founders = subsets.find_map(|subset| {
+            let listed = (0..SEARCHED_MAX).zip(&self.members);
+            let chosen = listed.filter(|(bit, _)| subset & (1 << bit) != 0);
+            let ranked = (1..).zip(chosen).map(|(rank, (_, member))| InitialMember {
+                id: PeerId(rank),
+                ..member.clone()
+            });
+            let members: Vec<InitialMember> = ranked.collect();
+            let own = members
+                .iter()
+                .find(|it| it.name == self.own_member().name)?
+                .id;
+            (fingerprint(&members) == group).then_some(InitialCluster {
+                members,
+                own,
+                group,
+                ..self
+            })
+        });
+        founders.unwrap_or(self)
     }
 
     /// Returns whether this member is a founding member of the group.

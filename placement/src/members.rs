@@ -1,10 +1,11 @@
 //! How the members of the placement group find and identify each other.
 //!
-//! `known` stores the identities of the other members. A new process finds its group by `joining`,
-//! and takes part after its `registration`. `resolver` gives the transport the members' addresses, and
-//! `clients` calls them outside of Raft.
+//! `known` stores the identities of the other members. A new process learns by `discovery` whether
+//! its group exists, enters it by `joining`, and takes part after its `registration`. `resolver` gives
+//! the transport the members' addresses, and `clients` calls them outside of Raft.
 
 pub(crate) mod clients;
+pub(crate) mod discovery;
 pub(crate) mod joining;
 pub(crate) mod known;
 pub(crate) mod registration;

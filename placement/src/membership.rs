@@ -16,6 +16,9 @@
 //!   transfers leadership. The process keeps running while it has a peer, because it participates
 //!   in its own removal and may even be elected again. It exits when its peer is removed, or when
 //!   it tries to register after that.
+//! * *Replacing*: a process with an empty directory asks to join under the name and address of a
+//!   silent member. The leader removes that member and adds a new one, which has a new id and so
+//!   inherits no vote (D9). See [`admission`].
 //!
 //! A member that joined learns the others from the join response (stored in its file `MEMBERS`),
 //! and later from the replicated state.
@@ -23,6 +26,7 @@
 use std::time::Duration;
 
 use tinykv_mutants::{Mutant, planted};
+use tinykv_proto::placement::JoinRequest;
 use tinykv_raft::PeerId;
 use tinykv_replica::{Peer, PeerChange, PeerRole, Region, StoreId};
 
@@ -104,33 +108,84 @@ pub fn removal_blocker(
     })
 }
 
-/// Returns the member that was added with this name and URL and has not joined yet.
-///
-/// # Errors
-/// A message for the administrator if no such member is waiting to join.
-pub fn find_invited<'s>(
-    state: &'s State,
-    name: &str,
-    url: &str,
-) -> Result<&'s MemberRecord, String> {
-    let mut members = state.members().values();
-    match members.find(|it| it.name == name) {
-        None => Err(format!(
-            "no member {name} was added to the placement group: run `tinykv-ctl member add {name} \
-             {}`",
-            url.trim_start_matches("http://")
-        )),
-        Some(member) if !member.is_invited() => Err(format!(
-            "member {name} has joined already, with another data directory: restore that \
-             directory, or remove the member and add it again"
-        )),
-        Some(member) if member.url != url => Err(format!(
-            "member {name} was added with the address {}, but is reached at {url} \
-             (--advertise-addr)",
+/// The leader's next step for a process that asks to join with an empty directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// The process joins under this id.
+    Accept(PeerId),
+    /// The process must be added first.
+    Invite,
+    /// This member has lost its directory, and must be removed first.
+    Remove(PeerId),
+    /// The process should ask again, for the given reason.
+    RetryLater(String),
+    /// The process may not join. Holds the message for the administrator.
+    Refuse(String),
+}
+
+/// Decides a request to join. `silent` and `behind` are as in [`removal_blocker`].
+pub fn admission(
+    state: &State,
+    region: &Region,
+    request: &JoinRequest,
+    silent: &[(PeerId, Duration)],
+    behind: &[PeerId],
+) -> Admission {
+    let JoinRequest {
+        name,
+        url,
+        listed_urls,
+    } = request;
+    let members = || state.members().values();
+    let Some(member) = members().find(|it| it.name == *name) else {
+        if listed_urls.is_empty() {
+            return Admission::Refuse(format!(
+                "no member {name} was added to the placement group: run `tinykv-ctl member add \
+                 {name} {}`",
+                url.trim_start_matches("http://")
+            ));
+        }
+        // An outdated IP address may have led the process to another cluster.
+        return match members().any(|it| listed_urls.contains(&it.url)) {
+            true => Admission::Invite,
+            false => {
+                Admission::RetryLater("--initial-cluster lists none of its members".to_owned())
+            }
+        };
+    };
+    if member.url != *url {
+        return Admission::Refuse(format!(
+            "member {name} was added with the address {}, but is reached at {url} (--advertise-addr)",
             member.url
-        )),
-        Some(member) => Ok(member),
+        ));
     }
+    if member.is_invited() && region.peer(member.id).is_none() {
+        return Admission::Accept(member.id);
+    }
+    let voters = || region.peers.iter().filter(|it| it.role == PeerRole::Voter);
+    if voters().count() == 2 && voters().any(|it| it.id == member.id) {
+        return Admission::Refuse(format!(
+            "member {name} has joined already, with another data directory, and the group has no \
+             majority without it: restore that directory"
+        ));
+    }
+    if !silent
+        .iter()
+        .any(|it| it.0 == member.id && it.1 > SILENCE_MAX)
+    {
+        return Admission::RetryLater(format!(
+            "member {name} has just answered from another data directory"
+        ));
+    }
+    if region
+        .peers
+        .iter()
+        .any(|it| state.has_removed_member(it.id))
+    {
+        return Admission::RetryLater("another member is being removed".to_owned());
+    }
+    removal_blocker(region, member.id, silent, behind)
+        .map_or(Admission::Remove(member.id), Admission::RetryLater)
 }
 
 /// The reason why a member's registration is rejected.

@@ -62,6 +62,9 @@ pub(crate) fn router(
 /// Returns whether the member has a leader and has caught up.
 pub(crate) fn health(leader_loop: &LeaderLoop, readiness: Readiness) -> Health {
     let known_leader = leader_loop.group().known_leader();
+    let region = leader_loop.group().region().unwrap_or_default();
+    let own = region.peer(leader_loop.member().id);
+    let is_voter = own.is_some_and(|it| it.role != tinykv_replica::PeerRole::Learner);
     let (healthy, message) = match (leader_loop.presumed_leadership(), known_leader.leader) {
         (Some(leadership), _) => {
             let coordinator = leadership.coordinator();
@@ -74,6 +77,7 @@ pub(crate) fn health(leader_loop: &LeaderLoop, readiness: Readiness) -> Health {
             (true, format!("this member leads the placement group{full}"))
         }
         (None, Some(_)) if readiness != Readiness::Ready => (false, readiness.to_string()),
+        (None, Some(_)) if !is_voter => (false, "this member does not vote yet".to_owned()),
         (None, Some(leader)) if !known_leader.leads => {
             (true, format!("member {leader} leads the placement group"))
         }

@@ -36,7 +36,8 @@ use tonic::transport::Endpoint;
 use crate::config::{Args, InitialCluster, InitialMember};
 use crate::core::{Core, CoreParts};
 use crate::machine::{Machine, SharedState};
-use crate::members::joining::find_group;
+use crate::members::discovery::Discovery;
+use crate::members::joining::{accept, cluster_of, find_group};
 use crate::members::known::KnownMembers;
 use crate::members::resolver::MemberResolver;
 use crate::platform::NodePlatform;
@@ -79,11 +80,11 @@ impl Member {
             (&env, dir.path()),
             [args.addr],
         )?;
-        let server = listener.with_guard(Arc::clone(&guard)).start();
+        let listener = listener.with_guard(Arc::clone(&guard));
         let known_members = KnownMembers::open(Arc::clone(&env), dir.path())?;
         let known_members = Arc::new(known_members);
-        let cluster =
-            find_cluster(args, founders, &server, &dir, &known_members, &credentials).await?;
+        let (server, cluster) =
+            find_cluster(args, founders, listener, &dir, &known_members, &credentials).await?;
         check_addresses(&cluster)?;
         let identity = establish_identity(&mut dir, args, &cluster)?;
         if args.advertise_addr.is_none() {
@@ -296,33 +297,51 @@ fn founders(args: &Args, listener: &Listener) -> Result<Option<InitialCluster>, 
     }
 }
 
-/// Returns the group that this member founds or joins.
+/// Starts the server, and returns it with the group that this member founds or joins.
 async fn find_cluster(
     args: &Args,
-    founders: Option<InitialCluster>,
-    server: &Server,
+    listed: Option<InitialCluster>,
+    listener: Listener,
     dir: &DataDir,
     known_members: &KnownMembers,
     credentials: &Credentials,
-) -> Result<InitialCluster, Failure> {
-    match founders {
-        None => {
-            let own = args.own_address(server.address())?;
-            find_group(
-                dir,
-                known_members,
-                (&args.name, &own),
-                &args.join_addresses()?,
-                credentials,
-            )
-            .await
+) -> Result<(Server, InitialCluster), Failure> {
+    let address = args.own_address(listener.address())?;
+    let own = (args.name.as_str(), address.as_str());
+    let has_joined = known_members.joined().is_some();
+    let listed = match (listed, dir.identity()) {
+        (Some(listed), None) => listed,
+        (Some(listed), Some(identity)) if !has_joined => {
+            return Ok((
+                listener.start(),
+                listed.without_later_members(identity.cluster_id),
+            ));
         }
-        Some(_) if known_members.joined().is_some() => Err(Failure::storage(format!(
-            "the data directory {} belongs to a member that joined: start it with --join, not \
-             with --initial-cluster",
+        _ => {
+            let (server, contacts) = (listener.start(), args.join_addresses()?);
+            return Ok((
+                server,
+                find_group(dir, known_members, own, &contacts, credentials).await?,
+            ));
+        }
+    };
+    check_addresses(&listed)?;
+    let (server, admission) =
+        match Discovery::new(&listed, args.founding_delay(), credentials, dir.env()) {
+            None => (listener.start(), None),
+            Some(discovery) => {
+                let server = listener.with_startup_handlers(discovery.handlers()).start();
+                (server, discovery.run().await?)
+            }
+        };
+    match admission {
+        Some(answer) => Ok((server, cluster_of(accept(answer, own, known_members)?))),
+        None if has_joined => Err(Failure::storage(format!(
+            "the data directory {} has begun to join a group that no listed member belongs to: \
+             empty it to found a new one",
             args.data_dir.display()
         ))),
-        Some(founders) => Ok(founders),
+        None => Ok((server, listed)),
     }
 }
 

@@ -14,6 +14,7 @@ mod dashboard;
 mod explain;
 mod heartbeats;
 mod history;
+mod joins;
 mod kept_prefixes;
 mod keyspaces;
 mod lock_waits;

@@ -10,8 +10,8 @@ use tinykv_process::identity::DataDir;
 use tinykv_proto::placement::members_client::MembersClient;
 use tinykv_proto::placement::{JoinRequest, JoinResponse};
 use tinykv_raft::PeerId;
-use tinykv_tls::Credentials;
-use tonic::{Code, Status};
+use tinykv_tls::{Channel, Credentials};
+use tonic::{Code, Response, Status};
 
 use super::known::{JoinedGroup, KnownMembers};
 use crate::config::{InitialCluster, InitialMember};
@@ -78,7 +78,7 @@ pub fn joined_cluster(known_members: &KnownMembers) -> Option<InitialCluster> {
     known_members.joined().map(cluster_of)
 }
 
-fn cluster_of(joined: JoinedGroup) -> InitialCluster {
+pub(crate) fn cluster_of(joined: JoinedGroup) -> InitialCluster {
     let JoinedGroup {
         group,
         own,
@@ -95,10 +95,15 @@ async fn join_with_retries(
     contacts: &[String],
     credentials: &Credentials,
 ) -> Result<JoinResponse, Failure> {
+    let request = JoinRequest {
+        name: own.0.to_owned(),
+        url: format!("http://{}", own.1),
+        ..JoinRequest::default()
+    };
     for round in 1_u32.. {
         let mut happened = String::new();
         for contact in contacts {
-            match request_join(contact, own, credentials).await {
+            match request_join(contact, request.clone(), credentials).await {
                 Ok(answer) if answer.refusal.is_empty() => return Ok(answer),
                 Ok(answer) => return Err(Failure::configuration(answer.refusal)),
                 Err(status) if status.code() == Code::Unimplemented => {
@@ -117,19 +122,28 @@ async fn join_with_retries(
     unreachable!("it asks for ever")
 }
 
-async fn request_join(
+pub(super) async fn request_join(
     contact: &str,
-    own: (&str, &str),
+    request: JoinRequest,
     credentials: &Credentials,
 ) -> Result<JoinResponse, Status> {
-    let request = JoinRequest {
-        name: own.0.to_owned(),
-        url: format!("http://{}", own.1),
-    };
+    with_timeout(connect(contact, credentials).await?.join(request)).await
+}
+
+pub(super) async fn connect(
+    contact: &str,
+    credentials: &Credentials,
+) -> Result<MembersClient<Channel>, Status> {
     let channel = credentials.open_channel(contact).await;
-    let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
-    let mut client = MembersClient::new(channel);
-    match tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await {
+    channel
+        .map(MembersClient::new)
+        .map_err(|error| Status::unavailable(error.to_string()))
+}
+
+pub(super) async fn with_timeout<T>(
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Status> {
+    match tokio::time::timeout(JOIN_TIMEOUT, call).await {
         Ok(answer) => Ok(answer?.into_inner()),
         Err(_) => Err(Status::deadline_exceeded("no answer in time")),
     }
@@ -164,7 +178,7 @@ fn parse_response(answer: JoinResponse, own: (&str, &str)) -> Result<JoinOutcome
             Ok((joined, incarnations))
         }
         false => Err(Failure::configuration(
-            "the member named by --join returned an incomplete group",
+            "the contacted member returned an incomplete group",
         )),
     }
 }

@@ -155,7 +155,7 @@ impl KnownMembers {
             false => Ok(()),
             true => Err(Failure::storage(format!(
                 "the data directory {} has lost its log: a member cannot rejoin without the \
-                 record of its votes; restore the whole directory",
+                 record of its votes; restore the whole directory, or empty it",
                 dir.display()
             ))),
         }

@@ -193,7 +193,7 @@ impl Registration {
     fn removal_failure(&self) -> Failure {
         Failure::storage(format!(
             "member {} was removed from the placement group: its data directory may be deleted; \
-             to rejoin, it must be added again with an empty data directory",
+             to rejoin, it needs an empty data directory",
             self.record.name
         ))
     }
@@ -251,8 +251,8 @@ impl Registration {
         }
         Err(Failure::storage(format!(
             "the data directory of member {} is not the one it had when the placement group was \
-             founded (member {other} knows incarnation {known:016x}, this is {:016x}): a member \
-             that has lost its data cannot rejoin; restore its directory",
+             founded (member {other} knows incarnation {known:016x}, this is {:016x}): restore \
+             that directory, or empty this one to join as a new member",
             self.record.name, self.record.incarnation
         )))
     }

@@ -258,3 +258,57 @@ fn keep(
         }
     }
 }
+
+fn join_request(id: u64, listed: &[u64]) -> JoinRequest {
+    JoinRequest {
+        name: record(id, 0).name,
+        url: record(id, 0).url,
+        listed_urls: listed.iter().map(|id| record(*id, 0).url).collect(),
+    }
+}
+
+#[test]
+fn an_empty_process_replaces_only_a_silent_member_that_the_group_can_spare() {
+    let (state, region) = founded();
+    let decide = |silent: &[u64]| {
+        let silent: Vec<_> = silent
+            .iter()
+            .map(|id| (PeerId(*id), 2 * SILENCE_MAX))
+            .collect();
+        admission(&state, &region, &join_request(3, &[1, 2, 3]), &silent, &[])
+    };
+    assert_eq!(decide(&[3]), Admission::Remove(PeerId(3)));
+    for silent in [&[][..], &[2], &[2, 3]] {
+        assert!(
+            matches!(decide(silent), Admission::RetryLater(_)),
+            "{silent:?}"
+        );
+    }
+}
+
+#[test]
+fn an_empty_process_never_gets_the_id_of_a_peer() {
+    let (mut state, mut region) = founded();
+    apply(&mut state, Command::InviteMember(record(4, 0)));
+    let decide = |region: &Region| {
+        admission(
+            &state,
+            region,
+            &join_request(4, &[]),
+            &[(PeerId(4), 2 * SILENCE_MAX)],
+            &[],
+        )
+    };
+    assert_eq!(decide(&region), Admission::Accept(PeerId(4)));
+    region.peers.push(Peer::voter(PeerId(4), StoreId(4)));
+    assert_eq!(decide(&region), Admission::Remove(PeerId(4)));
+}
+
+#[test]
+fn an_unknown_process_is_added_only_if_it_lists_a_member() {
+    let (state, region) = founded();
+    let decide = |listed| admission(&state, &region, &join_request(4, listed), &[], &[]);
+    assert_eq!(decide(&[1, 4]), Admission::Invite);
+    assert!(matches!(decide(&[4, 5]), Admission::RetryLater(_)));
+    assert!(matches!(decide(&[]), Admission::Refuse(_)));
+}

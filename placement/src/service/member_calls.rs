@@ -47,6 +47,7 @@ impl placement::members_server::Members for Service {
             asker_incarnation: known.unwrap_or(0),
             leads,
             time_ms,
+            has_data: group.state().read().cluster_id().is_some(),
             cluster_version_max: versions.known,
             cluster_version_required: versions.required,
         }))
@@ -58,7 +59,9 @@ impl placement::members_server::Members for Service {
     ) -> Result<Response<placement::JoinResponse>, Status> {
         let request = request.into_inner();
         match self.find_leader().await {
-            Some(Leader::Local(_)) => Ok(Response::new(self.admit(&request))),
+            Some(Leader::Local(leadership)) => {
+                self.admit(&leadership, request).await.map(Response::new)
+            }
             Some(Leader::Remote(leader)) => {
                 let answer = self.shared.member_clients.join(leader, request).await;
                 answer.map(Response::new)

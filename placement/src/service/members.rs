@@ -14,7 +14,7 @@ use tonic::Status;
 use super::{Leader, Service, error_header, success_header, to_millis, unavailable};
 use crate::config::check_address;
 use crate::leadership::Leadership;
-use crate::membership::{find_invited, removal_blocker};
+use crate::membership::removal_blocker;
 use crate::state::{Command, MemberRecord, State};
 
 fn member_to_proto(id: PeerId, name: &str, url: String) -> pdpb::Member {
@@ -105,7 +105,7 @@ impl Service {
     }
 
     /// Builds the command that invites a new member, or returns a validation error.
-    async fn invite_command(
+    pub(super) async fn invite_command(
         &self,
         leadership: &Leadership,
         new: placement::NewMember,
@@ -124,14 +124,11 @@ impl Service {
         }
         let ids = self.leader_loop().take_ids(leadership, 1).await;
         let ids = ids.map_err(|error| unavailable(&error))?;
-        Ok(Ok(Command::InviteMember(MemberRecord {
-            id: PeerId(ids.start),
-            name: new.name,
-            url: format!("http://{address}"),
-            incarnation: 0,
-            start_number: 0,
-            process: 0,
-        })))
+        Ok(Ok(Command::InviteMember(MemberRecord::invited(
+            PeerId(ids.start),
+            new.name,
+            format!("http://{address}"),
+        ))))
     }
 
     /// Transfers the group's leadership to a member.
@@ -205,23 +202,6 @@ impl Service {
             }
         };
         members.into_iter().map(status).collect()
-    }
-
-    /// Builds the join response for a process that was added with this name and address.
-    pub(super) fn admit(&self, request: &placement::JoinRequest) -> placement::JoinResponse {
-        let state = self.group().state().read();
-        match find_invited(&state, &request.name, &request.url) {
-            Err(refusal) => placement::JoinResponse {
-                refusal,
-                ..placement::JoinResponse::default()
-            },
-            Ok(member) => placement::JoinResponse {
-                refusal: String::new(),
-                group: self.shared.member_clients.fingerprint(),
-                member_id: member.id.0,
-                members: known_members_to_proto(&state),
-            },
-        }
     }
 }
 

@@ -75,8 +75,7 @@ impl State {
         if self.has_removed_member(member.id) {
             return Err(bad_member(
                 member,
-                "it was removed from the placement group; to rejoin, it must be added again with \
-                 an empty data directory",
+                "it was removed from the placement group; to rejoin, it needs an empty data directory",
             ));
         }
         member.process = starts.last().process;

@@ -150,6 +150,18 @@ impl StoreLifecycle {
 }
 
 impl MemberRecord {
+    /// Returns the record of a member whose process has yet to register.
+    pub(crate) fn invited(id: PeerId, name: String, url: String) -> MemberRecord {
+        MemberRecord {
+            id,
+            name,
+            url,
+            incarnation: 0,
+            start_number: 0,
+            process: 0,
+        }
+    }
+
     /// Returns whether the member's process has yet to register.
     pub fn is_invited(&self) -> bool {
         self.incarnation == 0

@@ -33,14 +33,12 @@ async fn ids_stay_unique_across_leader_changes() {
             &addresses[member],
             "--initial-cluster",
             &list,
+            "--founding-delay-ms=0",
         ];
         Placement::launch(directories[member].path(), &flags).await
     };
-    let mut members = [
-        Some(launch(0).await),
-        Some(launch(1).await),
-        Some(launch(2).await),
-    ];
+    let launched = futures::future::join_all([0, 1, 2].map(&launch)).await;
+    let mut members: Vec<_> = launched.into_iter().map(Some).collect();
     let mut ids: Vec<u64> = Vec::new();
     let mut largest = 0;
     let mut cluster_ids = Vec::new();

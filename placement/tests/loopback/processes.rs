@@ -70,7 +70,7 @@ impl Processes {
         command
             .args(["--name", NAMES[member], "--addr", address])
             .args(["--initial-cluster", &list.join(",")])
-            .args(["--log-level", "warn"])
+            .args(["--log-level", "warn", "--founding-delay-ms=0"])
             .arg("--data-dir")
             .arg(data)
             .stdin(Stdio::null())
@@ -185,7 +185,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// D9: a member that has lost its acknowledged state never participates again.
+/// D9: a member that has lost its acknowledged state never participates again under its id.
 #[tokio::test]
 async fn a_member_that_lost_its_data_is_refused() {
     let mut group = Processes::start().await;
@@ -200,12 +200,6 @@ async fn a_member_that_lost_its_data_is_refused() {
     group.kill(victim);
     copy(group.data(victim), old.path());
 
-    // Wiped.
-    let empty = directory();
-    let (status, said) = ended(group.command(victim, empty.path())).await;
-    assert_eq!(status.code(), Some(3), "{said}");
-    assert!(said.contains("cannot rejoin"), "{said}");
-
     // Its log alone is gone.
     let hollow = directory();
     copy(old.path(), hollow.path());
@@ -217,4 +211,27 @@ async fn a_member_that_lost_its_data_is_refused() {
     // None of this has harmed the others, and the right one comes back.
     group.launch(victim);
     group.leader().await;
+
+    // An empty directory joins under a new id, and the old one is refused from then on.
+    group.kill(victim);
+    let lost = std::mem::replace(&mut group.directories[victim], directory());
+    group.launch(victim);
+    let members = eventually("it has joined", async || {
+        get_members(&group.addresses[victim]).await
+    })
+    .await;
+    assert_eq!(
+        members.header.map(|it| it.cluster_id),
+        Some(group.cluster_id)
+    );
+    assert!(
+        members
+            .members
+            .iter()
+            .all(|it| it.member_id != victim as u64 + 1)
+    );
+    group.kill(victim);
+    let (status, said) = ended(group.command(victim, lost.path())).await;
+    assert_eq!(status.code(), Some(3), "{said}");
+    assert!(said.contains("removed from the placement group"), "{said}");
 }

@@ -845,6 +845,9 @@ pub struct StoreHeartbeatResponse {
     /// The setting `move_kib_per_s`, in bytes per second; 0 from older releases.
     #[prost(uint64, tag = "1010")]
     pub move_bytes_per_s: u64,
+    /// The number of replicas that remain on the stores which this one replaces.
+    #[prost(uint64, tag = "1016")]
+    pub replicas_to_replace: u64,
 }
 /// A leader's report on its region.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -299,6 +299,9 @@ pub struct GreetResponse {
     /// The callee's estimate of placement's time, in milliseconds; 0 if unknown.
     #[prost(uint64, tag = "6")]
     pub time_ms: u64,
+    /// Whether the callee has data of the group.
+    #[prost(bool, tag = "12")]
+    pub has_data: bool,
 }
 /// Identifies a joining process.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -309,6 +312,9 @@ pub struct JoinRequest {
     /// The URL under which the member was added.
     #[prost(string, tag = "2")]
     pub url: ::prost::alloc::string::String,
+    /// The URLs in the process's `--initial-cluster`. If one is a member's, the process need not be added first.
+    #[prost(string, repeated, tag = "8")]
+    pub listed_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The group to join, unless `refusal` is set.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2835,7 +2841,8 @@ pub mod members_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Returns the callee's identity and its record of the caller's identity.
+        /// Returns the callee's identity and its record of the caller's identity. A process that has no identity
+        /// yet, and is ready to found the group, answers NOT_FOUND.
         pub async fn greet(
             &mut self,
             request: impl tonic::IntoRequest<super::GreetRequest>,
@@ -2919,7 +2926,8 @@ pub mod members_server {
     /// Generated trait containing gRPC methods that should be implemented for use with MembersServer.
     #[async_trait]
     pub trait Members: std::marker::Send + std::marker::Sync + 'static {
-        /// Returns the callee's identity and its record of the caller's identity.
+        /// Returns the callee's identity and its record of the caller's identity. A process that has no identity
+        /// yet, and is ready to found the group, answers NOT_FOUND.
         async fn greet(
             &self,
             request: tonic::Request<super::GreetRequest>,

@@ -32,8 +32,8 @@ use crate::security::Guard;
 
 pub(crate) use connection::Connection;
 pub use direct::{DIRECT_MARK, DirectConnection, DirectHandler};
-pub use gate::IsRecipient;
 pub(crate) use gate::{Gate, Handlers, unknown_path};
+pub use gate::{IsRecipient, StartupHandlers};
 use slots::{Kind, Purpose, Slots};
 
 /// The connections of a port. Clones share the same state.

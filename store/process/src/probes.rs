@@ -56,10 +56,10 @@ impl Health {
     }
 
     /// Returns the answer of a process that is still starting, if `path` is a health check.
-    pub(crate) fn while_starting(path: &str) -> Option<Health> {
+    pub(crate) fn while_starting(path: &str, reason: &str) -> Option<Health> {
         match path {
             "/livez" => Some(Health::healthy("starting")),
-            "/readyz" | "/health" => Some(Health::unhealthy("starting")),
+            "/readyz" | "/health" => Some(Health::unhealthy(reason)),
             _ => None,
         }
     }

@@ -33,7 +33,8 @@ use tonic::service::Routes;
 
 use crate::accept::{Acceptor, listen};
 use crate::connections::{
-    Connection, Connections, DirectHandler, Gate, Handlers, IsRecipient, unknown_path,
+    Connection, Connections, DirectHandler, Gate, Handlers, IsRecipient, StartupHandlers,
+    unknown_path,
 };
 use crate::descriptors::{self, Shares};
 use crate::failure::Failure;
@@ -66,6 +67,7 @@ pub struct Listener {
     window_bytes: u32,
     memory: Option<MemoryMonitor>,
     guard: Arc<Guard>,
+    startup: Option<Arc<StartupHandlers>>,
 }
 
 /// A port that answers health checks. Other requests wait for [`Server::serve`]. Dropping it closes the
@@ -103,6 +105,7 @@ impl Listener {
             window_bytes: CONNECTION_WINDOW_BYTES,
             memory: None,
             guard: Arc::default(),
+            startup: None,
         })
     }
 
@@ -128,6 +131,13 @@ impl Listener {
     #[must_use]
     pub fn with_guard(self, guard: Arc<Guard>) -> Listener {
         Listener { guard, ..self }
+    }
+
+    /// Sets the calls that are answered before [`Server::serve`].
+    #[must_use]
+    pub fn with_startup_handlers(mut self, handlers: StartupHandlers) -> Listener {
+        self.startup = Some(Arc::new(handlers));
+        self
     }
 
     /// Starts accepting connections.
@@ -232,10 +242,12 @@ async fn run(listener: Listener, handlers: Arc<SetOnce<Handlers>>, closing: Canc
         window_bytes,
         memory,
         guard,
+        startup,
         ..
     } = listener;
     let gate = Gate {
         handlers: Arc::clone(&handlers),
+        startup,
         memory,
     };
     let tasks = TaskTracker::new();

@@ -258,6 +258,8 @@ impl Cluster {
         let mut command = Command::new(&process.program);
         command
             .args(&process.arguments)
+            // Not a flag, which older releases would refuse.
+            .env("TINYKV_FOUNDING_DELAY_MS", "0")
             .stdin(Stdio::null())
             .stdout(output)
             .stderr(errors);

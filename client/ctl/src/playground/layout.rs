@@ -67,6 +67,7 @@ pub(crate) fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<ProcessConfi
         process
             .arguments
             .extend(["--initial-cluster".to_owned(), initial_cluster.join(",")]);
+        process.arguments.push("--founding-delay-ms=0".to_owned());
         planned.push(process);
     }
     for number in 0..args.stores {

@@ -14,7 +14,7 @@ use futures::{FutureExt, TryFutureExt};
 use subtle::ConstantTimeEq;
 use tinykv_access::Login;
 use tinykv_tls::Recipient;
-use tokio::sync::SetOnce;
+use tokio::sync::{SetOnce, watch};
 use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::{Status, TimeoutExpired};
@@ -46,12 +46,24 @@ pub(crate) struct Handlers {
     pub(crate) direct: Option<DirectHandler>,
 }
 
+/// The calls that a process answers while it is starting.
+#[derive(Debug)]
+pub struct StartupHandlers {
+    /// The paths of the calls. Other requests wait until the process has started.
+    pub paths: &'static [&'static str],
+    /// The services of those paths.
+    pub router: Router,
+    /// The reason why the process is not ready.
+    pub reason: watch::Receiver<String>,
+}
+
 /// A service that forwards permitted requests to the router, each with its [`Session`] as an
 /// extension.
 #[derive(Clone)]
 pub(crate) struct Gate {
     /// Set once the process has started.
     pub(crate) handlers: Arc<SetOnce<Handlers>>,
+    pub(crate) startup: Option<Arc<StartupHandlers>>,
     pub(crate) memory: Option<MemoryMonitor>,
 }
 
@@ -82,8 +94,12 @@ impl Gate {
         let refuse = |response| Left(ready(Ok(response)));
         let (path, headers) = (request.uri().path(), request.headers());
         let recipient = Recipient::of(headers);
+        let mut startup = None;
         if !self.handlers.initialized() {
-            if let Some(health) = Health::while_starting(path) {
+            startup = self.startup.as_deref();
+            let reason =
+                startup.map_or_else(|| "starting".to_owned(), |it| it.reason.borrow().clone());
+            if let Some(health) = Health::while_starting(path, &reason) {
                 return refuse(health.into_response());
             }
             // Other callers would take the refusal for a lost request, so they wait.
@@ -91,11 +107,19 @@ impl Gate {
                 return refuse(Recipient::refusal("the process is starting").into_http());
             }
         }
-        let handlers = self.handlers.wait().await;
-        if recipient.is_some_and(|it| !(handlers.is_recipient)(it)) {
-            origin.misdirected.cancel();
-            return refuse(Recipient::refusal("another process has this address").into_http());
-        }
+        let router = match startup.filter(|it| it.paths.contains(&path)) {
+            Some(startup) => &startup.router,
+            None => {
+                let handlers = self.handlers.wait().await;
+                if recipient.is_some_and(|it| !(handlers.is_recipient)(it)) {
+                    origin.misdirected.cancel();
+                    return refuse(
+                        Recipient::refusal("another process has this address").into_http(),
+                    );
+                }
+                &handlers.router
+            }
+        };
         let session = match origin.authorize(path, headers).await {
             Ok(Some(session)) => session,
             Ok(None) => return refuse(unknown_path(headers)),
@@ -116,7 +140,7 @@ impl Gate {
         request.extensions_mut().insert(origin.addresses.clone());
         request.extensions_mut().insert(session);
         // A router is always ready.
-        Right(handlers.router.clone().call(request))
+        Right(router.clone().call(request))
     }
 }
 

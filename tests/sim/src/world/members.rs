@@ -90,7 +90,11 @@ impl World {
         }
         let members: Vec<StoreId> = self.living_members().map(|it| it.host.id).collect();
         if let Some(member) = self.context.random.pick(&members).copied() {
-            let question = Question::Join(JoinRequest { name, url });
+            let question = Question::Join(JoinRequest {
+                name,
+                url,
+                ..JoinRequest::default()
+            });
             let caller = Caller::Newcomer(newcomer);
             self.context.send_to_placement(caller, member, 0, question);
         }
