@@ -26,6 +26,7 @@ mod protection;
 mod records;
 mod signals;
 mod status;
+mod store_ref;
 mod text;
 
 use std::ffi::OsString;

@@ -11,13 +11,14 @@ use super::simulate::{Change, forecast};
 use super::wait::{Stage, poll_until_done};
 use crate::failure::Failure;
 use crate::global::Global;
+use crate::store_ref::StoreRef;
 
 /// Flags of `store drain`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Drain {
-    /// Store id
+    /// Store id or address
     #[arg(value_name = "STORE")]
-    id: u64,
+    store: StoreRef,
     /// Wait until the store has left the cluster and show the progress, up to --timeout
     #[arg(long)]
     wait: bool,
@@ -29,9 +30,9 @@ pub(crate) struct Drain {
 /// Flags of `store cancel-drain`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CancelDrain {
-    /// Store id
+    /// Store id or address
     #[arg(value_name = "STORE")]
-    id: u64,
+    store: StoreRef,
 }
 
 /// The progress of a drain.
@@ -50,10 +51,11 @@ struct Progress {
 
 impl Drain {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let id = self.store.id(global).await?;
         if self.dry_run {
-            return forecast(global, Change::RemoveStore(self.id)).await;
+            return forecast(global, Change::RemoveStore(id)).await;
         }
-        let (link, id) = (global.link(), self.id);
+        let link = global.link();
         let mut progress = request_drain(&link, id, Leaving::Begin).await?;
         if self.wait {
             let not_yet = format!("store {id} has not left");
@@ -63,10 +65,9 @@ impl Drain {
                 poll_until_done(global, &not_yet, "store list", progress, stage, look).await?;
         }
         let sentence = match progress.state.as_str() {
-            "tombstone" => format!("store {} has left the cluster", self.id),
+            "tombstone" => format!("store {id} has left the cluster"),
             _ => format!(
-                "store {} is being drained: {}; see `store list`",
-                self.id,
+                "store {id} is being drained: {}; see `store list`",
                 progress.describe_remaining()
             ),
         };
@@ -77,10 +78,11 @@ impl Drain {
 
 impl CancelDrain {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let progress = request_drain(&global.link(), self.id, Leaving::End).await?;
+        let id = self.store.id(global).await?;
+        let progress = request_drain(&global.link(), id, Leaving::End).await?;
         let sentence = format!(
-            "store {} stays in the cluster with {} regions, {} of them as leader",
-            self.id, progress.regions, progress.leaders
+            "store {id} stays in the cluster with {} regions, {} of them as leader",
+            progress.regions, progress.leaders
         );
         global.show(&progress, &sentence);
         Ok(())

@@ -9,13 +9,14 @@ use super::simulate::{Change, forecast};
 use super::wait::{Stage, poll_until_done};
 use crate::failure::Failure;
 use crate::global::Global;
+use crate::store_ref::StoreRef;
 
 /// Flags of `store evict-leader`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct EvictLeader {
-    /// Store id
+    /// Store id or address
     #[arg(value_name = "STORE")]
-    id: u64,
+    store: StoreRef,
     /// Wait until no leader is left on the store and show the progress, up to --timeout
     #[arg(long)]
     wait: bool,
@@ -27,9 +28,9 @@ pub(crate) struct EvictLeader {
 /// Flags of `store cancel-evict-leader`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CancelEvictLeader {
-    /// Store id
+    /// Store id or address
     #[arg(value_name = "STORE")]
-    id: u64,
+    store: StoreRef,
 }
 
 /// The progress of an eviction.
@@ -43,10 +44,11 @@ struct Progress {
 
 impl EvictLeader {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let id = self.store.id(global).await?;
         if self.dry_run {
-            return forecast(global, Change::EvictLeaders(self.id)).await;
+            return forecast(global, Change::EvictLeaders(id)).await;
         }
-        let (link, id) = (global.link(), self.id);
+        let link = global.link();
         let mut progress = request_eviction(&link, id, Eviction::Begin).await?;
         if self.wait {
             let not_yet = format!("store {id} still leads regions");
@@ -62,11 +64,9 @@ impl EvictLeader {
 
 impl CancelEvictLeader {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let progress = request_eviction(&global.link(), self.id, Eviction::End).await?;
-        global.show(
-            &progress,
-            &format!("store {} may lead regions again", self.id),
-        );
+        let id = self.store.id(global).await?;
+        let progress = request_eviction(&global.link(), id, Eviction::End).await?;
+        global.show(&progress, &format!("store {id} may lead regions again"));
         Ok(())
     }
 }

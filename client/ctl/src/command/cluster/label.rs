@@ -7,6 +7,7 @@ use tinykv_proto::placement::LabelStoreRequest;
 use super::simulate::{Change, forecast};
 use crate::failure::Failure;
 use crate::global::Global;
+use crate::store_ref::StoreRef;
 
 /// Flags of `store label`.
 #[derive(Clone, Debug, clap::Args)]
@@ -15,9 +16,9 @@ The setting location_labels lists the levels, usually zone,rack,host. Placement 
 region as far apart as the labels allow; the setting isolation_level names the level that two replicas \
 must never share. Labels given to a store at its start (--labels) replace those of the same name.")]
 pub(crate) struct Label {
-    /// Store id
-    #[arg(value_name = "STORE", value_parser = clap::value_parser!(u64).range(1..))]
-    id: u64,
+    /// Store id or address
+    #[arg(value_name = "STORE", value_parser = StoreRef::parse_nonzero)]
+    store: StoreRef,
     /// Labels to set, for example zone=a,host=h1; `rack=` removes a label [default: show the labels]
     #[arg(value_name = "LEVEL=VALUE,…", value_delimiter = ',', value_parser = parse)]
     labels: Vec<(String, String)>,
@@ -42,10 +43,11 @@ pub(crate) fn parse(text: &str) -> Result<(String, String), String> {
 
 impl Label {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let id = self.store.id(global).await?;
         let labels = self.labels.into_iter();
         let request = LabelStoreRequest {
             header: None,
-            store_id: self.id,
+            store_id: id,
             labels: labels
                 .map(|(key, value)| StoreLabel { key, value })
                 .collect(),
@@ -55,7 +57,7 @@ impl Label {
         }
         let answer = global.link().call_until_answered(request).await?;
         let labelled = StoreLabels {
-            id: self.id,
+            id,
             labels: answer
                 .labels
                 .iter()
@@ -63,8 +65,8 @@ impl Label {
                 .collect(),
         };
         let sentence = match &labelled.labels[..] {
-            [] => format!("store {} has no labels", self.id),
-            labels => format!("store {} has the labels {}", self.id, labels.join(",")),
+            [] => format!("store {id} has no labels"),
+            labels => format!("store {id} has the labels {}", labels.join(",")),
         };
         global.show(&labelled, &sentence);
         Ok(())

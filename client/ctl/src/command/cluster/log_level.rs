@@ -6,6 +6,7 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::status::fetch_overview;
+use crate::store_ref::StoreRef;
 use crate::{output, processes};
 
 #[derive(Debug, clap::Args)]
@@ -15,8 +16,8 @@ pub(crate) struct LogLevel {
     #[arg(value_parser = ["error", "warn", "info", "debug", "trace"])]
     level: Option<String>,
     /// Only this store
-    #[arg(long, value_name = "ID")]
-    store: Option<u64>,
+    #[arg(long, value_name = "STORE")]
+    store: Option<StoreRef>,
     /// Only the members of the placement driver
     #[arg(long, conflicts_with = "store")]
     members: bool,
@@ -30,15 +31,19 @@ struct Row<'a> {
 
 impl LogLevel {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let store = match &self.store {
+            Some(store) => Some(store.id(global).await?),
+            None => None,
+        };
         let mut all = processes::list_all(
             &fetch_overview(&global.link()).await?,
             &global.credentials,
             global.call_timeout(),
         );
-        if self.members || self.store.is_some() {
-            all.retain(|process| process.store == self.store);
+        if self.members || store.is_some() {
+            all.retain(|process| process.store == store);
         }
-        if let Some(id) = self.store.filter(|_| all.is_empty()) {
+        if let Some(id) = store.filter(|_| all.is_empty()) {
             return Err(Failure::Refused(format!(
                 "there is no store {id}; see `store list`"
             )));

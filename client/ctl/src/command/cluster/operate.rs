@@ -26,6 +26,7 @@ use crate::failure::Failure;
 use crate::global::Global;
 use crate::output;
 use crate::status::{Operator, Region, overview_with_regions};
+use crate::store_ref::StoreRef;
 
 /// Polling interval for an operator's state.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -96,7 +97,7 @@ pub(crate) struct TransferLeader {
     which: RegionSelector,
     /// Store of the new leader
     #[arg(long, value_name = "STORE")]
-    to: u64,
+    to: StoreRef,
     #[command(flatten)]
     waiting: WaitArgs,
 }
@@ -108,7 +109,7 @@ pub(crate) struct PeerArgs {
     which: RegionSelector,
     /// Store of the peer
     #[arg(long, value_name = "STORE")]
-    store: u64,
+    store: StoreRef,
     #[command(flatten)]
     waiting: WaitArgs,
 }
@@ -120,10 +121,10 @@ pub(crate) struct Move {
     which: RegionSelector,
     /// Store to move the peer from
     #[arg(long, value_name = "STORE")]
-    from: u64,
+    from: StoreRef,
     /// Store to move the peer to
     #[arg(long, value_name = "STORE")]
-    to: u64,
+    to: StoreRef,
     #[command(flatten)]
     waiting: WaitArgs,
 }
@@ -188,7 +189,7 @@ impl Merge {
 
 impl TransferLeader {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let store_id = self.to;
+        let store_id = self.to.id(global).await?;
         let action = Action::TransferLeader(TransferLeaderTo { store_id });
         self.which.submit(global, action, self.waiting).await
     }
@@ -196,13 +197,13 @@ impl TransferLeader {
 
 impl PeerArgs {
     pub(crate) async fn add(self, global: &Global) -> Result<(), Failure> {
-        let store_id = self.store;
+        let store_id = self.store.id(global).await?;
         let action = Action::AddPeer(AddPeerOn { store_id });
         self.which.submit(global, action, self.waiting).await
     }
 
     pub(crate) async fn remove(self, global: &Global) -> Result<(), Failure> {
-        let store_id = self.store;
+        let store_id = self.store.id(global).await?;
         let action = Action::RemovePeer(RemovePeerFrom { store_id });
         self.which.submit(global, action, self.waiting).await
     }
@@ -211,8 +212,8 @@ impl PeerArgs {
 impl Move {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let action = Action::MovePeer(MovePeer {
-            from_store_id: self.from,
-            to_store_id: self.to,
+            from_store_id: self.from.id(global).await?,
+            to_store_id: self.to.id(global).await?,
         });
         self.which.submit(global, action, self.waiting).await
     }

@@ -8,6 +8,7 @@ use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
 use crate::status::{Region, overview_with_regions};
+use crate::store_ref::StoreRef;
 use crate::text;
 
 #[derive(Debug, Subcommand)]
@@ -53,8 +54,8 @@ pub(crate) struct List {
     #[arg(long, value_name = "KEY")]
     to: Option<String>,
     /// List only regions with a peer on this store
-    #[arg(long, value_name = "ID")]
-    store: Option<u64>,
+    #[arg(long, value_name = "STORE")]
+    store: Option<StoreRef>,
     /// List only regions that lack a leader or a replica
     #[arg(long)]
     incomplete: bool,
@@ -124,14 +125,16 @@ impl List {
                 .transpose()
                 .map_err(Failure::Refused)
         };
+        let store = match &self.store {
+            Some(store) => Some(store.id(global).await?),
+            None => None,
+        };
         let (from, to) = (parse(self.from)?, parse(self.to)?);
         let mut regions = overview_with_regions(&global.link()).await?.region_list;
         regions.retain(|region| {
             from.as_ref().is_none_or(|from| ends_after(region, from))
                 && to.as_ref().is_none_or(|to| starts_before(region, to))
-                && self
-                    .store
-                    .is_none_or(|store| region.peers.iter().any(|peer| peer.store_id == store))
+                && store.is_none_or(|store| region.peers.iter().any(|peer| peer.store_id == store))
         });
         regions.retain(|region| !(self.incomplete && region.complete));
         regions.truncate(self.limit.unwrap_or(usize::MAX));

@@ -10,6 +10,7 @@ use crate::command::diagnose::explain;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output, format_count, format_duration, format_size};
+use crate::store_ref::StoreRef;
 
 pub(crate) use tinykv_proto::placement::simulate_request::Change;
 
@@ -27,8 +28,8 @@ pub(crate) enum SimulateCommand {
     },
     /// Simulate draining a store
     RemoveStore {
-        /// Store id
-        id: u64,
+        /// Store id or address
+        id: StoreRef,
     },
     /// Simulate changing a setting
     Set {
@@ -53,7 +54,7 @@ impl SimulateCommand {
                     labels,
                 })
             }
-            SimulateCommand::RemoveStore { id } => Change::RemoveStore(id),
+            SimulateCommand::RemoveStore { id } => Change::RemoveStore(id.id(global).await?),
             SimulateCommand::Set { name, value } => Change::Set(Setting { name, value }),
         };
         forecast(global, change).await

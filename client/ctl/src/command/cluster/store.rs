@@ -10,6 +10,7 @@ use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
 use crate::status::{Store, fetch_overview};
+use crate::store_ref::StoreRef;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreCommand {
@@ -27,9 +28,9 @@ pub(crate) enum StoreCommand {
     Label(label::Label),
     /// Remove tombstone stores from the list; their ids are never reused
     RemoveTombstone {
-        /// Store id [default: all tombstones]
-        #[arg(value_name = "STORE", value_parser = clap::value_parser!(u64).range(1..))]
-        id: Option<u64>,
+        /// Store id or address [default: all tombstones]
+        #[arg(value_name = "STORE", value_parser = StoreRef::parse_nonzero)]
+        id: Option<StoreRef>,
     },
 }
 
@@ -57,13 +58,20 @@ impl StoreCommand {
     }
 }
 
-async fn remove_tombstones(global: &Global, id: Option<u64>) -> Result<(), Failure> {
-    let request = RemoveTombstonesRequest {
-        header: None,
-        store_id: id.unwrap_or_default(),
+async fn remove_tombstones(global: &Global, store: Option<StoreRef>) -> Result<(), Failure> {
+    let ids = match store {
+        Some(store) => store.tombstone_ids(global).await?,
+        // The id 0 means all tombstones.
+        None => vec![0],
     };
-    let answer = global.link().call_until_answered(request).await?;
-    let removed = answer.store_ids;
+    let mut removed = Vec::new();
+    for store_id in ids {
+        let request = RemoveTombstonesRequest {
+            header: None,
+            store_id,
+        };
+        removed.extend(global.link().call_until_answered(request).await?.store_ids);
+    }
     match global.output() {
         Output::Json => output::print_json(&RemovedStores { removed }),
         Output::Table if removed.is_empty() => output::print_line("there are no tombstone stores"),

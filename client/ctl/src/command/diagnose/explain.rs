@@ -6,6 +6,7 @@ use tinykv_proto::placement::{ExplainRequest, explain_request};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output, format_duration, format_size};
+use crate::store_ref::StoreRef;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Explain {
@@ -25,8 +26,8 @@ enum Subject {
     },
     /// Show how a store's load compares with the others, and the moves to and from it
     Store {
-        /// Store id
-        id: u64,
+        /// Store id or address
+        id: StoreRef,
     },
     /// Show why an operator was started
     Operator {
@@ -45,7 +46,7 @@ impl Explain {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let subject = Some(match self.subject {
             Subject::Region { id } => explain_request::Subject::RegionId(id),
-            Subject::Store { id } => explain_request::Subject::StoreId(id),
+            Subject::Store { id } => explain_request::Subject::StoreId(id.id(global).await?),
             Subject::Operator { id } => explain_request::Subject::OperatorId(id),
         });
         let Explanation {
