@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use tinykv_proto::metapb::StoreState;
 use tinykv_proto::placement::{OverviewResponse, StoreStatus};
 
 use crate::network::id_of;
@@ -84,6 +85,17 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
     }
     let first_of_stores = problems.len();
     for status in overview.stores.iter().filter(|it| it.state != "tombstone") {
+        if let Some(new) = replacement_of(status, overview) {
+            let (old, left) = (id_of(status), status.regions);
+            let text = format!(
+                "store {old} is being replaced by store {new} at its address (replicas left: {left})"
+            );
+            let arguments = format!("store drain {old} --wait");
+            problems.extend(
+                (left > 0).then(|| Problem::new(format!("silent {old}"), text, &arguments)),
+            );
+            continue;
+        }
         let probe = probes.get(&id_of(status));
         let mut own = store_problems(status, is_running(status, overview, probe));
         if own.is_empty() {
@@ -134,6 +146,21 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         problems.push(Problem::new("backup", text, &arguments));
     }
     problems
+}
+
+/// Returns the running store that has taken the address of a silent, draining one.
+fn replacement_of(status: &StoreStatus, overview: &OverviewResponse) -> Option<u64> {
+    let old = status
+        .store
+        .as_ref()
+        .filter(|it| is_silent(status) && it.state() == StoreState::Offline)?;
+    let running = overview.stores.iter().filter(|it| it.state == "up");
+    Some(
+        running
+            .flat_map(|it| &it.store)
+            .find(|it| it.address == old.address)?
+            .id,
+    )
 }
 
 fn is_silent(status: &StoreStatus) -> bool {

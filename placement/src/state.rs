@@ -21,6 +21,7 @@ mod labels;
 mod levels;
 mod members;
 mod records;
+mod replacement;
 mod reply;
 mod routes;
 mod rows;
@@ -82,6 +83,8 @@ pub struct State {
     forgotten: BTreeSet<StoreId>,
     /// Stores that must not have leaders until their eviction is cancelled.
     evicted: BTreeSet<StoreId>,
+    /// Stores that are being drained only because another has taken their address.
+    replaced: BTreeSet<StoreId>,
     /// Prefixes whose keys stay in one region.
     kept_prefixes: KeptPrefixes,
     /// The safe point and the holds for transactional keys.
@@ -110,6 +113,7 @@ impl Default for State {
             stores: BTreeMap::new(),
             forgotten: BTreeSet::new(),
             evicted: BTreeSet::new(),
+            replaced: BTreeSet::new(),
             kept_prefixes: KeptPrefixes::default(),
             history: History::default(),
             policy: Arc::default(),

@@ -13,11 +13,16 @@ use crate::convert::{
     feed_settings_to_proto, node_state, region_from_proto, removed_to_proto, stats_from_proto,
     stats_to_proto, store_from_proto, store_to_proto, tombstone_report_from_proto,
 };
+use crate::leadership::Leadership;
 use crate::readiness::{Process, SupportedVersions};
 use crate::state::{
     Command, IDS_PER_COMMAND_MAX, Refusal, Reply, STORE_HEARTBEAT_INTERVAL_MS, Settings, State,
     StoreLifecycle, StoreRecord,
 };
+use crate::view::StoreState;
+
+/// Time for which a registration watches the store that it would replace. It is below a store's timeout.
+const HOLDER_WATCH_TIME: Duration = Duration::from_millis(2_400);
 
 /// Checks that a store's call comes from its registered data directory and process start (D9, M12).
 pub(super) fn check_sender(
@@ -84,7 +89,7 @@ impl Service {
         &self,
         message: pdpb::PutStoreRequest,
     ) -> Result<pdpb::PutStoreResponse, Status> {
-        self.require_leadership().await?;
+        let leadership = self.require_leadership().await?;
         let header = self.header(message.header.as_ref())?;
         let store = store_from_request(message.store.as_ref(), message.header.as_ref())
             .map_err(Status::invalid_argument)?;
@@ -96,13 +101,59 @@ impl Service {
             }
             None => {
                 let starts = StartHistory::from_proto(&message.starts);
+                let taken = self.check_address_holders(&leadership, &store).await?;
                 let command = self.group().state().read().start_store(store, starts);
-                self.change(header, &command).await?
+                match taken {
+                    None => self.change(header, &command).await?,
+                    Some(refusal) => {
+                        self.record_refusal(&command, &refusal);
+                        refusal_header(header, &refusal)
+                    }
+                }
             }
         };
         Ok(pdpb::PutStoreResponse {
             header: Some(header),
         })
+    }
+
+    /// Returns a refusal if `store` would replace a store that is running.
+    ///
+    /// # Errors
+    /// UNAVAILABLE while that store has neither sent a heartbeat nor become disconnected.
+    async fn check_address_holders(
+        &self,
+        leadership: &Leadership,
+        store: &StoreRecord,
+    ) -> Result<Option<Refusal>, Status> {
+        let group = self.group();
+        let connected_holder = || {
+            // Lock order: the state, then the coordinator.
+            let (state, coordinator) = (group.state().read(), leadership.coordinator());
+            state.replaced_by(store).into_iter().find_map(|id| {
+                let holder = coordinator.view().stores.get(&id)?;
+                match holder.state(state.settings(), group.now()) {
+                    StoreState::Disconnected | StoreState::Down => None,
+                    _ => Some((id, holder.heard_at)),
+                }
+            })
+        };
+        if connected_holder().is_none() {
+            return Ok(None);
+        }
+        // An earlier heartbeat may be the last one of a process that has ended.
+        let halfway = group.now() + HOLDER_WATCH_TIME / 2;
+        group.sleep(HOLDER_WATCH_TIME).await;
+        let address = store.address.clone();
+        match connected_holder() {
+            None => Ok(None),
+            Some((holder, heard_at)) if heard_at > Some(halfway) => {
+                Ok(Some(Refusal::AddressTaken { address, holder }))
+            }
+            Some((holder, _)) => Err(Status::unavailable(format!(
+                "store {holder} may still run at {address}"
+            ))),
+        }
     }
 
     pub(super) async fn change_settings(
@@ -249,6 +300,7 @@ impl Service {
             cleared,
             feeds: Some(feed_settings_to_proto(&settings)),
             move_bytes_per_s: u64::from(settings.move_kib_per_s) << 10,
+            replicas_to_replace: group.state().read().replicas_to_replace(id) as u64,
         })
     }
 

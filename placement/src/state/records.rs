@@ -13,7 +13,7 @@ use super::Refusal;
 pub struct StoreRecord {
     /// The id allocated by `AllocID`. It is never 0 and never reused.
     pub id: StoreId,
-    /// The address for clients, as `host:port`. No two stores share one.
+    /// The address for clients, as `host:port`. A store that is down may share it with another.
     pub address: String,
     /// The address for other stores. If empty, `address` is used.
     pub peer_address: String,

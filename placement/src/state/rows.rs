@@ -5,6 +5,7 @@
 //! | `a` | users, roles and grants; no row: none |
 //! | `b` | the schedule of backups and their latest results; no row: none |
 //! | `c` | cluster id, next id, timestamp bound, bootstrapped |
+//! | `d` + store id | the id of a store that is drained because it was replaced |
 //! | `e` + store id | the id of a store whose leaders are evicted |
 //! | `f` + store id | the id of a forgotten store |
 //! | `g` | settings |
@@ -37,6 +38,7 @@ const VERSION: u8 = 1;
 const ACCESS: u8 = b'a';
 const BACKUPS: u8 = b'b';
 const CLUSTER: u8 = b'c';
+const REPLACED: u8 = b'd';
 const EVICTED: u8 = b'e';
 const FORGOTTEN: u8 = b'f';
 const SETTINGS: u8 = b'g';
@@ -175,6 +177,16 @@ impl RowChange {
         }
     }
 
+    pub(super) fn put_replaced(id: StoreId) -> RowChange {
+        put(REPLACED, Some(id.0), |out| out.u64(id.0))
+    }
+
+    pub(super) fn delete_replaced(id: StoreId) -> RowChange {
+        RowChange::Delete {
+            key: key(REPLACED, Some(id.0)),
+        }
+    }
+
     pub(super) fn delete_store(id: StoreId) -> RowChange {
         RowChange::Delete {
             key: key(STORE, Some(id.0)),
@@ -219,6 +231,9 @@ impl State {
             }
             EVICTED => {
                 self.evicted.insert(StoreId(from.u64()?));
+            }
+            REPLACED => {
+                self.replaced.insert(StoreId(from.u64()?));
             }
             FORGOTTEN => {
                 self.forgotten.insert(StoreId(from.u64()?));

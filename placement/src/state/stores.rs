@@ -3,7 +3,7 @@
 //! A store must match its registration (D9): its incarnation never changes, and its start number
 //! never decreases. A store that has left can never rejoin, even after its record is forgotten.
 
-use tinykv_keys::cluster_version::ADDRESS_REUSE_FROM;
+use tinykv_keys::cluster_version::{ADDRESS_REUSE_FROM, STORE_REPLACEMENT_FROM};
 use tinykv_process::identity::StartHistory;
 use tinykv_replica::StoreId;
 
@@ -25,9 +25,10 @@ impl State {
         store.process = starts.last().process;
         self.merge_labels(&mut store)?;
         if let Some(known) = self.stores.get(&store.id) {
-            // A restart neither starts nor cancels a drain.
+            // A restart neither starts nor cancels an administrator's drain.
             store.life = known.life;
         }
+        self.replace_stores(&mut store, changes);
         if self.stores.get(&store.id) != Some(&store) {
             changes.push(RowChange::put_store(&store));
             self.stores.insert(store.id, store);
@@ -81,12 +82,8 @@ impl State {
                 return Ok(());
             }
         }
-        let holder = self.stores.values().find(|other| {
-            other.id != store.id
-                && other.life != StoreLifecycle::Tombstone
-                && other.address == store.address
-        });
-        match holder {
+        let holder = self.others_at_address(store).next();
+        match holder.filter(|_| self.cluster_version < STORE_REPLACEMENT_FROM) {
             Some(holder) => Err(Refusal::AddressTaken {
                 address: store.address.clone(),
                 holder: holder.id,
@@ -132,6 +129,7 @@ impl State {
         if store.life != life {
             store.life = life;
             changes.push(RowChange::put_store(store));
+            self.end_replacement(id, changes);
         }
         Ok(Reply::Done)
     }

@@ -4,6 +4,7 @@ mod copies;
 mod decoding;
 mod feeds;
 mod labels;
+mod replacement;
 mod restoring;
 mod routes;
 mod rules;

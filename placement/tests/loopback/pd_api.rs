@@ -8,7 +8,7 @@ use tinykv_proto::{KEY_VIEW_METADATA, KEY_VIEW_RAW, keyspacepb};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::{Code, Request};
 
-use super::cluster::{Placement, directory, error};
+use super::cluster::{Placement, directory, error, eventually};
 
 #[tokio::test]
 async fn get_members_returns_the_leader_exactly_as_in_the_member_list() {
@@ -131,12 +131,15 @@ async fn a_store_with_a_mismatched_identity_is_refused_with_the_reason() {
     if let Some(description) = &mut request.store {
         description.id = id;
     }
-    let reply = thief
-        .client
-        .put_store(request)
-        .await
-        .expect("an answer")
-        .into_inner();
+    // A store that sends heartbeats is not replaced.
+    (store.start, store.incarnation) = (3, store.incarnation - 1);
+    store.beat().await;
+    let beat = async || error(store.beat().await.header);
+    let put = async || thief.client.put_store(request.clone()).await.ok();
+    let reply = tokio::select! {
+        refusal = eventually("the test ends", beat) => panic!("{refusal:?}"),
+        reply = eventually("an answer", put) => reply.into_inner(),
+    };
     let (kind, sentence) = error(reply.header).expect("the address is taken");
     assert_eq!(kind, ErrorType::DuplicatedEntry, "{sentence}");
     placement.stop().await;

@@ -43,6 +43,9 @@ pub const FEEDS_FROM: u32 = 6;
 /// A store may return at the last address of another.
 pub const ADDRESS_REUSE_FROM: u32 = 7;
 
+/// A new store replaces the one whose address it takes.
+pub const STORE_REPLACEMENT_FROM: u32 = 7;
+
 /// A leader tells the sender of units that it is overloaded, or that a call is still running.
 pub const PROGRESS_FROM: u32 = 7;
 

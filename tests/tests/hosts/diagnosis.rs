@@ -55,6 +55,8 @@ fn doctor_names_a_zone_with_a_majority_and_a_refused_store() {
 
         cluster.kill(Node::Store(2)).expect("killed");
         std::fs::remove_dir_all(cluster.data_dir(Node::Store(2))).expect("removed");
+        // The new store's label `host` is unknown now.
+        cluster.ctl_ok(&["config", "set", "location_labels", "zone"]);
         cluster.start_all().expect("started");
         until_printed(cluster, "doctor", " s ago: ");
     });

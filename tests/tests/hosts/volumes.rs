@@ -58,3 +58,28 @@ fn empty_members_found_no_second_cluster() {
         cluster.poll_until(&["get", "key"], |_| true);
     });
 }
+
+#[test]
+fn a_store_is_replaced_only_once_its_regions_can_spare_it() {
+    on_hosts(1, |cluster, _| {
+        assert_eq!(redis(cluster, 0, "SET key 1"), Answer::ok());
+        let (pair, ids) = ([1, 2].map(Node::Store), [1, 2].map(|it| id_of(cluster, it)));
+        for store in pair {
+            unmount(cluster, store);
+        }
+        cluster.start_all().expect("started");
+        for store in pair {
+            until_unready(cluster, store, "replacing the former store");
+        }
+        diagnosis::until_printed(cluster, "status", "is being replaced by store");
+
+        remount(cluster, pair[0]);
+        until_ready(cluster, pair[1]);
+        cluster.poll_until(&["status"], |_| true);
+        let [returned, new] =
+            pair.map(|it| cluster.json(&format!("store label {}", cluster.address(it))));
+        assert_eq!(returned["id"], ids[0]);
+        assert_ne!(new["id"], ids[1]);
+        assert_eq!(redis(cluster, 2, "GET key"), Answer::bulk("1"));
+    });
+}

@@ -18,6 +18,8 @@ pub struct ClusterState {
     /// The cluster's id, from the data directory.
     pub(crate) id: u64,
     wanted_replicas: AtomicU32,
+    /// The number of replicas that remain on the stores which this one replaces.
+    replicas_to_replace: AtomicU64,
     placement_responds: AtomicBool,
     cluster_version: AtomicU32,
     knows_version: AtomicBool,
@@ -41,6 +43,7 @@ impl ClusterState {
         ClusterState {
             id: record.identity().map_or(0, |it| it.cluster_id),
             wanted_replicas: AtomicU32::default(),
+            replicas_to_replace: AtomicU64::default(),
             placement_responds: AtomicBool::default(),
             cluster_version: AtomicU32::new(record.versions().in_force),
             knows_version: AtomicBool::new(record.versions().in_force > CLUSTER_VERSION_MIN),
@@ -146,6 +149,14 @@ impl ClusterState {
     /// Returns whether placement answered the last heartbeat.
     pub fn placement_responds(&self) -> bool {
         self.placement_responds.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn replicas_to_replace(&self) -> u64 {
+        self.replicas_to_replace.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_replicas_to_replace(&self, count: u64) {
+        self.replicas_to_replace.store(count, Ordering::Relaxed);
     }
 
     pub(crate) fn set_wanted_replicas(&self, wanted: u32) {
