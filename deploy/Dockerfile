@@ -14,9 +14,10 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
  && cp target/release/tinykv-ctl target/release/tinykv-placement target/release/tinykv-store /out/
 
 FROM debian:bookworm-slim
-# Backups to S3 and Google Cloud Storage need the public authorities.
+# Backups to S3 and Google Cloud Storage need the public authorities. The Helm chart reads a store's
+# zone with curl.
 RUN apt-get update \
- && apt-get install --yes --no-install-recommends ca-certificates \
+ && apt-get install --yes --no-install-recommends ca-certificates curl \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --system --uid 10001 --no-create-home tinykv \
  && install -d -o tinykv -g tinykv /data

@@ -4,6 +4,7 @@ mod addresses;
 mod diagnosis;
 mod health;
 mod links;
+mod manifests;
 mod volumes;
 
 use std::time::Duration;

@@ -19,6 +19,7 @@ pub mod health;
 pub mod http;
 pub mod layout;
 pub mod load;
+pub mod manifests;
 pub mod network;
 pub mod operator;
 pub mod packages;

@@ -75,7 +75,7 @@ impl Host {
         }
     }
 
-    fn zone(self) -> usize {
+    pub(crate) fn zone(self) -> usize {
         match self {
             Host::Own(Node::Placement(index) | Node::Store(index)) => index % ZONES,
             _ => 0,
@@ -160,6 +160,14 @@ impl Network {
     pub fn assign_new_ip(&mut self, host: Host) -> io::Result<()> {
         self.last_ip = Ipv4Addr::from_bits(self.last_ip.to_bits() + 1);
         self.assign(host, self.last_ip)
+    }
+
+    /// Gives a host a new address, to which `name` resolves. Creates the host if it is new.
+    pub(crate) fn publish(&mut self, host: Host, name: &str) -> io::Result<Site> {
+        let site = self.plan(host)?.site;
+        self.assign_new_ip(host)?;
+        self.names.set(name.to_owned(), self.last_ip);
+        Ok(site)
     }
 
     /// Gives the address of `from` to `to`. Both names resolve to it until `from` is renumbered.

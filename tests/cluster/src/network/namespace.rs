@@ -1,10 +1,10 @@
 //! The kernel's namespaces and tun devices.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::PathBuf;
 
 use crate::site::succeeded;
@@ -85,6 +85,8 @@ pub(super) fn use_name_server(ip: Ipv4Addr) -> io::Result<()> {
         // The mount keeps the file's contents after its removal.
         let file = tempfile::NamedTempFile::new()?;
         std::fs::write(&file, text)?;
+        // Pods do not run as root.
+        std::fs::set_permissions(&file, Permissions::from_mode(0o644))?;
         run("mount", &["--bind", &file.path().to_string_lossy(), path])
             .map_err(io::Error::other)?;
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use tinykv_cluster::network::{self, Network};
 use tinykv_cluster::packages::Packages;
-use tinykv_cluster::scenario;
+use tinykv_cluster::{manifests, scenario};
 
 use crate::program;
 
@@ -26,6 +26,8 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Scenario {
+    /// Run the Helm chart's pods through an update, deleted volumes and scaling; no write may fail
+    Pods,
     /// Import the host's Debian package index and serve clients while each of eight processes restarts
     /// with a new IP address; no call may fail
     Restarts {
@@ -55,6 +57,11 @@ pub(crate) fn main(args: Args) -> ExitCode {
 async fn run(args: Args, network: &mut Network) -> Result<(), String> {
     let (binary, ledger) = (program::ctl()?, args.ledger.as_deref());
     match args.scenario {
+        Scenario::Pods => {
+            manifests::missing_requirement().map_or(Ok(()), Err)?;
+            let report = manifests::lifecycle(&binary, network).await;
+            program::report_results("hosts_pods", &report.map_err(|it| it.to_string())?, ledger)
+        }
         Scenario::Restarts {
             records,
             round_trip_ms,
