@@ -55,6 +55,11 @@ impl Addresses {
         self.look_up(store);
     }
 
+    /// Adds a store at the address of the stopped store `old`.
+    pub(super) fn replace(&mut self, old: StoreId, new: StoreId) {
+        self.listen(new, self.of(old).to_owned());
+    }
+
     /// Makes `store` forget `newcomer`, as if that had joined after its last look-up.
     pub(super) fn forget(&mut self, store: StoreId, newcomer: StoreId) {
         self.saved.entry(store).or_default().remove(&newcomer);

@@ -85,6 +85,8 @@ pub(super) enum SimEvent {
     Bootstrap,
     /// The stalled-disk drill takes its next step.
     Drill,
+    /// The volumes of this round are wiped, if the cluster has repaired the earlier ones.
+    Wipe { round: usize },
     /// The network drill takes its next step.
     NetworkDrill,
     /// A client's timer expires.

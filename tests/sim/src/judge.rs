@@ -12,6 +12,7 @@ const LARGE_BATCH_MIN: u64 = 2_000;
 
 /// The code paths and faults that every batch must hit to be meaningful.
 const MUST_HIT: &[&str] = &[
+    "all_volumes_replaced",
     "host_vanished",
     "store_moved",
     "store_announced_its_address",

@@ -12,7 +12,7 @@ mod platform;
 use tinykv_raft::GroupId;
 
 pub(super) use contacts::Contacts;
-pub(super) use member::{Member, url_of};
+pub(super) use member::{Member, name_of, url_of};
 pub(super) use message::{Question, Reply, lookup_response, request};
 
 /// The id of the placement members' Raft group.

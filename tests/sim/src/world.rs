@@ -14,6 +14,7 @@ mod placement;
 mod size;
 mod topology;
 mod transactions;
+mod wipes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -81,6 +82,8 @@ pub(super) struct World {
     drill: Option<Drill>,
     /// The network drill, which replaces the fault plan in some seeds.
     network_drill: Option<NetworkDrill>,
+    /// Whether every process loses its volume in this seed.
+    has_wipes: bool,
     /// The stopped processes whose hosts neither reset nor refuse connections.
     vanished: BTreeSet<StoreId>,
     /// All keys of the run.
@@ -94,6 +97,8 @@ pub(super) struct World {
     removals: BTreeMap<GroupId, u64>,
     /// Number of scheduled faults that have come due.
     faults_due: u64,
+    /// Number of further faults that may be injected.
+    faults_left: u64,
     history: Vec<Operation>,
     /// Number of writes in the liveness phase.
     last_writes: u64,
@@ -178,6 +183,7 @@ impl World {
             size,
             removals: BTreeMap::new(),
             faults_due: 0,
+            faults_left: u64::MAX,
             stores,
             members,
             newcomers: Vec::new(),
@@ -189,6 +195,7 @@ impl World {
             plan,
             drill,
             network_drill,
+            has_wipes: focus == Some(Focus::Wipes),
             vanished: BTreeSet::new(),
             keys,
             history: Vec::new(),
@@ -369,6 +376,7 @@ impl World {
             SimEvent::PlacementResponse(told) => self.on_placement_response(*told)?,
             SimEvent::RequestJoin { newcomer } => self.request_join(newcomer),
             SimEvent::RequestTimestamps { client } => self.request_timestamps(client),
+            SimEvent::Wipe { round } => self.step_wipes(round)?,
             SimEvent::Bootstrap => self.step_bootstrap(),
             SimEvent::Drill => self.step_drill()?,
             SimEvent::NetworkDrill => self.step_network_drill()?,

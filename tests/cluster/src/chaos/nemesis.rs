@@ -12,6 +12,7 @@ mod process;
 mod quota;
 mod stall;
 mod sync;
+mod wipe;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,6 +49,8 @@ pub enum Nemesis {
     Leaders,
     /// Restart each process in turn with SIGTERM and a new IP address, in zones 30 ms apart.
     Restart,
+    /// Delete the directory of each store and member in turn, and restart it with the same flags.
+    Wipe,
     /// Make a host vanish without a reset, and give its IP address to a second cluster.
     Vanish,
     /// Delay packets by up to 300 ms and look-ups by up to 5 s, thin a link, and restart its process.
@@ -152,6 +155,7 @@ impl Nemesis {
         match self {
             Nemesis::Kill => &["killed"],
             Nemesis::Restart => &["restarted"],
+            Nemesis::Wipe => &["volumes_wiped"],
             Nemesis::Vanish => &["addresses_reused"],
             Nemesis::SlowNetwork => &["slowed"],
             Nemesis::Pause => &["paused"],
@@ -181,6 +185,7 @@ impl Nemesis {
         match self {
             Nemesis::Kill => process::kill(scene).await,
             Nemesis::Restart => hosts::restart(scene).await,
+            Nemesis::Wipe => wipe::inject(scene).await,
             Nemesis::Vanish => hosts::vanish(scene)
                 .await
                 .map_err(|error| error.to_string()),

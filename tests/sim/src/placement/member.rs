@@ -303,7 +303,7 @@ fn record_step(context: &mut Context, event: &Event) {
     });
 }
 
-fn name_of(member: StoreId) -> String {
+pub(crate) fn name_of(member: StoreId) -> String {
     format!("member-{member}")
 }
 

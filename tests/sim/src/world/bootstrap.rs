@@ -202,6 +202,7 @@ impl World {
                 .context
                 .schedule
                 .after(Duration::ZERO, SimEvent::NetworkDrill),
+            None if self.has_wipes => self.begin_wipes(),
             None => self.next_fault(),
         }
     }

@@ -24,9 +24,10 @@ impl World {
         self.next_fault();
         self.faults_due += 1;
         let is_beyond = self.setup.faults.is_some_and(|most| self.faults_due > most);
-        if is_beyond || !self.setup.allows(kind) {
+        if is_beyond || self.faults_left == 0 || !self.setup.allows(kind) {
             return;
         }
+        self.faults_left -= 1;
         self.context.trace(format_args!("fault {fault:?}"));
         if self.inject(fault) {
             self.context.report.fault(kind);

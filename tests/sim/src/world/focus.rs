@@ -26,6 +26,8 @@ pub(super) enum Focus {
     HandOvers,
     /// Placement's only voter is removed while its successor is still joining.
     Succession,
+    /// Each store and member in turn loses its volume.
+    Wipes,
 }
 
 /// Returns whether the seed's clients send Redis's commands.
@@ -57,6 +59,7 @@ impl Focus {
             8 | 38 => Some(Focus::HandOvers),
             20 => Some(Focus::CommitAfterMerge),
             40 => Some(Focus::SnapshotAfterSplit),
+            44 if seed / SEEDS_PER_FOCUS % 2 == 1 => Some(Focus::Wipes),
             49 => Some(Focus::Succession),
             _ => None,
         }
@@ -71,6 +74,7 @@ impl Focus {
             Focus::DeposedCoordinator => (1, 5),
             Focus::HandOvers => (1, 4),
             Focus::Succession => (1, 1),
+            Focus::Wipes => (3, 4),
         };
         let members_max = match self {
             // One replacement at a time. A third process could lose every member that it knows, and
@@ -97,6 +101,7 @@ impl Focus {
                 "split", "split", "split", "merge", "merge", "merge", "merge", "merge",
             ],
             Focus::SnapshotAfterSplit => &["split", "split", "crash"],
+            Focus::Wipes => &["split", "split", "merge", "transfer_leader", "crash"],
             Focus::Succession => &["add_member", "remove_member", "remove_member"],
             Focus::DeposedCoordinator => &[
                 "transfer_leader",

@@ -12,7 +12,7 @@ use tinykv_replica::{PeerRole, Region, StoreId};
 
 use super::super::event::{Caller, SimEvent};
 use super::super::host::Host;
-use super::super::placement::{GROUP, Member, Question, url_of};
+use super::super::placement::{GROUP, Member, Question, name_of, url_of};
 use super::{World, index_of};
 
 /// The retry interval for a new process's join request, and for the administrator's request to add
@@ -69,6 +69,17 @@ impl World {
         true
     }
 
+    /// Starts an empty process under the name of a founder. No administrator adds it.
+    pub(super) fn replace_founder(&mut self, founder: StoreId) {
+        let newcomer = self.newcomers.len();
+        self.newcomers.push(Newcomer {
+            name: name_of(founder),
+            is_invited: true,
+            is_done: false,
+        });
+        self.request_join(newcomer);
+    }
+
     /// Sends a new process's join request. Also resends the administrator's request to add the
     /// process, until placement acknowledges it.
     pub(super) fn request_join(&mut self, newcomer: usize) {
@@ -90,10 +101,16 @@ impl World {
         }
         let members: Vec<StoreId> = self.living_members().map(|it| it.host.id).collect();
         if let Some(member) = self.context.random.pick(&members).copied() {
+            let founders = self.members.iter().take(if self.has_wipes {
+                self.size.members as usize
+            } else {
+                0
+            });
+            let listed_urls = founders.map(|it| url_of(&name_of(it.host.id))).collect();
             let question = Question::Join(JoinRequest {
                 name,
                 url,
-                ..JoinRequest::default()
+                listed_urls,
             });
             let caller = Caller::Newcomer(newcomer);
             self.context.send_to_placement(caller, member, 0, question);
