@@ -135,6 +135,11 @@ impl Link {
         *self.sender.lock() = sender;
     }
 
+    /// Refuses placement groups from before the rebuild that created this generation.
+    pub fn follow_generation(&self, generation: u64) {
+        self.members.lock().follow_generation(generation);
+    }
+
     /// Returns the credentials that the link connects with.
     pub fn credentials(&self) -> &Credentials {
         &self.connections.credentials
@@ -152,8 +157,10 @@ impl Link {
 
     /// Returns the header for a request.
     pub fn header(&self) -> pdpb::RequestHeader {
+        let generation = self.members.lock().generation();
         pdpb::RequestHeader {
             cluster_id: self.cluster_id(),
+            generation,
             ..self.sender.lock().clone()
         }
     }

@@ -4,13 +4,11 @@
 use std::path::Path;
 
 use tinykv_env::OsEnv;
-use tinykv_lsm::{Lsm, LsmOptions, WriteBatch};
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Role};
 
 use crate::config::{InitialCluster, NAME};
-use crate::machine::{SharedState, engine_key};
-use crate::state::RowChange;
+use crate::machine::{SharedState, seed_rows};
 
 pub(crate) fn seed_data_dir(
     state: &SharedState,
@@ -18,12 +16,7 @@ pub(crate) fn seed_data_dir(
     path: &Path,
     address: &str,
 ) -> Result<(), Failure> {
-    let mut batch = WriteBatch::new();
-    for change in state.read().rows_of_clone(cluster_id) {
-        if let RowChange::Put(row) = change {
-            batch.put(engine_key(&row.key), row.value);
-        }
-    }
+    let rows = state.read().rows_of_clone(cluster_id);
     let version = state.read().cluster_version();
     let mut dir = DataDir::open(OsEnv::shared(), path, Role::Placement)?;
     let group = InitialCluster::parse(NAME, address, &[])?;
@@ -31,11 +24,5 @@ pub(crate) fn seed_data_dir(
     dir.record()
         .adopt_version(version)
         .map_err(Failure::storage)?;
-    let lsm = Lsm::open(
-        OsEnv::shared(),
-        &dir.engine_dir().join("lsm"),
-        LsmOptions::default(),
-    );
-    lsm.and_then(|lsm| lsm.write(&batch).and_then(|_| lsm.flush()))
-        .map_err(Failure::storage)
+    seed_rows(OsEnv::shared(), &dir.engine_dir(), rows)
 }

@@ -253,6 +253,8 @@ impl InitialCluster {
         own: InitialMember,
         others: Vec<InitialMember>,
     ) -> InitialCluster {
+        // Only the first member of a rebuilt group has no others. It creates its own peer.
+        let is_founding = others.is_empty();
         let id = own.id;
         let mut members = others;
         members.push(own);
@@ -261,7 +263,7 @@ impl InitialCluster {
             members,
             own: id,
             group,
-            is_founding: false,
+            is_founding,
         }
     }
 

@@ -68,6 +68,7 @@ impl Core {
         let clients = Arc::new(clients);
         let record = own_record(&cluster, identity);
         let leader_loop = LeaderLoop::new(group.clone(), record.clone(), Arc::clone(&clients));
+        let succession = Arc::clone(&leader_loop.succession);
         let leader_loop = Arc::new(leader_loop);
         Core {
             service: Service::new(
@@ -79,6 +80,7 @@ impl Core {
             leader_loop,
             registration: Registration {
                 member_clients: clients,
+                succession,
                 known_members,
                 group,
                 record,
@@ -110,9 +112,13 @@ impl Core {
         impl Future<Output = Result<(), Failure>> + Send + 'static,
     ) {
         let (leader_loop, asked) = (self.leader_loop, stop.clone());
-        let registration = self.registration;
+        let (registration, member) = (self.registration, Arc::clone(&leader_loop));
         (async move { leader_loop.run(asked).await }, async move {
-            registration.run(&stop).await
+            tokio::select! {
+                biased;
+                ended = registration.run(&stop) => ended,
+                ended = member.succession.watch(member.group(), &stop) => ended,
+            }
         })
     }
 }

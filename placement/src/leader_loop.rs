@@ -27,6 +27,7 @@ use crate::members::clients::MemberClients;
 use crate::membership::{Step, next_step};
 use crate::schedule::OperatorIds;
 use crate::state::{Command, FIRST_ID, IDS_PER_COMMAND_MAX, MemberRecord, Reply, StoreLifecycle};
+use crate::succession::Succession;
 use crate::timestamps::{Allocation, Oracle, Timestamp};
 
 /// The loop's interval while work is in progress.
@@ -69,6 +70,8 @@ pub(crate) struct LeaderLoop {
     /// This member's record, registered at the start of each leadership.
     member: MemberRecord,
     current: ArcSwapOption<Leadership>,
+    /// Detects that placement was rebuilt without this member.
+    pub(crate) succession: Arc<Succession>,
     /// Serializes the proposals that reserve ids.
     reserve_ids_lock: tokio::sync::Mutex<()>,
     /// Serializes the proposals that raise the timestamp bound.
@@ -90,6 +93,7 @@ impl LeaderLoop {
             member_clients,
             member,
             current: ArcSwapOption::empty(),
+            succession: Arc::default(),
             reserve_ids_lock: tokio::sync::Mutex::new(()),
             raise_bound_lock: tokio::sync::Mutex::new(()),
             clock_differs: AtomicBool::new(false),
@@ -307,6 +311,14 @@ impl LeaderLoop {
         let Reply::Cluster { id } = self.group.propose(&found, Some(term)).await? else {
             return Err(ProposeError::Refused("the cluster has no id".into()));
         };
+        if self
+            .succession
+            .find_fenced_store(&self.group)
+            .await
+            .is_some()
+        {
+            return Err(ProposeError::Refused("placement was rebuilt".into()));
+        }
         self.register(term).await?;
         let found_ms = self.group.state().read().timestamp_bound_ms();
         self.start_clock(found_ms).await;

@@ -24,6 +24,8 @@
 //! [`machine`] connects the state to the replication driver. `pages` serves HTTP, including the
 //! dashboard. [`config`] and [`process`] run a member as a process.
 //!
+//! [`rebuild`] replaces a group that has lost its majority, and `succession` ends its old members.
+//!
 //! # Invariants
 //!
 //! * No request is answered from the view, and no timestamp is served, unless the lease of the same
@@ -49,6 +51,7 @@ pub mod network;
 pub mod problems;
 pub mod process;
 pub mod readiness;
+pub mod rebuild;
 pub mod schedule;
 pub mod state;
 pub mod timestamps;
@@ -62,6 +65,7 @@ mod monitor;
 mod pages;
 mod platform;
 mod service;
+mod succession;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -6,10 +6,15 @@
 
 use std::cell::Cell;
 use std::ops::Deref;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::{RwLock, RwLockReadGuard};
+use tinykv_env::Env;
+use tinykv_lsm::{Lsm, LsmOptions, WriteBatch};
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::create_durably;
 use tinykv_raft::{EntryId, GroupId};
 use tinykv_replica::{
     ApplyContext, KeyRange, NeedsKeys, ReadError, Reader, Refusal, Region, RegionState,
@@ -142,6 +147,25 @@ impl StateMachine for Machine {
     }
 }
 
+/// Writes rows into a new engine directory. A group that is created there begins with them.
+pub(crate) fn seed_rows(
+    env: Arc<dyn Env>,
+    engine_dir: &Path,
+    rows: impl IntoIterator<Item = RowChange>,
+) -> Result<(), Failure> {
+    let mut batch = WriteBatch::new();
+    for change in rows {
+        if let RowChange::Put(row) = change {
+            batch.put(engine_key(&row.key), row.value);
+        }
+    }
+    let dir = engine_dir.join("lsm");
+    create_durably(env.as_ref(), &dir).map_err(Failure::storage)?;
+    let lsm = Lsm::open(env, &dir, LsmOptions::default());
+    lsm.and_then(|lsm| lsm.write(&batch).and_then(|_| lsm.flush()))
+        .map_err(Failure::storage)
+}
+
 fn row_range() -> KeyRange {
     KeyRange {
         start: Bytes::from_static(&[ROW_PREFIX]),
@@ -149,7 +173,7 @@ fn row_range() -> KeyRange {
     }
 }
 
-pub(crate) fn engine_key(row: &[u8]) -> Bytes {
+fn engine_key(row: &[u8]) -> Bytes {
     let mut key = BytesMut::with_capacity(1 + row.len());
     key.put_u8(ROW_PREFIX);
     key.put_slice(row);

@@ -17,7 +17,7 @@ use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };
 use tinykv_raft::{PeerId, Term};
-use tinykv_replica::{AdminAction, BirthParams, Command, GroupStatus, Outcome};
+use tinykv_replica::{AdminAction, BirthParams, Command, GroupStatus, Outcome, StoreId};
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -68,6 +68,14 @@ pub trait Platform: Send + Sync {
     /// Returns the cluster versions that this member supports. If `wanted` is nonzero and
     /// supported, first marks the data directory so that it rejects programs without that version.
     fn prepare_for(&self, wanted: u32) -> PlatformFuture<'_, SupportedVersions>;
+
+    /// Asks a store for the oldest generation that it follows. The future may never resolve.
+    fn store_generation(
+        &self,
+        cluster: u64,
+        store: StoreId,
+        address: &str,
+    ) -> PlatformFuture<'static, Result<u64, Status>>;
 
     /// Calls `Greet` on the member at `url`. The future may never resolve.
     fn greet(

@@ -26,6 +26,7 @@ use tinykv_proto::keyspacepb::keyspace_server::KeyspaceServer;
 use tinykv_proto::pdpb::pd_server::PdServer;
 use tinykv_proto::placement::members_server::MembersServer;
 use tinykv_proto::placement::placement_server::PlacementServer;
+use tinykv_proto::rebuild::rebuild_server::RebuildServer;
 use tinykv_proto::security::access_server::AccessServer;
 use tinykv_replica::{ShardConfig, StoreId};
 use tinykv_tls::{Credentials, Recipient};
@@ -196,6 +197,7 @@ impl Member {
             Routes::new(PdServer::new(service.clone()).max_decoding_message_size(DECODE_BYTES_MAX))
                 .add_service(KeyspaceServer::new(service.clone()))
                 .add_service(KvServer::new(service.clone()))
+                .add_service(RebuildServer::new(service.clone()))
                 .add_service(AccessServer::new(service.clone()))
                 .add_service(MembersServer::new(service.clone()))
                 .add_service(PlacementServer::new(service))

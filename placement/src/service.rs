@@ -23,6 +23,7 @@ mod members;
 mod operators;
 mod overview;
 mod pd;
+mod rebuild;
 mod regions;
 mod scatter;
 mod settings;
@@ -196,7 +197,12 @@ impl Service {
     ) -> Result<pdpb::ResponseHeader, Status> {
         let own = self.cluster_id()?;
         let asked = request.map_or(0, |header| header.cluster_id);
-        if asked == own {
+        let generation = request.map_or(0, |header| header.generation);
+        if asked == own && generation > self.group().state().read().generation() {
+            Err(Status::unavailable(
+                "placement was rebuilt without this member",
+            ))
+        } else if asked == own {
             Ok(success_header(own))
         } else {
             Err(Status::failed_precondition(format!(

@@ -15,6 +15,7 @@
 mod access;
 mod backups;
 mod command;
+mod generation;
 mod history;
 mod kept_prefixes;
 mod labels;
@@ -34,6 +35,7 @@ mod version;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tinykv_access::Policy;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_process::identity::StartHistory;
@@ -43,6 +45,7 @@ use tinykv_replica::{PeerRole, Region, StoreId};
 
 pub use backups::Backups;
 pub use command::Command;
+pub(crate) use generation::Successor;
 pub use history::History;
 pub use kept_prefixes::KeptPrefixes;
 pub use levels::{LEVELS_MAX, Level, Levels};
@@ -98,6 +101,10 @@ pub struct State {
     /// stay reachable until their peers are gone.
     removed_members: BTreeMap<PeerId, MemberRecord>,
     routes: Routes,
+    /// All stored rows except the routes. Stores keep a copy of them.
+    rows: BTreeMap<Bytes, Bytes>,
+    /// The revision of that copy. It is 0 below cluster version 7, and never decreases.
+    revision: u64,
 }
 
 impl Default for State {
@@ -121,6 +128,8 @@ impl Default for State {
             members: BTreeMap::new(),
             removed_members: BTreeMap::new(),
             routes: Routes::default(),
+            rows: BTreeMap::new(),
+            revision: 0,
         }
     }
 }
@@ -237,6 +246,14 @@ impl State {
 
     /// Applies one command and appends the changed rows to `changes`.
     pub fn apply(&mut self, command: Command, changes: &mut Vec<RowChange>) -> Reply {
+        let first = changes.len();
+        let reply = self.execute(command, changes);
+        let revision = self.track_rows(&changes[first..]);
+        changes.extend(revision);
+        reply
+    }
+
+    fn execute(&mut self, command: Command, changes: &mut Vec<RowChange>) -> Reply {
         let result = match command {
             Command::InitCluster {
                 cluster_id,
@@ -325,6 +342,7 @@ impl State {
         let first = self.next_id;
         self.next_id = first
             .checked_add(u64::from(count) - u64::from(planted(Mutant::IdsUnpersisted)))
+            .filter(|next| generation::of_id(*next) == self.generation())
             .ok_or(Refusal::OutOfRange {
                 what: "there are no ids left".into(),
             })?;

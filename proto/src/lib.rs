@@ -10,7 +10,8 @@
 //! own packages cover what TiKV's protocol lacks: [`peer`] (Raft messages and snapshots between
 //! processes), [`placement`] (administration of the placement driver), [`store`] (additional store
 //! calls), [`security`] (users and certificates), [`check`] (replica consistency checks), `backup`
-//! (backups and clones), [`feed`] (change feeds) and `explain` (diagnostics).
+//! (backups and clones), [`feed`] (change feeds), [`rebuild`] (rebuilding placement) and `explain`
+//! (diagnostics).
 //!
 //! These rules keep old and new processes compatible:
 //!
@@ -49,7 +50,9 @@ pub const KEY_VIEW_ENCODED: &str = "encoded";
 /// it, because it has reached its limit of client connections.
 pub const TOO_MANY_CONNECTIONS: &str = "too many connections";
 
-pub use generated::tinykv::{backup, check, explain, feed, peer, placement, security, store};
+pub use generated::tinykv::{
+    backup, check, explain, feed, peer, placement, rebuild, security, store,
+};
 pub use generated::{eraftpb, errorpb, etcdserverpb, keyspacepb, kvrpcpb, metapb, pdpb, tikvpb};
 
 /// The former name of [`KEY_VIEW_METADATA`].

@@ -7,6 +7,7 @@ mod direct;
 mod feeds;
 mod grants;
 mod guide;
+mod rebuild;
 mod redis;
 mod redis_types;
 mod rotation;
@@ -47,16 +48,22 @@ impl Secured {
         secured
     }
 
-    /// Starts one member and one store with authentication enabled. `reader` and `writer` have
-    /// grants on `a/`, and `other` on `b/`.
-    async fn running() -> Secured {
-        let mut secured = Secured::planned(1, 1).await;
+    /// Starts a cluster that requires TLS.
+    async fn without_users(members: usize, stores: usize) -> Secured {
+        let mut secured = Secured::planned(members, stores).await;
         for node in secured.cluster.nodes() {
             secured.set_tls(node, "required");
         }
         secured.cluster.start_all().expect("they start");
         secured.save_profile().await;
         secured.until_healthy().await;
+        secured
+    }
+
+    /// Starts one member and one store with authentication enabled. `reader` and `writer` have
+    /// grants on `a/`, and `other` on `b/`.
+    async fn running() -> Secured {
+        let secured = Secured::without_users(1, 1).await;
         for line in [
             "user add admin admin --cluster",
             "user add reader read --prefix a/ --password",

@@ -30,6 +30,8 @@ pub(super) struct Members {
     refreshed_at: Duration,
     /// The cluster ID; 0 until a member has responded.
     cluster_id: u64,
+    /// The newest known generation of placement. Members of older ones are ignored.
+    generation: u64,
 }
 
 impl Members {
@@ -53,6 +55,7 @@ impl Members {
             leader: None,
             refreshed_at: Duration::ZERO,
             cluster_id: 0,
+            generation: 0,
         }
     }
 
@@ -71,6 +74,16 @@ impl Members {
     /// Sets the cluster ID that members must report.
     pub(super) fn set_cluster_id(&mut self, cluster_id: u64) {
         self.cluster_id = cluster_id;
+    }
+
+    /// Returns the newest known generation of placement.
+    pub(super) fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// Ignores members of generations before this one.
+    pub(super) fn follow_generation(&mut self, generation: u64) {
+        self.generation = self.generation.max(generation);
     }
 
     /// Returns the cached leader. Once the cache is stale, one caller gets `None` and must query
@@ -151,6 +164,11 @@ impl Members {
                 ours: self.cluster_id,
             });
         }
+        if response.generation < self.generation {
+            let message = format!("{member}: placement was rebuilt without this member");
+            return Err(CallError::NoLeader { message });
+        }
+        self.generation = response.generation;
         // Removed members are forgotten.
         self.addresses.truncate(self.given);
         let members = response.members.iter();
@@ -189,6 +207,25 @@ mod tests {
         let later = now + LEADER_AGE_MAX;
         assert_eq!(members.leader(later), None, "this one has to ask");
         assert_eq!(members.leader(later), Some(address("a:1")));
+    }
+
+    #[test]
+    fn a_member_of_an_older_generation_is_ignored() {
+        let mut members = Members::new(&["a:1"]);
+        for (generation, is_followed) in [(0, true), (2, true), (1, false), (2, true)] {
+            let response = pdpb::GetMembersResponse {
+                leader: Some(pdpb::Member {
+                    client_urls: vec!["http://a:1".to_owned()],
+                    ..pdpb::Member::default()
+                }),
+                generation,
+                ..pdpb::GetMembersResponse::default()
+            };
+            assert_eq!(
+                members.update(&address("a:1"), &response).is_ok(),
+                is_followed
+            );
+        }
     }
 
     #[test]

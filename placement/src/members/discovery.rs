@@ -212,7 +212,7 @@ impl Pd for Discovery {
         if is_process && header.sender_incarnation != 0 {
             let reason = format!(
                 "store {} of cluster {} is running, so no new cluster is founded: restore \
-                 placement's directories, or rebuild placement",
+                 placement's directories, or run `tinykv-ctl member rebuild`",
                 header.sender_id, header.cluster_id
             );
             *self.hold.lock() = (self.env.now() + self.delay * DELAYS_PER_CALL, reason);

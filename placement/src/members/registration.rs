@@ -21,6 +21,7 @@ use super::clients::MemberClients;
 use super::known::KnownMembers;
 use crate::group::Group;
 use crate::state::{MemberRecord, Refusal, Reply};
+use crate::succession::Succession;
 
 /// Delay between two rounds of requests.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,6 +35,7 @@ pub(crate) struct Registration {
     pub(crate) member_clients: Arc<MemberClients>,
     pub(crate) known_members: Arc<KnownMembers>,
     pub(crate) group: Group,
+    pub(crate) succession: Arc<Succession>,
     /// The path of the data directory, for error messages.
     pub(crate) data_dir: PathBuf,
     /// This member's record.
@@ -119,10 +121,12 @@ impl Registration {
         let Some(leader) = known_leader.leader.filter(|_| !known_leader.leads) else {
             return;
         };
+        let asked_at = self.group.now();
         if let Ok(answer) = self.member_clients.greet(leader).await
             && answer.leads
             && answer.time_ms > 0
         {
+            self.succession.confirm(asked_at);
             let time = Duration::from_millis(answer.time_ms);
             self.group.clock().on_leader_time(time, self.group.now());
         }

@@ -16,6 +16,8 @@ use tinykv_proto::placement::members_client::MembersClient;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };
+use tinykv_proto::rebuild::GenerationRequest;
+use tinykv_proto::rebuild::rebuild_client::RebuildClient;
 use tinykv_raft::{PeerId, Term};
 use tinykv_replica::{AdminAction, BirthParams, Command, GroupStatus, Outcome, StoreId};
 use tinykv_tls::{Channel, Recipient};
@@ -35,6 +37,8 @@ pub(crate) struct NodePlatform {
     resolver: Arc<dyn Resolver>,
     /// Lazily created connections to the other members, with their URLs.
     channels: Mutex<BTreeMap<PeerId, (String, Channel)>>,
+    /// Connections to stores. They are kept, because a slow handshake outlasts one call.
+    store_channels: Mutex<BTreeMap<StoreId, (String, Channel)>>,
 }
 
 impl NodePlatform {
@@ -50,6 +54,7 @@ impl NodePlatform {
             record,
             resolver,
             channels: Mutex::default(),
+            store_channels: Mutex::default(),
         }
     }
 
@@ -156,6 +161,25 @@ impl Platform for NodePlatform {
                 }
             }
             SupportedVersions::from_proto(CLUSTER_VERSION_MAX, self.record.versions().required)
+        })
+    }
+
+    fn store_generation(
+        &self,
+        cluster: u64,
+        store: StoreId,
+        address: &str,
+    ) -> BoxFuture<'static, Result<u64, Status>> {
+        let mut channels = self.store_channels.lock();
+        let channel = match channels.get(&store) {
+            Some((known, channel)) if known == address => channel.clone(),
+            _ => self.resolver.credentials().channel(address),
+        };
+        channels.insert(store, (address.to_owned(), channel.clone()));
+        let mut client = RebuildClient::new(channel.to(Recipient::store(cluster, store.0)));
+        Box::pin(async move {
+            let response = client.generation(GenerationRequest {}).await?;
+            Ok(response.into_inner().generation)
         })
     }
 

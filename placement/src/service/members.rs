@@ -52,6 +52,7 @@ impl Service {
             members,
             leader: Some(leader.clone()),
             etcd_leader: Some(leader),
+            generation: self.group().state().read().generation(),
         })
     }
 

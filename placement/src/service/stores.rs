@@ -10,8 +10,9 @@ use tonic::Status;
 use super::explain::REGISTER;
 use super::{Service, error_header, refusal_header, unavailable};
 use crate::convert::{
-    feed_settings_to_proto, node_state, region_from_proto, removed_to_proto, stats_from_proto,
-    stats_to_proto, store_from_proto, store_to_proto, tombstone_report_from_proto,
+    feed_settings_to_proto, node_state, region_from_proto, removed_to_proto, state_copy,
+    stats_from_proto, stats_to_proto, store_from_proto, store_to_proto,
+    tombstone_report_from_proto,
 };
 use crate::leadership::Leadership;
 use crate::readiness::{Process, SupportedVersions};
@@ -45,6 +46,11 @@ pub(super) fn check_sender(
             header.sender_start,
         )
     });
+    // The copy from which placement was rebuilt may lack this start. The store registers again.
+    if state.generation() > 0 && incarnation == known.incarnation && start > known.start_number {
+        let message = format!("start {start} of store {store} is not registered");
+        return Err((pdpb::ErrorType::EntryNotFound, message));
+    }
     let process = header.map_or(0, |header| header.sender_process);
     let is_same_process = process == 0 || known.process == 0 || process == known.process;
     let is_same_start = start == known.start_number && is_same_process;
@@ -279,10 +285,7 @@ impl Service {
         let collected =
             leadership.on_tombstone_report(id, &tombstone_report_from_proto(&message), group.now());
         let drawn = self.leader_loop().allocate_timestamps(&leadership, 1).await;
-        let (safe_point, cleared) = {
-            let state = group.state().read();
-            (state.history().safe_point, state.history().cleared)
-        };
+        self.leader_loop().succession.confirm(group.now());
         Ok(pdpb::StoreHeartbeatResponse {
             header: Some(header),
             cluster_version: env!("CARGO_PKG_VERSION").into(),
@@ -296,11 +299,9 @@ impl Service {
             wants_presence: collected.wants_presence,
             version,
             version_wanted,
-            safe_point,
-            cleared,
             feeds: Some(feed_settings_to_proto(&settings)),
             move_bytes_per_s: u64::from(settings.move_kib_per_s) << 10,
-            replicas_to_replace: group.state().read().replicas_to_replace(id) as u64,
+            ..state_for_store(&group.state().read(), id, message.state_revision)
         })
     }
 
@@ -372,6 +373,24 @@ impl Service {
             header: Some(header),
             stores: stores.collect(),
         })
+    }
+}
+
+/// Returns the part of a heartbeat response that comes from the state. It is read at one instant, so
+/// that a store's copy contains every safe point that the store uses.
+fn state_for_store(
+    state: &State,
+    store: StoreId,
+    known_revision: u64,
+) -> pdpb::StoreHeartbeatResponse {
+    let is_outdated = known_revision != state.revision();
+    pdpb::StoreHeartbeatResponse {
+        safe_point: state.history().safe_point,
+        cleared: state.history().cleared,
+        timestamp_bound_ms: state.timestamp_bound_ms(),
+        replicas_to_replace: state.replicas_to_replace(store) as u64,
+        state_copy: is_outdated.then(|| state_copy(state)).flatten(),
+        ..pdpb::StoreHeartbeatResponse::default()
     }
 }
 

@@ -13,16 +13,21 @@
 //! | `k` | the prefixes whose keys stay in one region; no row: none |
 //! | `l` | the lag of placement's time behind the wall clock; no row: 0 |
 //! | `m` + member id | a member |
+//! | `n` | the revision of the stores' copy; no row: 0 |
 //! | `r` + region id | a region |
 //! | `s` + store id | a store |
 //! | `v` | the active cluster version; no row: 1 |
 //! | `x` + member id | the last record of a removed member |
 //!
 //! Ids are big-endian, so rows of one kind are sorted by id. Every value has a format version.
+//!
+//! Stores keep a copy of all rows except the regions. A new kind of row is therefore copied, and
+//! survives a rebuild, without any further code.
 
 use bytes::Bytes;
 use thiserror::Error;
 use tinykv_access::Policy;
+use tinykv_keys::cluster_version::STATE_COPIES_FROM;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 
@@ -46,6 +51,7 @@ const HISTORY: u8 = b'h';
 const KEPT_PREFIXES: u8 = b'k';
 const CLOCK_LAG: u8 = b'l';
 const MEMBER: u8 = b'm';
+const REVISION: u8 = b'n';
 const REGION: u8 = b'r';
 const STORE: u8 = b's';
 const CLUSTER_VERSION: u8 = b'v';
@@ -204,6 +210,51 @@ impl State {
         })
     }
 
+    /// Returns the revision of [`State::copied_rows`], or 0 if stores keep no copy yet.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Returns the rows of which stores keep a copy, in key order.
+    pub fn copied_rows(&self) -> impl Iterator<Item = Row> {
+        self.rows.iter().map(|(key, value)| Row {
+            key: key.clone(),
+            value: value.clone(),
+        })
+    }
+
+    /// Returns all rows, as changes to an empty state.
+    pub(crate) fn all_rows(&self) -> impl Iterator<Item = RowChange> {
+        let regions = self.routes.regions().map(RowChange::put_region);
+        self.copied_rows().map(RowChange::Put).chain(regions)
+    }
+
+    /// Applies changes to the copied rows. Returns the row of the next revision, if they need one.
+    pub(super) fn track_rows(&mut self, changes: &[RowChange]) -> Option<RowChange> {
+        let mut is_revised = false;
+        for change in changes {
+            is_revised |= self.track_row(change);
+        }
+        (is_revised && self.cluster_version >= STATE_COPIES_FROM).then(|| {
+            self.revision += 1;
+            let row = put(REVISION, None, |out| out.u64(self.revision));
+            self.track_row(&row);
+            row
+        })
+    }
+
+    /// Returns whether stores need a new copy. They need none for the next id and the timestamp
+    /// bound, which change often and which a rebuild derives.
+    fn track_row(&mut self, change: &RowChange) -> bool {
+        let (RowChange::Put(Row { key, .. }) | RowChange::Delete { key }) = change;
+        match change {
+            _ if key.starts_with(&[REGION]) => return false,
+            RowChange::Put(row) => self.rows.insert(key.clone(), row.value.clone()),
+            RowChange::Delete { .. } => self.rows.remove(key),
+        };
+        !key.starts_with(&[CLUSTER])
+    }
+
     /// Restores the state from all its rows, in any order.
     pub fn restore(rows: impl IntoIterator<Item = Row>) -> Result<State, RestoreError> {
         let mut state = State::default();
@@ -212,6 +263,7 @@ impl State {
                 key: row.key.clone(),
                 cause,
             })?;
+            state.track_row(&RowChange::Put(row));
         }
         Ok(state)
     }
@@ -239,6 +291,7 @@ impl State {
                 self.forgotten.insert(StoreId(from.u64()?));
             }
             CLUSTER_VERSION => self.cluster_version = from.u32()?,
+            REVISION => self.revision = from.u64()?,
             CLOCK_LAG => self.clock_lag_ms = from.u64()?,
             ACCESS => self.policy = decode_policy(&mut from)?,
             BACKUPS => self.backups = Backups::decode(&mut from)?,

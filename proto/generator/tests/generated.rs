@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 /// Every .proto file, relative to `proto`.
-const FILES: [&str; 16] = [
+const FILES: [&str; 17] = [
     "etcdserverpb.proto",
     "metapb.proto",
     "eraftpb.proto",
@@ -24,6 +24,7 @@ const FILES: [&str; 16] = [
     "tinykv/security.proto",
     "tinykv/store.proto",
     "tinykv/feed.proto",
+    "tinykv/rebuild.proto",
 ];
 
 /// The parts of a `KeyError`, which are boxed: every pair of an answer has room for one.

@@ -52,6 +52,9 @@ pub const PROGRESS_FROM: u32 = 7;
 /// Collections that are built in drafts.
 pub const DRAFTS_FROM: u32 = 7;
 
+/// Copies of placement's state, on stores and in backups.
+pub const STATE_COPIES_FROM: u32 = 7;
+
 /// Transactions that lock no missing keys, and whose record has only the span of their keys.
 pub const LARGE_TRANSACTIONS_FROM: u32 = 7;
 

@@ -42,6 +42,9 @@ pub mod tinykv {
     pub mod placement {
         include!("tinykv.placement.rs");
     }
+    pub mod rebuild {
+        include!("tinykv.rebuild.rs");
+    }
     pub mod security {
         include!("tinykv.security.rs");
     }

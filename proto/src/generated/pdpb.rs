@@ -24,6 +24,9 @@ pub struct RequestHeader {
     /// that support only cluster version 1.
     #[prost(uint64, tag = "1002")]
     pub sender_process: u64,
+    /// The newest generation of placement that the sender knows. An older one does not serve it.
+    #[prost(uint64, tag = "1013")]
+    pub generation: u64,
 }
 /// The header of every response.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -95,6 +98,9 @@ pub struct GetMembersResponse {
     /// The same as `leader`.
     #[prost(message, optional, tag = "4")]
     pub etcd_leader: ::core::option::Option<Member>,
+    /// TinyKV: the generation of this placement group. It is 0 at first, and every rebuild raises it.
+    #[prost(uint64, tag = "1010")]
+    pub generation: u64,
 }
 /// Requests the service mode.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -736,6 +742,9 @@ pub struct StoreHeartbeatRequest {
     /// The store's links and readiness. Older releases send none.
     #[prost(message, optional, tag = "1017")]
     pub network: ::core::option::Option<NetworkStats>,
+    /// The revision of the store's copy of placement's state; 0 if it has none.
+    #[prost(uint64, tag = "1028")]
+    pub state_revision: u64,
 }
 /// TinyKV: the change feeds of the regions that a store leads.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -848,6 +857,33 @@ pub struct StoreHeartbeatResponse {
     /// The number of replicas that remain on the stores which this one replaces.
     #[prost(uint64, tag = "1016")]
     pub replicas_to_replace: u64,
+    /// Present from cluster version 7, unless the store has this revision.
+    #[prost(message, optional, tag = "1021")]
+    pub state_copy: ::core::option::Option<StateCopy>,
+    /// An upper bound on all timestamps so far, in milliseconds.
+    #[prost(uint64, tag = "1022")]
+    pub timestamp_bound_ms: u64,
+}
+/// TinyKV, stored: placement's replicated state without its routes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StateCopy {
+    /// The generation of the group that has this state.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    /// Grows with every change, also from one generation to the next.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// In key order.
+    #[prost(message, repeated, tag = "3")]
+    pub rows: ::prost::alloc::vec::Vec<StateRow>,
+}
+/// TinyKV, stored: one row of placement's state. Only placement's code interprets it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StateRow {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
 }
 /// A leader's report on its region.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -273,7 +273,7 @@ fn unusable_directory(path: &Path, error: &io::Error) -> Failure {
 }
 
 /// Creates a directory and its missing ancestors, and syncs the parent of each (D2).
-pub(crate) fn create_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
+pub fn create_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     for ancestor in path.ancestors() {
         if ancestor.as_os_str().is_empty() || env.exists(ancestor)? {

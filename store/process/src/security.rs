@@ -40,6 +40,7 @@ use saved_policy::SavedPolicy;
 pub use args::{SecurityArgs, TlsMode};
 pub use denial::Denial;
 pub use handshake::AcceptedConnection;
+pub use saved_policy::save_policy;
 pub use session::Session;
 
 /// A connection that must authenticate is closed if it has not done so within this time.
@@ -106,6 +107,11 @@ impl Guard {
     /// Returns whether everything is allowed without authentication.
     pub fn is_open(&self) -> bool {
         !self.args.requires_tls() && !self.policy.load().is_enabled
+    }
+
+    /// Returns the active policy, which includes the hashes of secrets.
+    pub fn policy(&self) -> Arc<Policy> {
+        self.policy.load_full()
     }
 
     /// Returns the revision of the active policy.

@@ -12,6 +12,7 @@ pub mod intervals;
 pub mod long_reads;
 pub mod placement;
 pub mod platform;
+pub(crate) mod state_copy;
 
 use std::path::PathBuf;
 use std::sync::Arc;

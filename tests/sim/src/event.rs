@@ -22,7 +22,7 @@ use super::feeds::{Feeds, Source};
 use super::host::Work;
 use super::invariants::Invariants;
 use super::network::Network;
-use super::placement::{Question, Reply};
+use super::placement::{Generations, Question, Reply};
 use super::report::Report;
 use super::schedule::Schedule;
 use super::trace::Trace;
@@ -89,6 +89,8 @@ pub(super) enum SimEvent {
     Wipe { round: usize },
     /// The network drill takes its next step.
     NetworkDrill,
+    /// The loss and rebuild of placement advance by a step.
+    Rebuild,
     /// A client's timer expires.
     ClientTimer { client: usize, attempt: u64 },
     /// A client starts its next task.
@@ -188,6 +190,8 @@ pub(super) struct Context {
     pub(super) schedule: Schedule<SimEvent>,
     pub(super) network: Network,
     pub(super) addresses: Addresses,
+    /// The generation of placement that each store follows.
+    pub(super) generations: Generations,
     pub(super) random: Prng,
     pub(super) report: Report,
     pub(super) invariants: Invariants,
@@ -230,6 +234,7 @@ impl Context {
             units: None,
             feeds: None,
             backups: tinykv_backup::Location::in_memory(),
+            generations: Generations::default(),
         }
     }
 

@@ -85,6 +85,20 @@ struct Lease {
 }
 
 impl Invariants {
+    /// Forgets the log of placement's lost group. Its ids and timestamps still bind the new one (M13).
+    pub(super) fn on_rebuild(&mut self, group: GroupId) {
+        self.leaders.retain(|key, _| key.0 != group);
+        self.applied.retain(|key, _| key.0 != group);
+        self.leases.retain(|key, _| key.0 != group);
+        self.described.retain(|key, _| key.0 != group);
+        self.committed_in_change.remove(&group);
+        self.committed.remove(&group);
+        self.durable.forget_group(group);
+        self.rounds.forget_group(group);
+        self.support.forget_group(group);
+        self.placement.on_rebuild();
+    }
+
     /// Checks that a group has at most one leader per term (R1).
     pub(super) fn on_leader(
         &mut self,

@@ -94,6 +94,7 @@
 //! | M8, M9, M10 | `invariants/placement` |
 //! | M11 | liveness, with leaders that fail as they enter or leave a joint configuration |
 //! | M12 | `envelope` |
+//! | M13, M14 | `world/rebuild`: one seed in fifty loses placement; M9 holds across the rebuild |
 //! | A2 | `world/drill`: one seed in fifty has a slow disk as its only fault |
 //! | K8 | `transactions/commit`: a rejected commit has no effect |
 //! | C3 | `invariants/placement`: the rate at which timestamps advance |

@@ -5,6 +5,7 @@
 mod answers;
 mod checks;
 mod contacts;
+mod generations;
 mod member;
 mod message;
 mod platform;
@@ -12,6 +13,7 @@ mod platform;
 use tinykv_raft::GroupId;
 
 pub(super) use contacts::Contacts;
+pub(super) use generations::Generations;
 pub(super) use member::{Member, name_of, url_of};
 pub(super) use message::{Question, Reply, lookup_response, request};
 

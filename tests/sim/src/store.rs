@@ -20,7 +20,9 @@ use tinykv_node::storage::leader_priority::ShortageDetector;
 use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, AdminRequest, Event, Region, StoreId, WaiterId};
+use tinykv_store::context::StoreContext;
 use tinykv_store::regions::reporting::orphans::is_orphan;
+use tinykv_store::regions::reporting::rebuild::RebuildService;
 use tinykv_store::regions::splitting::{SplitPoints, SplitReason};
 use tinykv_transaction::Timestamp;
 
@@ -33,6 +35,7 @@ use super::host::{Host, HostError, Work};
 use super::observed_machine::ObservedMachine;
 use super::placement::{Contacts, Reply};
 use super::process::{AnyHost, Process};
+use super::runtime::set_clocks;
 
 pub(super) use self::space::shortage;
 
@@ -162,6 +165,14 @@ impl Store {
     /// Sets the list of placement members, as the store's settings would.
     pub(super) fn set_contacts(&mut self, members: Vec<StoreId>) {
         self.link.set_members(members);
+    }
+
+    /// Returns the running process's service for rebuilding placement.
+    pub(super) fn rebuild_service(&self, context: &Context) -> Option<RebuildService> {
+        set_clocks(&self.env, context, &self.host);
+        Some(RebuildService(StoreContext::clone(
+            &self.life.as_ref()?.reporting,
+        )))
     }
 
     /// Requests a split of the region at `keys`, with ids allocated by placement.

@@ -11,6 +11,7 @@ mod hosts;
 mod members;
 mod network_drill;
 mod placement;
+mod rebuild;
 mod size;
 mod topology;
 mod transactions;
@@ -49,6 +50,7 @@ use self::drill::Drill;
 use self::focus::Focus;
 use self::members::Newcomer;
 use self::network_drill::NetworkDrill;
+use self::rebuild::RebuildPhase;
 use self::size::Size;
 
 /// Minimum number of successful operations for a run to be meaningful.
@@ -84,6 +86,8 @@ pub(super) struct World {
     network_drill: Option<NetworkDrill>,
     /// Whether every process loses its volume in this seed.
     has_wipes: bool,
+    /// The progress of a seed that loses placement.
+    rebuild: Option<RebuildPhase>,
     /// The stopped processes whose hosts neither reset nor refuse connections.
     vanished: BTreeSet<StoreId>,
     /// All keys of the run.
@@ -117,7 +121,7 @@ impl World {
         let setup = &if is_drill {
             Drill::without_other_faults(setup)
         } else {
-            setup.clone()
+            rebuild::restrict_faults(seed, setup)
         };
         let mut weather = Conditions::generate(&mut random).restricted_to(setup);
         if is_drill {
@@ -131,7 +135,8 @@ impl World {
             (size, weather) = (focus.resize(size), Conditions::HEALTHY);
         }
         let has_units = focus::has_units(seed, setup.profile);
-        if has_units || focus::has_only_feeds(seed, setup.profile) {
+        let rebuild = RebuildPhase::of(seed, setup);
+        if has_units || focus::has_only_feeds(seed, setup.profile) || rebuild.is_some() {
             size = size.with_placement();
         }
         let member_ids: Vec<StoreId> = (1..=size.members).map(StoreId).collect();
@@ -196,6 +201,7 @@ impl World {
             drill,
             network_drill,
             has_wipes: focus == Some(Focus::Wipes),
+            rebuild,
             vanished: BTreeSet::new(),
             keys,
             history: Vec::new(),
@@ -380,6 +386,7 @@ impl World {
             SimEvent::Bootstrap => self.step_bootstrap(),
             SimEvent::Drill => self.step_drill()?,
             SimEvent::NetworkDrill => self.step_network_drill()?,
+            SimEvent::Rebuild => self.step_rebuild()?,
             SimEvent::CheckConvergence => self.check_convergence()?,
         }
         Ok(())

@@ -75,6 +75,8 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
         "tinykv.placement.Placement",
         "ReportLockWaits Dashboard",
     ),
+    (Administrator, "tinykv.rebuild.Rebuild", "Survey Fence"),
+    (Process, "tinykv.rebuild.Rebuild", "Generation"),
     (Administrator, "tinykv.security.Access", "GetPolicy"),
     (User, "tinykv.security.Protection", "Describe"),
     (Process, "tinykv.store.Store", "RawLocking"),
@@ -225,6 +227,8 @@ async fn each_rpc_and_page_is_served_or_refused_as_the_table_says() {
                 Some("Peer" | "Protection" | "Health" | "Clones" | "Process") => {
                     vec![store, member]
                 }
+                Some("Rebuild") if path.ends_with("Survey") => vec![store, member],
+                Some("Rebuild") => vec![store],
                 _ => vec![member],
             };
             for address in addresses {

@@ -10,6 +10,7 @@ pub(crate) mod member;
 pub(crate) mod membership;
 pub(crate) mod operate;
 pub(crate) mod operator;
+mod rebuild;
 pub(crate) mod recover;
 pub(crate) mod region;
 pub(crate) mod scatter;

@@ -97,6 +97,7 @@ impl Pd for Member {
             members,
             leader: leader.clone(),
             etcd_leader: leader,
+            generation: 0,
         }))
     }
 

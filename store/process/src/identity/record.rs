@@ -37,6 +37,11 @@ impl IdentityRecord {
         }
     }
 
+    /// Returns the environment of the data directory.
+    pub fn env(&self) -> &Arc<dyn Env> {
+        &self.env
+    }
+
     /// Returns the path of the data directory.
     pub fn dir(&self) -> &Path {
         &self.dir

@@ -27,6 +27,7 @@ impl RequiredAccess {
             | ("/tinykv.check.Check", "ReplicaSum")
             | ("/tinykv.placement.Placement", "ReportLockWaits" | "Dashboard")
             | ("/tinykv.explain.Activity", "Sample")
+            | ("/tinykv.rebuild.Rebuild", "Generation")
             | (
                 "/pdpb.PD",
                 "Bootstrap" | "AllocID" | "PutStore" | "StoreHeartbeat" | "RegionHeartbeat"
@@ -41,6 +42,7 @@ impl RequiredAccess {
                 _,
             )
             | ("/tikvpb.Tikv", "SplitRegion")
+            | ("/tinykv.rebuild.Rebuild", "Survey" | "Fence")
             | ("/tinykv.check.Check", "CheckRegion")
             | ("/tinykv.explain.Process" | "/dashboard", _)
             | ("", "dashboard")

@@ -50,8 +50,7 @@ impl SavedPolicy {
         if self.revision() >= Some(policy.revision) {
             return;
         }
-        let text = String::from_utf8(policy.encode()).expect("JSON is text");
-        let written = write_checked(self.env.as_ref(), &self.dir, FILE, &text);
+        let written = save_policy(self.env.as_ref(), &self.dir, policy);
         match &written {
             Ok(()) => *self.revision.lock() = Some(policy.revision),
             Err(error) if !*has_failed => tracing::warn!("cannot save the policy yet: {error}"),
@@ -59,6 +58,12 @@ impl SavedPolicy {
         }
         *has_failed = written.is_err();
     }
+}
+
+/// Writes the policy that the next process on the directory enforces from its start.
+pub fn save_policy(env: &dyn Env, dir: &Path, policy: &Policy) -> std::io::Result<()> {
+    let text = String::from_utf8(policy.encode()).expect("JSON is text");
+    write_checked(env, dir, FILE, &text)
 }
 
 fn read(env: &dyn Env, dir: &Path) -> Result<Option<Policy>, Failure> {

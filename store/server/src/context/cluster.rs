@@ -1,22 +1,29 @@
 //! The state of the cluster as placement last reported it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use tinykv_command::{Command, Operation};
 use tinykv_keys::cluster_version::PAGED_STRINGS_FROM;
 use tinykv_machine::limits::RequestError;
 use tinykv_process::identity::IdentityRecord;
 use tinykv_process::version::CLUSTER_VERSION_MIN;
+use tinykv_proto::metapb;
 use tinykv_replica::{Command as Envelope, RegionEpoch};
 use tinykv_transaction::Timestamp;
 use tinykv_types::workspace::StringForm;
+
+use super::state_copy::StateCopyFile;
 
 /// The latest cluster state that this store received from placement.
 #[derive(Debug)]
 pub struct ClusterState {
     /// The cluster's id, from the data directory.
     pub(crate) id: u64,
+    /// The state from which placement can be rebuilt.
+    pub(crate) state_copy: StateCopyFile,
+    /// The description with which this process registered.
+    pub(crate) registration: OnceLock<metapb::Store>,
     wanted_replicas: AtomicU32,
     /// The number of replicas that remain on the stores which this one replaces.
     replicas_to_replace: AtomicU64,
@@ -42,6 +49,8 @@ impl ClusterState {
     pub fn new(record: Arc<IdentityRecord>) -> ClusterState {
         ClusterState {
             id: record.identity().map_or(0, |it| it.cluster_id),
+            state_copy: StateCopyFile::open(Arc::clone(record.env()), record.dir()),
+            registration: OnceLock::new(),
             wanted_replicas: AtomicU32::default(),
             replicas_to_replace: AtomicU64::default(),
             placement_responds: AtomicBool::default(),

@@ -259,6 +259,11 @@ impl Placement {
         self.link.header()
     }
 
+    /// Makes all further calls refuse placement groups before this generation.
+    pub fn follow_generation(&self, generation: u64) {
+        self.link.follow_generation(generation);
+    }
+
     /// Forgets the placement leader, so that the next call rediscovers it.
     pub fn forget_leader(&self) {
         self.link.forget_leader();

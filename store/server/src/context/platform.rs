@@ -217,6 +217,9 @@ pub trait ClusterCalls {
     ) -> PlatformFuture<'_, Option<RawUnitsResponse>>;
     /// Forgets the placement leader, so that the next call rediscovers it.
     fn forget_leader(&self);
+
+    /// Makes all further calls refuse placement groups before this generation.
+    fn follow_generation(&self, generation: u64);
 }
 
 impl dyn Platform {

@@ -11,6 +11,7 @@ use tinykv_process::clones::{Clones, Parent};
 use tinykv_process::failure::Failure;
 use tinykv_proto::backup::backup_server::BackupServer;
 use tinykv_proto::explain::activity_server::ActivityServer;
+use tinykv_proto::rebuild::rebuild_server::RebuildServer;
 use tinykv_proto::store::changes_server::ChangesServer;
 use tonic::service::Routes;
 
@@ -21,6 +22,7 @@ use crate::backup::cloning;
 use crate::backup::grpc::Backups;
 use crate::context::StoreContext;
 use crate::feed::legacy::Feed;
+use crate::regions::reporting::rebuild::RebuildService;
 use crate::serve::activity::{Activity, ActivityOptions, Samples};
 use crate::serve::call::Service;
 
@@ -50,6 +52,7 @@ pub(super) fn routes(
     let routes = services
         .routes()
         .add_service(ActivityServer::new(Samples::new(activity, context.clone())))
+        .add_service(RebuildServer::new(RebuildService(context.clone())))
         .add_service(ChangesServer::new(feed));
     let link = Link::new_with(
         &super::placement_addresses(settings),

@@ -12,6 +12,7 @@
 pub mod flows;
 mod order;
 pub mod orphans;
+pub mod rebuild;
 pub(crate) mod regions;
 mod registration;
 mod schedule;

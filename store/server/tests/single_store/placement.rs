@@ -168,6 +168,7 @@ impl Pd for Placement {
             members: vec![member.clone()],
             leader: Some(member),
             etcd_leader: None,
+            generation: 0,
         }))
     }
 

@@ -58,6 +58,13 @@ pub(crate) struct RecoveredLog<'a> {
 }
 
 impl Durable {
+    /// Forgets a group whose id a new group takes over.
+    pub(super) fn forget_group(&mut self, group: GroupId) {
+        self.groups.retain(|key, _| key.1 != group);
+        self.written.retain(|key, _| key.1 != group);
+        self.entries.retain(|key, _| key.0 != group);
+    }
+
     /// Records a batch that is being written. A sync may later cover it, or a crash may discard it.
     pub(crate) fn on_written(&mut self, store: StoreId, batch: &Batch) {
         for record in &batch.records {

@@ -109,6 +109,12 @@ impl Placement {
         Ok(())
     }
 
+    /// Begins a new generation. Its terms start again, and its routes may lag until leaders report.
+    pub(super) fn on_rebuild(&mut self) {
+        self.paced = None;
+        self.served_epochs.clear();
+    }
+
     /// Counts a new leadership, and returns whether there was an earlier one.
     pub(crate) fn on_leadership(&mut self) -> bool {
         self.leaderships += 1;

@@ -61,6 +61,11 @@ struct Round {
 }
 
 impl Rounds {
+    /// Forgets a group whose id a new group takes over.
+    pub(super) fn forget_group(&mut self, group: GroupId) {
+        self.terms.remove(&group);
+    }
+
     /// Records a machine's clock.
     pub(crate) fn on_clock(&mut self, store: StoreId, clock: Clock) {
         self.clocks.insert(store, clock);

@@ -46,6 +46,13 @@ struct EpochPromises {
 }
 
 impl Support {
+    /// Forgets a group whose id a new group takes over.
+    pub(super) fn forget_group(&mut self, group: GroupId) {
+        self.declared.retain(|key, _| key.0 != group);
+        self.released.retain(|key, _| key.0 != group);
+        self.leaders.remove(&group);
+    }
+
     /// Records a promise, and checks that no peer of its epoch has voted.
     pub(crate) fn on_promise(
         &mut self,

@@ -10,6 +10,7 @@ use tinykv_placement::core::{
     Core, CoreParts, KnownMembers, MemberResolver, Service, accept, joined_cluster,
 };
 use tinykv_placement::machine::{Machine, SharedState};
+use tinykv_placement::rebuild::Plan;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::Role;
 use tinykv_process::process::Stop;
@@ -92,6 +93,22 @@ impl Member {
         member
     }
 
+    /// Creates the first member of a rebuilt group.
+    pub(crate) fn rebuilt(host: Host<ObservedMachine<Machine>>, plan: &Plan) -> Member {
+        let member = Member::new(host, None);
+        let disk = &member.host.computer.env;
+        plan.write_state(disk.shared(), Path::new("data"))
+            .and_then(|()| plan.write_group(&member.known_members(), plan.member.id.0))
+            .expect("the disks have no faults yet");
+        disk.crash(CrashMode::DropUnsynced);
+        member
+    }
+
+    /// Returns the services of the running process.
+    pub(crate) fn service(&self) -> Option<&Service> {
+        Some(&self.life.as_ref()?.service)
+    }
+
     fn new(host: Host<ObservedMachine<Machine>>, founds: Option<InitialCluster>) -> Member {
         Member {
             env: SimEnv::new(host.id.0),
@@ -109,7 +126,7 @@ impl Member {
     }
 
     /// Starts the core on the recovered state.
-    fn begin_core(&mut self) -> Result<(), HostError> {
+    fn begin_core(&mut self, context: &Context) -> Result<(), HostError> {
         self.env.crash(CrashMode::DropUnsynced);
         let known_members = Arc::new(self.known_members());
         let joined = || joined_cluster(&known_members);
@@ -138,6 +155,7 @@ impl Member {
         let platform = Arc::new(SimPlatform {
             directory,
             starts: starts(id, life),
+            generations: context.generations.clone(),
             env: self.env.clone(),
             syscalls: Arc::clone(&syscalls),
         });
@@ -331,7 +349,7 @@ impl Process for Member {
             Box::new(move |_| ObservedMachine(Machine::new(state.clone())))
         };
         self.host.start(context, factory)?;
-        self.begin_core()?;
+        self.begin_core(context)?;
         self.run(context)
     }
 

@@ -24,13 +24,14 @@ use tonic::Status;
 
 use super::super::observed_machine::ObservedMachine;
 use super::super::runtime::{Syscall, Syscalls};
-use super::{GROUP, Question, Reply};
+use super::{GROUP, Generations, Question, Reply};
 
 /// The simulator's implementation of placement's `Platform`.
 pub(super) struct SimPlatform {
     pub(super) directory: Arc<Directory>,
     pub(super) starts: StartHistory,
     pub(super) env: SimEnv,
+    pub(super) generations: Generations,
     pub(super) syscalls: Arc<Syscalls<ObservedMachine<Machine>>>,
 }
 
@@ -128,6 +129,15 @@ impl Platform for SimPlatform {
     fn prepare_for(&self, _wanted: u32) -> PlatformFuture<'_, SupportedVersions> {
         let knowledge = SupportedVersions::from_proto(CLUSTER_VERSION_MAX, CLUSTER_VERSION_MAX);
         Box::pin(std::future::ready(knowledge))
+    }
+
+    fn store_generation(
+        &self,
+        _cluster: u64,
+        store: StoreId,
+        _address: &str,
+    ) -> PlatformFuture<'static, Result<u64, Status>> {
+        Box::pin(std::future::ready(Ok(self.generations.of(store))))
     }
 
     fn greet(

@@ -38,7 +38,7 @@ use tinykv_transaction::Timestamp;
 use tokio::sync::mpsc;
 
 use super::super::observed_machine::ObservedMachine;
-use super::super::placement::{Question, Reply};
+use super::super::placement::{Generations, Question, Reply};
 use super::super::runtime::{Syscall, Syscalls};
 use super::super::transactions::RelayedCall;
 use super::link::Link;
@@ -55,6 +55,8 @@ const POOL_DELAY_MS_MAX: u64 = 80;
 pub(super) struct SimPlatform {
     pub(super) syscalls: Arc<Syscalls<ObservedMachine<StoreMachine>>>,
     pub(super) env: SimEnv,
+    pub(super) store: StoreId,
+    pub(super) generations: Generations,
     pub(super) starts: StartHistory,
     pub(super) directory: Arc<Directory>,
     pub(super) lsm: Lsm,
@@ -504,4 +506,8 @@ impl ClusterCalls for SimPlatform {
 
     /// Does nothing, because the next failed call switches to another member.
     fn forget_leader(&self) {}
+
+    fn follow_generation(&self, generation: u64) {
+        self.generations.set(self.store, generation);
+    }
 }

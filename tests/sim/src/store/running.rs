@@ -83,6 +83,8 @@ impl RunningStore {
             syscalls: Arc::clone(&syscalls),
             env: env.clone(),
             starts: starts(host.id, host.life),
+            store: host.id,
+            generations: context.generations.clone(),
             directory: Arc::clone(&running.directory),
             lsm: running.engine.lsm().clone(),
             latencies: Latencies::default(),

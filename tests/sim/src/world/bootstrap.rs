@@ -196,6 +196,7 @@ impl World {
         }
         let place = self.context.backups.clone();
         self.with_bank(|bank| bank.open(place));
+        self.schedule_loss_of_placement();
         match self.drill {
             Some(_) => self.context.schedule.after(Duration::ZERO, SimEvent::Drill),
             None if self.network_drill.is_some() => self

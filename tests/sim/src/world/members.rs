@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tinykv_env::CrashMode;
-use tinykv_placement::state::State;
+use tinykv_placement::state::{FIRST_ID, State};
 use tinykv_proto::placement::change_members_request::Change;
 use tinykv_proto::placement::{self, ChangeMembersRequest, JoinRequest};
 use tinykv_raft::PeerId;
@@ -71,9 +71,14 @@ impl World {
 
     /// Starts an empty process under the name of a founder. No administrator adds it.
     pub(super) fn replace_founder(&mut self, founder: StoreId) {
+        self.start_invited(name_of(founder));
+    }
+
+    /// Starts the process of a member that needs no `member add`.
+    pub(super) fn start_invited(&mut self, name: String) {
         let newcomer = self.newcomers.len();
         self.newcomers.push(Newcomer {
-            name: name_of(founder),
+            name,
             is_invited: true,
             is_done: false,
         });
@@ -263,7 +268,9 @@ impl World {
         }
         self.members.iter().find_map(|member| {
             let id = PeerId(member.host.id.0);
-            let is_removed = state.has_removed_member(id);
+            // The copy from which placement was rebuilt may lack a founder that registered late.
+            let is_lost = state.generation() > 0 && id.0 < FIRST_ID;
+            let is_removed = is_lost || state.has_removed_member(id);
             (member.has_left != is_removed).then(|| match is_removed {
                 true => format!("member {id} was removed, and its process goes on"),
                 false => format!("D9: member {id} was not removed, and its process has ended"),

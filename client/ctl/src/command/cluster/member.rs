@@ -4,6 +4,7 @@ use clap::Subcommand;
 use serde::Serialize;
 
 use super::membership::{Add, GroupMember, Leader, MembershipState, Remove, change_members};
+use super::rebuild::Rebuild;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
@@ -21,6 +22,8 @@ pub(crate) enum MemberCommand {
     /// Change the leader
     #[command(subcommand)]
     Leader(Leader),
+    /// Rebuild placement from the stores, after a majority of its members is lost
+    Rebuild(Rebuild),
 }
 
 impl MemberCommand {
@@ -32,6 +35,7 @@ impl MemberCommand {
                 print_membership(global.output(), &overview.members, seats);
             }
             MemberCommand::Leader(leader) => leader.run(global).await?,
+            MemberCommand::Rebuild(rebuild) => Box::pin(rebuild.run(global)).await?,
             MemberCommand::Add(add) => add.run(global).await?,
             MemberCommand::Remove(remove) => remove.run(global).await?,
         }

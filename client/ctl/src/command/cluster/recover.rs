@@ -73,7 +73,7 @@ impl Recover {
             report.print();
         }
         if !report.regions.is_empty() {
-            if !self.yes && !confirm() {
+            if !self.yes && !confirm("recover", "give up the lost replicas permanently") {
                 if output == Output::Json {
                     output::print_json(&report);
                 }
@@ -98,15 +98,15 @@ impl Recover {
     }
 }
 
-/// Prompts for confirmation on a terminal, and returns whether the user typed `recover`.
-fn confirm() -> bool {
+/// Prompts for confirmation on a terminal, and returns whether the user typed `word`.
+pub(super) fn confirm(word: &str, effect: &str) -> bool {
     if !io::stdin().is_terminal() {
         return false;
     }
-    output::print_line("type `recover` to give up the lost replicas permanently:");
+    output::print_line(&format!("type `{word}` to {effect}:"));
     let mut line = String::new();
     let read = io::stdin().lock().read_line(&mut line);
-    read.is_ok() && line.trim() == "recover"
+    read.is_ok() && line.trim() == word
 }
 
 impl Report {
@@ -190,7 +190,7 @@ fn format_bounds(keys: Option<&(Bytes, Bytes)>, format: Format) -> [String; 2] {
     keys.map_or_else(Default::default, |(start, end)| [text(start), text(end)])
 }
 
-fn format_range(start: &str, end: &str) -> String {
+pub(super) fn format_range(start: &str, end: &str) -> String {
     match (start, end) {
         ("", "") => "all keys".to_owned(),
         (start, "") => format!("keys from `{start}`"),

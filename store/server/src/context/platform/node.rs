@@ -295,6 +295,10 @@ impl ClusterCalls for NodePlatform {
         Box::pin(self.leaders.fetch_pages(key, request, patience))
     }
 
+    fn follow_generation(&self, generation: u64) {
+        self.placement.follow_generation(generation);
+    }
+
     fn forget_leader(&self) {
         self.placement.forget_leader();
     }

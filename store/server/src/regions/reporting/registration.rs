@@ -14,6 +14,8 @@ impl RegionsContext {
     /// Fails if placement rejects the store.
     pub async fn register(&self, card: &metapb::Store) -> Result<bool, Failure> {
         let platform = self.platform.as_ref();
+        platform.follow_generation(self.cluster.state_copy.generation());
+        self.cluster.registration.get_or_init(|| card.clone());
         let put = || platform.put_store(card.clone());
         match platform.retry(&self.stop, put).await {
             None => Ok(false),
@@ -22,6 +24,15 @@ impl RegionsContext {
                 tracing::info!("joined the cluster");
                 Ok(true)
             }
+        }
+    }
+
+    /// Repeats the registration once, because a rebuilt placement may lack the latest starts.
+    pub(super) async fn register_again(&self) {
+        if let Some(card) = self.cluster.registration.get()
+            && let Err(error) = self.platform.put_store(card.clone()).await
+        {
+            tracing::warn!("placement does not know this start of the store: {error}");
         }
     }
 

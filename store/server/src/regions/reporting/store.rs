@@ -11,7 +11,7 @@ use tinykv_raft::{GroupId, PeerId};
 
 use super::flows::{FlowBaseline, Interval};
 use super::tombstones::{self, TombstoneCursor};
-use super::version;
+use super::{rebuild, version};
 use crate::context::placement::{CallError, directory_failure};
 use crate::regions::RegionsContext;
 use crate::regions::load_split::watch::Thresholds;
@@ -61,6 +61,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             stalled_ms: platform.stalled_for().map(|time| time.as_millis() as u64),
             tombstones: tombstones::to_proto(&removed),
             presence,
+            state_revision: context.cluster.state_copy.revision(),
             cluster_version_max: CLUSTER_VERSION_MAX,
             cluster_version_required: context.cluster.persisted_metadata().versions().required,
             time_ms: context.clock.at(now).0,
@@ -88,6 +89,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
                 context.fatal.report(failure);
                 return;
             }
+            Err(error) if is_unregistered(&error) => context.register_again().await,
             Err(error @ CallError::OtherCluster { .. }) => tracing::warn!("{error}"),
             Err(error) => tracing::debug!("the store's heartbeat failed: {error}"),
         }
@@ -126,8 +128,13 @@ fn is_fatal(error: &CallError) -> bool {
     }
 }
 
+fn is_unregistered(error: &CallError) -> bool {
+    matches!(error, CallError::Refused { kind, .. } if *kind == ErrorType::EntryNotFound)
+}
+
 /// Applies a heartbeat response, and returns the time until the next heartbeat.
 fn on_response(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) -> Duration {
+    rebuild::keep_state_copy(context, answer);
     let time = PlacementTime(answer.time_ms);
     context.clock.observe(time, context.platform.now());
     context.feeds.set_limits(answer.feeds.as_ref());

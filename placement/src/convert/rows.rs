@@ -1,0 +1,26 @@
+//! Converts the rows of the replicated state to and from their messages.
+
+use tinykv_proto::pdpb::{StateCopy, StateRow};
+
+use crate::state::{RestoreError, Row, State};
+
+/// Returns the copy that stores keep, or `None` if the cluster version has none.
+pub(crate) fn state_copy(state: &State) -> Option<StateCopy> {
+    (state.revision() > 0).then(|| StateCopy {
+        generation: state.generation(),
+        revision: state.revision(),
+        rows: state.copied_rows().map(row_to_proto).collect(),
+    })
+}
+
+pub(crate) fn state_from_rows(rows: &[StateRow]) -> Result<State, RestoreError> {
+    State::restore(
+        rows.iter()
+            .cloned()
+            .map(|StateRow { key, value }| Row { key, value }),
+    )
+}
+
+fn row_to_proto(Row { key, value }: Row) -> StateRow {
+    StateRow { key, value }
+}

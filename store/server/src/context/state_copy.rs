@@ -1,0 +1,166 @@
+//! The store's copy of placement's state, from which placement can be rebuilt.
+//!
+//! The copy arrives with heartbeat responses, and its rows are opaque here. The file `PLACEMENT`
+//! holds it as a hexadecimal `SavedState`. A damaged file counts as missing, and placement sends
+//! the copy again.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prost::Message;
+use tinykv_env::Env;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::{corruption_error, read_checked, write_checked};
+use tinykv_proto::pdpb::StoreHeartbeatResponse;
+use tinykv_proto::rebuild::{Report, SavedState};
+
+const FILE: &str = "PLACEMENT";
+
+/// The file is rewritten when the timestamp bound that it predicts is this far off. The bound rises
+/// in smaller steps, so an idle store writes nothing.
+const DRIFT_MS_MAX: u64 = 3_000;
+
+/// The copy in memory, and its file.
+#[derive(Debug)]
+pub(crate) struct StateCopyFile {
+    env: Arc<dyn Env>,
+    dir: PathBuf,
+    contents: Mutex<Contents>,
+    /// Held while the file is written.
+    write_lock: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct Contents {
+    state: SavedState,
+    /// The last timestamp bound that this process received, and the monotonic time of that.
+    last_bound: Option<(u64, Duration)>,
+    /// Whether `state` has changed since the last successful write began.
+    is_dirty: bool,
+    /// Whether a call of [`StateCopyFile::save`] was requested and has not ended.
+    is_saving: bool,
+}
+
+impl StateCopyFile {
+    pub(crate) fn open(env: Arc<dyn Env>, dir: &Path) -> StateCopyFile {
+        let state = read(env.as_ref(), dir).unwrap_or_else(|failure| {
+            tracing::warn!("cannot read the copy of placement's state: {failure}");
+            SavedState::default()
+        });
+        StateCopyFile {
+            env,
+            dir: dir.to_owned(),
+            contents: Mutex::new(Contents {
+                state,
+                ..Contents::default()
+            }),
+            write_lock: Mutex::default(),
+        }
+    }
+
+    /// Returns the oldest generation of placement that the store follows.
+    pub(crate) fn generation(&self) -> u64 {
+        self.contents.lock().state.generation
+    }
+
+    /// Returns the revision of the copy, or 0 if there is none.
+    pub(crate) fn revision(&self) -> u64 {
+        let contents = self.contents.lock();
+        contents.state.copy.as_ref().map_or(0, |it| it.revision)
+    }
+
+    /// Takes the copy and the timestamp bound from a response. Returns true if the caller must call
+    /// [`StateCopyFile::save`].
+    pub(crate) fn on_response(&self, response: &StoreHeartbeatResponse) -> bool {
+        let (now, wall_clock_ms) = (self.env.now(), to_millis(self.env.wall_clock()));
+        let contents = &mut *self.contents.lock();
+        let (state, bound_ms) = (&mut contents.state, response.timestamp_bound_ms);
+        contents.last_bound = Some((bound_ms, now));
+        if let Some(copy) = &response.state_copy
+            && copy.generation >= state.generation
+        {
+            (state.generation, state.copy) = (copy.generation, Some(copy.clone()));
+            contents.is_dirty = true;
+        }
+        let drift_ms = predicted_bound_ms(state, wall_clock_ms).abs_diff(bound_ms);
+        contents.is_dirty |= state.copy.is_some() && drift_ms > DRIFT_MS_MAX;
+        if !contents.is_dirty {
+            return false;
+        }
+        (state.timestamp_bound_ms, state.wall_clock_ms) = (bound_ms, wall_clock_ms);
+        !std::mem::replace(&mut contents.is_saving, true)
+    }
+
+    /// Raises the generation in memory. Returns false unless it is higher than the current one.
+    pub(crate) fn raise_generation(&self, generation: u64) -> bool {
+        let state = &mut self.contents.lock().state;
+        let is_higher = generation > state.generation;
+        state.generation = state.generation.max(generation);
+        is_higher
+    }
+
+    /// Writes the file. Blocks on disk I/O. After an error, the next response requests another write.
+    pub(crate) fn save(&self) -> io::Result<()> {
+        let _one_at_a_time = self.write_lock.lock();
+        let state = {
+            let mut contents = self.contents.lock();
+            contents.is_dirty = false;
+            contents.state.clone()
+        };
+        let text = to_hex(&state.encode_to_vec());
+        let written = write_checked(self.env.as_ref(), &self.dir, FILE, &text);
+        let mut contents = self.contents.lock();
+        contents.is_dirty |= written.is_err();
+        contents.is_saving = false;
+        written
+    }
+
+    /// Returns a report with the generation, the copy and the timestamp bound.
+    pub(crate) fn report(&self) -> Report {
+        let (now, wall_clock_ms) = (self.env.now(), to_millis(self.env.wall_clock()));
+        let contents = self.contents.lock();
+        Report {
+            generation: contents.state.generation,
+            copy: contents.state.copy.clone(),
+            timestamp_bound_ms: match contents.last_bound {
+                Some((bound_ms, at)) => bound_ms + to_millis(now.saturating_sub(at)),
+                None if contents.state.copy.is_none() => 0,
+                None => predicted_bound_ms(&contents.state, wall_clock_ms) + DRIFT_MS_MAX,
+            },
+            uses_wall_clock: contents.last_bound.is_none(),
+            ..Report::default()
+        }
+    }
+}
+
+fn predicted_bound_ms(state: &SavedState, wall_clock_ms: u64) -> u64 {
+    state.timestamp_bound_ms + wall_clock_ms.saturating_sub(state.wall_clock_ms)
+}
+
+fn read(env: &dyn Env, dir: &Path) -> Result<SavedState, Failure> {
+    let text = read_checked(env, dir, FILE)?.unwrap_or_default();
+    let state = from_hex(&text).and_then(|bytes| SavedState::decode(&bytes[..]).ok());
+    state.ok_or_else(|| corruption_error(&dir.join(FILE)))
+}
+
+fn to_hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .filter_map(|it| char::from_digit(it.into(), 16))
+        .collect()
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    (0..text.len()).step_by(2).map(byte).collect()
+}
+
+fn to_millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests;
