@@ -30,7 +30,7 @@ pub(crate) use feeds::feed_stats_to_proto;
 pub use ids::{split_ids_to_proto, timestamp_to_proto};
 pub(crate) use network::network_to_proto;
 pub use operators::manual_from_proto;
-pub(crate) use rows::{state_copy, state_from_rows};
+pub(crate) use rows::{rows_to_proto, state_copy, state_from_rows};
 pub use tombstones::{removed_to_proto, tombstone_report_from_proto};
 
 fn peer_from_proto(peer: &metapb::Peer) -> Result<Peer, String> {

@@ -10,6 +10,7 @@ mod access;
 mod audit;
 mod backups;
 mod client_kind;
+mod configuration;
 mod dashboard;
 mod explain;
 mod heartbeats;

@@ -15,6 +15,7 @@
 mod access;
 mod backups;
 mod command;
+mod configuration;
 mod generation;
 mod history;
 mod kept_prefixes;
@@ -45,6 +46,7 @@ use tinykv_replica::{PeerRole, Region, StoreId};
 
 pub use backups::Backups;
 pub use command::Command;
+pub(crate) use configuration::Restoration;
 pub(crate) use generation::Successor;
 pub use history::History;
 pub use kept_prefixes::KeptPrefixes;

@@ -19,7 +19,7 @@ use tinykv_proto::{metapb, pdpb};
 use crate::failure::Failure;
 use crate::text;
 
-pub(crate) use backups::Backups;
+pub(crate) use backups::{Backups, describe_parts};
 
 /// The output of `status`.
 #[derive(Clone, Debug, Serialize)]

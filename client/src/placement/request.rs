@@ -151,6 +151,8 @@ requests! { PlacementClient, AtLeastOnce, placement:
     label_store(LabelStoreRequest) -> LabelStoreResponse,
     keep_prefix(KeepPrefixRequest) -> KeepPrefixResponse,
     backups(BackupsRequest) -> BackupsResponse,
+    export_configuration(ExportConfigurationRequest) -> ExportConfigurationResponse,
+    restore_configuration(RestoreConfigurationRequest) -> RestoreConfigurationResponse,
     explain(ExplainRequest) -> ExplainResponse,
     simulate(SimulateRequest) -> SimulateResponse,
     remove_tombstones(RemoveTombstonesRequest) -> RemoveTombstonesResponse,

@@ -2,7 +2,7 @@
 
 use tinykv_proto::pdpb::{StateCopy, StateRow};
 
-use crate::state::{RestoreError, Row, State};
+use crate::state::{RestoreError, Row, RowChange, State};
 
 /// Returns the copy that stores keep, or `None` if the cluster version has none.
 pub(crate) fn state_copy(state: &State) -> Option<StateCopy> {
@@ -19,6 +19,15 @@ pub(crate) fn state_from_rows(rows: &[StateRow]) -> Result<State, RestoreError> 
             .cloned()
             .map(|StateRow { key, value }| Row { key, value }),
     )
+}
+
+/// Returns the rows that `changes` put into an empty state.
+pub(crate) fn rows_to_proto(changes: Vec<RowChange>) -> Vec<StateRow> {
+    let rows = changes.into_iter().filter_map(|change| match change {
+        RowChange::Put(row) => Some(row_to_proto(row)),
+        RowChange::Delete { .. } => None,
+    });
+    rows.collect()
 }
 
 fn row_to_proto(Row { key, value }: Row) -> StateRow {

@@ -140,7 +140,7 @@ impl Service {
     }
 }
 
-fn session<T>(request: &Request<T>) -> Result<&Session, Status> {
+pub(super) fn session<T>(request: &Request<T>) -> Result<&Session, Status> {
     request
         .extensions()
         .get()

@@ -99,6 +99,7 @@ audited! {
     placement::ChangeMembersRequest => ChangeMembersResponse, |it| it.change.is_some();
     placement::KeepPrefixRequest => KeepPrefixResponse, |it| it.keeping() != placement::Keeping::Look;
     placement::RemoveTombstonesRequest => RemoveTombstonesResponse, |_| true;
+    placement::ExportConfigurationRequest => ExportConfigurationResponse, |it| it.with_users;
     placement::BackupsRequest => BackupsResponse, |it| it.change.is_some();
     pdpb::PutClusterConfigRequest => PutClusterConfigResponse, |_| true;
     pdpb::UpdateGcSafePointRequest => UpdateGcSafePointResponse, |_| true;

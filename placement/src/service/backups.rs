@@ -44,6 +44,8 @@ pub(super) fn status(backups: &Backups, now_ms: u64) -> BackupStatus {
         every_ms,
         keep,
         is_one_moment,
+        with_users,
+        with_settings,
         ..
     } = *backups;
     let schedule = (!backups.url.is_empty()).then(|| BackupSchedule {
@@ -51,6 +53,8 @@ pub(super) fn status(backups: &Backups, now_ms: u64) -> BackupStatus {
         every_ms,
         keep,
         is_one_moment,
+        with_users,
+        with_settings,
     });
     let age = |at_ms| (at_ms > 0).then(|| now_ms.saturating_sub(at_ms));
     BackupStatus {
@@ -75,17 +79,24 @@ fn apply_change(state: &State, change: Change, now_ms: u64) -> Result<Backups, S
             every_ms,
             keep,
             is_one_moment,
+            with_users,
+            with_settings,
         }) => {
             if url.len() > TEXT_MAX || !url.is_empty() && every_ms < 1_000 {
                 return Err(format!(
                     "a schedule needs an interval of at least 1s and a URL of at most {TEXT_MAX} bytes"
                 ));
             }
+            if with_users || with_settings {
+                state.check_configuration_version()?;
+            }
             next = Backups {
                 url,
                 every_ms,
                 keep,
                 is_one_moment,
+                with_users,
+                with_settings,
                 due_ms: 0,
                 error: String::new(),
                 ..next

@@ -162,6 +162,20 @@ impl placement::placement_server::Placement for Service {
         audited(request, |it| self.change_backups(it)).await
     }
 
+    async fn export_configuration(
+        &self,
+        request: Request<placement::ExportConfigurationRequest>,
+    ) -> Result<Response<placement::ExportConfigurationResponse>, Status> {
+        audited(request, |it| self.read_configuration(it)).await
+    }
+
+    async fn restore_configuration(
+        &self,
+        request: Request<placement::RestoreConfigurationRequest>,
+    ) -> Result<Response<placement::RestoreConfigurationResponse>, Status> {
+        respond(self.apply_configuration(request)).await
+    }
+
     async fn explain(
         &self,
         request: Request<placement::ExplainRequest>,

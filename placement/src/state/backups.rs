@@ -16,6 +16,10 @@ pub struct Backups {
     pub keep: u32,
     /// Whether writes pause during a scheduled backup.
     pub is_one_moment: bool,
+    /// Whether scheduled backups include users and roles. Needs cluster version 7.
+    pub with_users: bool,
+    /// Whether they include settings and kept prefixes. Needs cluster version 7.
+    pub with_settings: bool,
     /// The time at which the next backup is due.
     pub due_ms: u64,
     /// The time of the newest complete backup.
@@ -31,7 +35,8 @@ impl Backups {
         out.bytes(&self.url);
         out.u64(self.every_ms);
         out.u32(self.keep);
-        out.u8(self.is_one_moment.into());
+        let flags = [self.is_one_moment, self.with_users, self.with_settings].map(u8::from);
+        out.u8(flags[0] | flags[1] << 1 | flags[2] << 2);
         out.u64(self.due_ms);
         out.u64(self.completed_ms);
         out.u64(self.verified_ms);
@@ -39,11 +44,15 @@ impl Backups {
     }
 
     pub(super) fn decode(from: &mut Decoder<'_>) -> Result<Backups, FormatError> {
+        let (url, every_ms, keep, flags) = (from.text()?, from.u64()?, from.u32()?, from.u8()?);
+        let [is_one_moment, with_users, with_settings] = [0, 1, 2].map(|bit| flags >> bit & 1 != 0);
         Ok(Backups {
-            url: from.text()?,
-            every_ms: from.u64()?,
-            keep: from.u32()?,
-            is_one_moment: from.u8()? != 0,
+            url,
+            every_ms,
+            keep,
+            is_one_moment,
+            with_users,
+            with_settings,
             due_ms: from.u64()?,
             completed_ms: from.u64()?,
             verified_ms: from.u64()?,

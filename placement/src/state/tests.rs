@@ -1,5 +1,6 @@
 //! Commands one by one, and what holds for all of them.
 
+mod configuration;
 mod copies;
 mod decoding;
 mod feeds;

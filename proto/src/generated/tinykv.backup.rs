@@ -16,6 +16,9 @@ pub struct Manifest {
     /// Total size of the files that this backup added, in bytes.
     #[prost(uint64, tag = "5")]
     pub written_bytes: u64,
+    /// Present on request. Older releases skip it, and restore the keys.
+    #[prost(message, optional, tag = "16")]
+    pub configuration: ::core::option::Option<super::placement::Configuration>,
 }
 /// Stored: a range of routing keys, read from one snapshot of one region.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -100,6 +103,11 @@ pub struct StartRequest {
     /// Only checks that this store can write to the place.
     #[prost(bool, tag = "3")]
     pub only_checks: bool,
+    /// The parts of `Manifest.configuration`; from cluster version 7.
+    #[prost(bool, tag = "14")]
+    pub with_users: bool,
+    #[prost(bool, tag = "15")]
+    pub with_settings: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {}

@@ -887,6 +887,65 @@ pub struct BackupSchedule {
     pub keep: u32,
     #[prost(bool, tag = "4")]
     pub is_one_moment: bool,
+    #[prost(bool, tag = "15")]
+    pub with_users: bool,
+    #[prost(bool, tag = "16")]
+    pub with_settings: bool,
+}
+/// Stored: the rows of placement's state that suit another cluster. An empty part is not included.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Configuration {
+    /// Users with the hashes of their secrets, roles, and whether authentication is enabled.
+    #[prost(message, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<super::super::pdpb::StateRow>,
+    /// Settings and kept prefixes.
+    #[prost(message, repeated, tag = "2")]
+    pub settings: ::prost::alloc::vec::Vec<super::super::pdpb::StateRow>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportConfigurationRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
+    #[prost(bool, tag = "2")]
+    pub with_users: bool,
+    #[prost(bool, tag = "3")]
+    pub with_settings: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExportConfigurationResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub configuration: ::core::option::Option<Configuration>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoreConfigurationRequest {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub configuration: ::core::option::Option<Configuration>,
+    /// Only checks and lists the changes.
+    #[prost(bool, tag = "3")]
+    pub is_dry_run: bool,
+    /// Allows the changes in `overwrites`.
+    #[prost(bool, tag = "4")]
+    pub may_overwrite: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreConfigurationResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
+    /// The changes that replace nothing but defaults, one clause each.
+    #[prost(string, repeated, tag = "2")]
+    pub additions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The other changes.
+    #[prost(string, repeated, tag = "3")]
+    pub overwrites: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "4")]
+    pub enables_authentication: bool,
+    /// The revision of users and roles after the call.
+    #[prost(uint64, tag = "5")]
+    pub policy_revision: u64,
 }
 /// The result of a backup.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1614,6 +1673,60 @@ pub mod placement_client {
                 .insert(GrpcMethod::new("tinykv.placement.Placement", "Backups"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
+        /// Returns users and settings for a backup.
+        pub async fn export_configuration(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportConfigurationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportConfigurationResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Codec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tinykv.placement.Placement/ExportConfiguration",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tinykv.placement.Placement", "ExportConfiguration"),
+                );
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
+        /// Applies the users and settings of a backup. A repetition changes nothing.
+        pub async fn restore_configuration(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoreConfigurationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreConfigurationResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Codec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tinykv.placement.Placement/RestoreConfiguration",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("tinykv.placement.Placement", "RestoreConfiguration"),
+                );
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
         /// Explains the scheduling of a region, a store, an operator or all rules.
         pub async fn explain(
             &mut self,
@@ -1840,6 +1953,26 @@ pub mod placement_server {
             request: tonic::Request<super::BackupsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::BackupsResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Returns users and settings for a backup.
+        async fn export_configuration(
+            &self,
+            request: tonic::Request<super::ExportConfigurationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportConfigurationResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Applies the users and settings of a backup. A repetition changes nothing.
+        async fn restore_configuration(
+            &self,
+            request: tonic::Request<super::RestoreConfigurationRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RestoreConfigurationResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -2561,6 +2694,98 @@ pub mod placement_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BackupsSvc(inner);
+                        let codec = crate::unary::Codec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tinykv.placement.Placement/ExportConfiguration" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExportConfigurationSvc<T: Placement>(pub Arc<T>);
+                    impl<
+                        T: Placement,
+                    > tonic::server::UnaryService<super::ExportConfigurationRequest>
+                    for ExportConfigurationSvc<T> {
+                        type Response = super::ExportConfigurationResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportConfigurationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Placement>::export_configuration(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExportConfigurationSvc(inner);
+                        let codec = crate::unary::Codec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tinykv.placement.Placement/RestoreConfiguration" => {
+                    #[allow(non_camel_case_types)]
+                    struct RestoreConfigurationSvc<T: Placement>(pub Arc<T>);
+                    impl<
+                        T: Placement,
+                    > tonic::server::UnaryService<super::RestoreConfigurationRequest>
+                    for RestoreConfigurationSvc<T> {
+                        type Response = super::RestoreConfigurationResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RestoreConfigurationRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Placement>::restore_configuration(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RestoreConfigurationSvc(inner);
                         let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -2,4 +2,5 @@
 
 pub(crate) mod backup;
 pub(crate) mod clone;
+mod configuration;
 pub(crate) mod restore;

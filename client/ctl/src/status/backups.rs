@@ -22,6 +22,8 @@ struct Schedule {
     every_ms: u64,
     keep: Option<u32>,
     is_one_moment: bool,
+    with_users: bool,
+    with_settings: bool,
 }
 
 impl Backups {
@@ -32,11 +34,15 @@ impl Backups {
                             every_ms,
                             keep,
                             is_one_moment,
+                            with_users,
+                            with_settings,
                         }| Schedule {
             url,
             every_ms,
             keep: (keep > 0).then_some(keep),
             is_one_moment,
+            with_users,
+            with_settings,
         };
         Backups {
             schedule: status.schedule.map(schedule),
@@ -44,6 +50,16 @@ impl Backups {
             verified_age_ms: status.verified_age_ms,
             error: Some(status.error).filter(|error| !error.is_empty()),
         }
+    }
+}
+
+/// Names the parts that a backup has besides its keys.
+pub(crate) fn describe_parts(users: bool, settings: bool) -> Option<&'static str> {
+    match (users, settings) {
+        (true, true) => Some("users and settings"),
+        (true, false) => Some("users"),
+        (false, true) => Some("settings"),
+        (false, false) => None,
     }
 }
 
@@ -68,6 +84,8 @@ impl fmt::Display for Backups {
                 url,
                 every_ms,
                 keep,
+                with_users,
+                with_settings,
                 ..
             }) => {
                 let keep = keep.map_or("all".to_owned(), |keep| keep.to_string());
@@ -76,6 +94,9 @@ impl fmt::Display for Backups {
                     "; every {} to {url}, keeping {keep}",
                     format_duration(*every_ms)
                 )?;
+                if let Some(parts) = describe_parts(*with_users, *with_settings) {
+                    write!(f, ", with {parts}")?;
+                }
             }
         }
         self.error

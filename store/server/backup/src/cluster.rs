@@ -13,7 +13,7 @@ use tinykv_client::wire::{Ask, verdict};
 use tinykv_keys::Bounds;
 use tinykv_proto::backup::backup_client::BackupClient;
 use tinykv_proto::backup::{Progress, StartRequest, WatchRequest};
-use tinykv_proto::placement::OverviewRequest;
+use tinykv_proto::placement::{Configuration, ExportConfigurationRequest, OverviewRequest};
 use tinykv_proto::{kvrpcpb, metapb};
 use tinykv_tls::{Channel, Recipient};
 use tokio::time::{Instant, sleep};
@@ -98,7 +98,25 @@ impl Cluster {
     /// that store's id and the initial progress.
     pub async fn start(&self, request: &StartRequest) -> Result<(u64, Progress), Error> {
         self.refresh().await?;
+        // Placement checks the cluster version, because an older store would ignore the request.
+        self.configuration(request).await?;
         with_retries(|| self.start_once(request)).await
+    }
+
+    /// Returns the users and settings that the backup should include, if any.
+    pub(crate) async fn configuration(
+        &self,
+        request: &StartRequest,
+    ) -> Result<Option<Configuration>, Error> {
+        if !request.with_users && !request.with_settings {
+            return Ok(None);
+        }
+        let request = ExportConfigurationRequest {
+            header: None,
+            with_users: request.with_users,
+            with_settings: request.with_settings,
+        };
+        Ok(self.link.call_until_answered(request).await?.configuration)
     }
 
     /// Like `start`, but without retries.

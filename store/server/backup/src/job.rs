@@ -65,6 +65,7 @@ impl Job {
             cluster_id,
             timestamp,
             is_one_moment: request.is_one_moment,
+            configuration: cluster.configuration(request).await?,
             ..Manifest::default()
         };
         let progress = Progress {

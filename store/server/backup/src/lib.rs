@@ -28,7 +28,8 @@
 //!
 //! # Not included
 //!
-//! Backups omit old versions, users, grants and settings. Encryption is left to the storage.
+//! Backups omit old versions, and have users and settings only on request, in the manifest.
+//! Encryption is left to the storage.
 
 mod error;
 pub mod file;

@@ -13,7 +13,9 @@ use tinykv_proto::backup::{
     Cursor, Family, File, Manifest, RestoreFileRequest, RestoreFileResponse, Tally,
 };
 use tinykv_proto::placement::add_operator_request::Action;
-use tinykv_proto::placement::{AddOperatorRequest, OverviewRequest, SplitAtKeys};
+use tinykv_proto::placement::{
+    AddOperatorRequest, KeepPrefixRequest, OverviewRequest, SplitAtKeys,
+};
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, RetryPolicy, no_leader, with_long_timeout, with_retries};
@@ -225,6 +227,11 @@ impl Restore<'_> {
                 });
             }
             bytes += file.size;
+        }
+        // Placement refuses a whole request if one of its keys would divide a kept prefix.
+        let kept = self.cluster.link.call(KeepPrefixRequest::default()).await;
+        for kept in kept.map(|it| it.prefixes).unwrap_or_default() {
+            borders.retain(|it| !it.as_bytes().starts_with(&kept.prefix));
         }
         for _ in 0..40 {
             let mut is_done = true;

@@ -83,6 +83,8 @@ impl Backups {
                     url: schedule.url,
                     is_one_moment: schedule.is_one_moment,
                     only_checks: false,
+                    with_users: schedule.with_users,
+                    with_settings: schedule.with_settings,
                 };
                 if let Err(error) = self
                     .begin(turn, &request, NonZeroUsize::new(schedule.keep as usize))

@@ -14,6 +14,7 @@ use tinykv_proto::backup::{File, Manifest};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output, format_count, format_size};
+use crate::status::describe_parts;
 use crate::text::{escaped, truncate_key};
 
 #[derive(Debug, clap::Subcommand)]
@@ -85,6 +86,8 @@ struct Summary {
     stored_bytes: u64,
     written_bytes: u64,
     is_one_moment: bool,
+    with_users: bool,
+    with_settings: bool,
     is_verified: bool,
     /// Whether one of the backup's files was found damaged and has not been rewritten since.
     is_damaged: bool,
@@ -172,6 +175,11 @@ impl Summary {
             stored_bytes: sum(|file| file.size),
             written_bytes: backup.written_bytes,
             is_one_moment: backup.is_one_moment,
+            with_users: backup.configuration.iter().any(|it| !it.users.is_empty()),
+            with_settings: backup
+                .configuration
+                .iter()
+                .any(|it| !it.settings.is_empty()),
             is_verified: verified.contains(&id) && !is_damaged,
             is_damaged,
             id,
@@ -254,6 +262,7 @@ fn print(output: Output, summaries: &[Summary]) {
             "data",
             "stored",
             "written",
+            "includes",
             "one moment",
             "verified",
         ],
@@ -264,6 +273,9 @@ fn print(output: Output, summaries: &[Summary]) {
                 format_size(it.bytes),
                 format_size(it.stored_bytes),
                 format_size(it.written_bytes),
+                describe_parts(it.with_users, it.with_settings)
+                    .unwrap_or("-")
+                    .to_owned(),
                 word(it.is_one_moment),
                 match it.is_damaged {
                     true => "DAMAGED".to_owned(),

@@ -5,6 +5,7 @@ use tinykv_backup::{Cluster, Pass, Restore, manifest};
 use tinykv_proto::backup::Tally;
 
 use super::backup::{BackupSelector, with_read_protection};
+use super::configuration::Parts;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, format_count, format_size};
@@ -22,8 +23,10 @@ pub(crate) struct RestoreCommand {
     /// Replace --prefix with this prefix in the restored keys
     #[arg(long, value_name = "PREFIX")]
     to: Option<String>,
-    /// Overwrite keys that have a different value in the cluster, including keys written during the
-    /// restore
+    #[command(flatten)]
+    parts: Parts,
+    /// Overwrite keys, users, roles and settings that differ in the cluster, including keys written
+    /// during the restore
     #[arg(long)]
     yes: bool,
     /// Only verify the files and count the keys
@@ -50,6 +53,7 @@ impl RestoreCommand {
 
     async fn restore(&self, restore: &Restore<'_>, global: &Global) -> Result<(), Failure> {
         let id = manifest::id(restore.manifest.timestamp);
+        let configuration = self.parts.plan(restore.manifest, global).await?;
         let (found, _) = run_pass(restore, Pass::Compare)
             .await
             .map_err(|it| it.with_line("nothing was restored"))?;
@@ -73,9 +77,10 @@ impl RestoreCommand {
             format_count(keys, "key"),
             format_size(bytes)
         );
-        let mut outcome = json!({
+        let plan = [&[plan], &configuration.changes[..]].concat().join("\n");
+        let outcome = json!({
             "id": id, "keys": keys, "bytes": bytes, "new": new, "overwritten": different, "equal": equal,
-            "expired": expired, "dry_run": self.dry_run,
+            "expired": expired, "dry_run": self.dry_run, "configuration_changes": configuration.changes,
         });
         if self.dry_run {
             global.show(&outcome, &plan);
@@ -88,6 +93,17 @@ impl RestoreCommand {
                 format_count(different, "key")
             )));
         }
+        // Grants must protect the keys, and kept prefixes must limit splits, before any key arrives.
+        configuration.apply(self.yes, global).await?;
+        self.write_keys(restore, outcome, global).await
+    }
+
+    async fn write_keys(
+        &self,
+        restore: &Restore<'_>,
+        mut outcome: serde_json::Value,
+        global: &Global,
+    ) -> Result<(), Failure> {
         let write = if self.yes { Pass::Write } else { Pass::Add };
         let mut signals = Signals::listen()?;
         let written = tokio::select! {

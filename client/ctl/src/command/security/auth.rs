@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::protection::query_processes;
-use crate::status::fetch_overview;
+use crate::status::{Overview, fetch_overview};
 
 /// Maximum time to wait until all processes enforce a change, and the polling interval.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,18 +33,7 @@ impl AuthCommand {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let is_enabled = match self {
             AuthCommand::Enable => {
-                let processes =
-                    query_processes(&fetch_overview(&global.link()).await?, &global.credentials)
-                        .await;
-                if let Some((name, _)) = processes
-                    .iter()
-                    .find(|(_, it)| !it.as_ref().is_some_and(|it| it.has_tls))
-                {
-                    return Err(Failure::Refused(format!(
-                        "{name} does not answer over TLS, and would be locked out: start it with --tls-ca, \
-                         --tls-cert and --tls-key first"
-                    )));
-                }
+                check_all_have_tls(global).await?;
                 change_policy(global, &[Change::Enable])
                     .await
                     .map(|_| true)?
@@ -99,9 +88,15 @@ pub(crate) async fn change_policy(global: &Global, steps: &[Change]) -> Result<u
         sleep(PROPAGATION_DELAY).await;
         return Ok(revision);
     }
+    await_revision(&cluster, revision, global).await;
+    Ok(revision)
+}
+
+/// Waits until all processes enforce a revision of the policy, or prints a note.
+pub(crate) async fn await_revision(cluster: &Overview, revision: u64, global: &Global) {
     let followed = async {
         loop {
-            let mut answers = query_processes(&cluster, &global.credentials)
+            let mut answers = query_processes(cluster, &global.credentials)
                 .await
                 .into_iter()
                 .filter_map(|it| it.1);
@@ -116,7 +111,22 @@ pub(crate) async fn change_policy(global: &Global, steps: &[Change]) -> Result<u
             "some processes do not have the change yet: see `tinykv-ctl status`",
         );
     }
-    Ok(revision)
+}
+
+/// Fails if authentication would lock out a process.
+pub(crate) async fn check_all_have_tls(global: &Global) -> Result<(), Failure> {
+    let processes =
+        query_processes(&fetch_overview(&global.link()).await?, &global.credentials).await;
+    if let Some((name, _)) = processes
+        .iter()
+        .find(|(_, it)| !it.as_ref().is_some_and(|it| it.has_tls))
+    {
+        return Err(Failure::Refused(format!(
+            "{name} does not answer over TLS, and would be locked out: start it with --tls-ca, \
+                         --tls-cert and --tls-key first"
+        )));
+    }
+    Ok(())
 }
 
 /// Changes the policy and prints the result.

@@ -10,6 +10,7 @@ use tinykv_proto::placement::backups_request::Change;
 use tinykv_proto::placement::{BackupSchedule, BackupsRequest};
 use tokio::time::{Instant, sleep};
 
+use super::super::configuration::Parts;
 use super::Url;
 use crate::failure::Failure;
 use crate::global::Global;
@@ -27,6 +28,8 @@ pub(crate) struct Create {
     /// than 100 ms
     #[arg(long)]
     one_moment: bool,
+    #[command(flatten)]
+    parts: Parts,
     /// Wait until the backup is complete and show the progress
     #[arg(long)]
     wait: bool,
@@ -46,8 +49,10 @@ pub(crate) struct Schedule {
     /// Capture the raw keys at a single point in time, as in `backup create`
     #[arg(long, requires = "url")]
     one_moment: bool,
+    #[command(flatten)]
+    parts: Parts,
     /// Turn off the schedule
-    #[arg(long, group = "change", conflicts_with_all = ["keep", "one_moment"])]
+    #[arg(long, group = "change", conflicts_with_all = ["keep", "one_moment", "with_users", "with_settings"])]
     off: bool,
 }
 
@@ -60,6 +65,8 @@ impl Create {
         let request = StartRequest {
             url: url.clone(),
             is_one_moment: self.one_moment,
+            with_users: self.parts.with_users,
+            with_settings: self.parts.with_settings,
             only_checks: false,
         };
         let (store, pb::Progress { id, .. }) = cluster.start(&request).await?;
@@ -141,6 +148,8 @@ impl Schedule {
             every_ms: u64::try_from(self.every.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
             keep: self.keep.unwrap_or(0),
             is_one_moment: self.one_moment,
+            with_users: self.parts.with_users,
+            with_settings: self.parts.with_settings,
         };
         let change = (self.off || self.url.is_some()).then_some(Change::Schedule(schedule));
         let answer = cluster
@@ -160,8 +169,8 @@ impl Schedule {
 async fn check_writable(cluster: &Cluster, url: &str) -> Result<(), Failure> {
     let request = StartRequest {
         url: url.to_owned(),
-        is_one_moment: false,
         only_checks: true,
+        ..StartRequest::default()
     };
     match cluster.start_once(&request).await {
         Err(error @ Error::Refused(_)) => Err(error.into()),

@@ -1,0 +1,171 @@
+//! Users and settings in backups: their rows, and the commands that apply them to another cluster.
+//!
+//! A restore only adds and replaces. It removes no user, role or kept prefix, never disables
+//! authentication, and never locks out its caller (B4).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tinykv_access::Policy;
+use tinykv_keys::cluster_version::STATE_COPIES_FROM;
+
+use super::{Command, Reply, RowChange, Settings, State};
+
+/// The changes of a restore.
+#[derive(Debug, Default)]
+pub(crate) struct Restoration {
+    /// The commands, in order. Together they are valid in the state for which they were planned.
+    pub(crate) commands: Vec<Command>,
+    /// Descriptions of the changes that replace nothing but defaults.
+    pub(crate) additions: Vec<String>,
+    /// Descriptions of the other changes.
+    pub(crate) overwrites: Vec<String>,
+    pub(crate) enables_authentication: bool,
+}
+
+impl State {
+    /// Checks that the cluster version allows users and settings in backups.
+    pub(crate) fn check_configuration_version(&self) -> Result<(), String> {
+        match self.cluster_version {
+            STATE_COPIES_FROM.. => Ok(()),
+            _ => Err(format!(
+                "users and settings in backups need cluster version {STATE_COPIES_FROM}: run \
+                 `tinykv-ctl config set cluster_version {STATE_COPIES_FROM}`"
+            )),
+        }
+    }
+
+    /// Returns the rows of users, and those of settings.
+    pub(crate) fn configuration_rows(&self) -> [Vec<RowChange>; 2] {
+        // Every field is named, so that a new one cannot be left out of backups by accident.
+        let State {
+            policy,
+            settings,
+            kept_prefixes,
+            cluster_id: _,
+            next_id: _,
+            timestamp_bound_ms: _,
+            clock_lag_ms: _,
+            bootstrapped: _,
+            cluster_version: _,
+            stores: _,
+            forgotten: _,
+            evicted: _,
+            replaced: _,
+            history: _,
+            backups: _,
+            members: _,
+            removed_members: _,
+            routes: _,
+            rows: _,
+            revision: _,
+        } = self;
+        [
+            vec![RowChange::put_policy(policy)],
+            vec![
+                RowChange::put_settings(settings),
+                RowChange::put_kept_prefixes(kept_prefixes),
+            ],
+        ]
+    }
+
+    /// Plans a restore by the user `caller`. The error is a sentence for that user.
+    pub(crate) fn plan_restoration(
+        &self,
+        users: Option<&Policy>,
+        settings: Option<&State>,
+        caller: Option<&str>,
+    ) -> Result<Restoration, String> {
+        self.check_configuration_version()?;
+        let mut plan = Restoration::default();
+        if let Some(saved) = settings {
+            plan.add_settings(self, saved);
+        }
+        if let Some(saved) = users {
+            plan.add_users(&self.policy, saved, caller)?;
+        }
+        let mut trial = self.clone();
+        for command in &plan.commands {
+            if let Reply::Refused(refusal) = trial.apply(command.clone(), &mut Vec::new()) {
+                return Err(format!(
+                    "the backup's settings do not fit this cluster: {refusal}"
+                ));
+            }
+        }
+        Ok(plan)
+    }
+}
+
+impl Restoration {
+    fn add_settings(&mut self, current: &State, saved: &State) {
+        let defaults = Settings::default().list();
+        for (old, (name, new)) in current
+            .settings
+            .list()
+            .into_iter()
+            .zip(saved.settings.list())
+        {
+            let change = format!("set {name} from {} to {new}", old.1);
+            match defaults.contains(&old) {
+                _ if old.1 == new => {}
+                true => self.additions.push(change),
+                false => self.overwrites.push(change),
+            }
+        }
+        if current.settings != saved.settings {
+            self.commands.push(Command::ChangeSettings(saved.settings));
+        }
+        for prefix in saved.kept_prefixes.iter().cloned() {
+            if !current.kept_prefixes.iter().any(|it| *it == prefix) {
+                self.additions
+                    .push(format!("keep prefix `{}`", prefix.escape_ascii()));
+                self.commands.push(Command::KeepPrefix { prefix });
+            }
+        }
+    }
+
+    fn add_users(
+        &mut self,
+        current: &Policy,
+        saved: &Policy,
+        caller: Option<&str>,
+    ) -> Result<(), String> {
+        let (mut next, mut users) = (current.clone(), saved.users.clone());
+        // The rest of the restore needs the caller's present secret and grants.
+        users.retain(|name, _| Some(name.as_str()) != caller || !current.users.contains_key(name));
+        self.merge("role", &mut next.roles, &saved.roles);
+        self.merge("user", &mut next.users, &users);
+        if saved.is_enabled && !current.is_enabled {
+            (next.is_enabled, self.enables_authentication) = (true, true);
+            self.additions.push("enable authentication".to_owned());
+        }
+        let is_administrator =
+            |policy: &Policy| caller.is_some_and(|it| policy.is_administrator(it));
+        let must_administer =
+            self.enables_authentication || (current.is_enabled && is_administrator(current));
+        if must_administer && !is_administrator(&next) {
+            return Err("the backup's users would lock this caller out: connect over TLS as one of its \
+                administrators, or first run `tinykv-ctl user add NAME admin --cluster` for yourself".to_owned());
+        }
+        if next != *current {
+            let next = next.with_changes(&[]).map_err(|it| it.to_string())?;
+            self.commands.push(Command::SetPolicy(Arc::new(next)));
+        }
+        Ok(())
+    }
+
+    fn merge<T: Clone + PartialEq>(
+        &mut self,
+        kind: &str,
+        current: &mut BTreeMap<String, T>,
+        saved: &BTreeMap<String, T>,
+    ) {
+        for (name, new) in saved {
+            match current.insert(name.clone(), new.clone()) {
+                None => self.additions.push(format!("add {kind} {name}")),
+                Some(old) if old != *new => self.overwrites.push(format!("replace {kind} {name}")),
+                Some(_) => {}
+            }
+        }
+    }
+}
