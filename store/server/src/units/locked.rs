@@ -100,7 +100,7 @@ impl UnitService {
             BudgetClass::Long => Box::pin(self.decide_long(&mut transaction, &mut group)).await,
             _ => self.decide_shared(&mut transaction, &mut group).await,
         };
-        let jobs = std::mem::take(&mut group.jobs);
+        let (jobs, has_failed) = (std::mem::take(&mut group.jobs), decided.is_err());
         match decided {
             Ok(outcomes) => jobs
                 .into_iter()
@@ -115,7 +115,7 @@ impl UnitService {
                 .for_each(|job| job.end(Ok(Step::TooLong.into()))),
         }
         transaction.release().await;
-        self.start(self.state.transactions.finish(&group));
+        self.start(self.state.transactions.finish(&group, has_failed));
         transaction.remove_record().await;
     }
 

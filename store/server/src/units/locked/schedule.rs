@@ -1,7 +1,8 @@
 //! Groups the calls that wait for the same locks.
 //!
 //! Transactions with disjoint keys run side by side. This is only an optimisation: the locks themselves
-//! keep transactions apart.
+//! keep transactions apart. Once a region runs as many as it may, unrelated calls share them too, so a
+//! backlog makes each call cheaper.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +18,16 @@ use crate::units::queue::{CALLS_MAX, HomeRegion, Job, NO_TURN, WAITING_MAX};
 
 /// Maximum number of transactions that one region coordinates at a time. Further calls wait.
 const RUNNING_MAX: usize = 32;
+
+/// Number of transactions that a store's busy regions divide among themselves, and the least that each gets.
+const STORE_RUNNING_MAX: usize = 128;
+const RUNNING_MIN: usize = 4;
+
+/// Maximum number of unrelated calls in a transaction. Each may add a Raft round in another region.
+const UNRELATED_CALLS_MAX: usize = 16;
+
+/// Number of waiting calls that are considered for a running transaction.
+const CANDIDATES_MAX: usize = 2 * CALLS_MAX;
 
 /// The running and waiting transactions of each region.
 #[derive(Default)]
@@ -42,6 +53,9 @@ struct RegionQueue {
     waiting: Vec<Group>,
     /// The number of groups that have finished.
     finished: usize,
+    /// The value of `finished` up to which unrelated calls stay apart, because a group has failed. Calls
+    /// for an unavailable region would otherwise fail all others.
+    apart_until: usize,
 }
 
 impl Schedule {
@@ -53,6 +67,7 @@ impl Schedule {
         pace: BudgetClass,
     ) -> Result<Vec<Group>, RegionError> {
         let mut lanes = self.0.lock();
+        let running_max = running_max(lanes.len());
         let lane = lanes.entry(job.home()).or_default();
         let position = lane.waiting.len();
         if position >= WAITING_MAX {
@@ -65,7 +80,7 @@ impl Schedule {
             budget_class: pace,
             finished_before: lane.finished,
         });
-        Ok(lane.start_from(position))
+        Ok(lane.start_from(position, running_max))
     }
 
     /// Removes a call that is still waiting, if at least `backlog` other groups have finished since its
@@ -95,36 +110,52 @@ impl Schedule {
         is_due
     }
 
-    /// Adds the calls that wait only for this running group to it.
+    /// Adds the calls that wait only for this running group, or only for room, to it.
     pub(super) fn absorb_waiting(&self, group: &mut Group) {
         let mut lanes = self.0.lock();
+        let running_max = running_max(lanes.len());
         let RegionQueue {
-            running, waiting, ..
+            running,
+            waiting,
+            finished,
+            apart_until,
         } = lanes.entry(group.home).or_default();
+        let takes_unrelated = running.len() >= running_max && finished >= apart_until;
         running.retain(|keys| !Arc::ptr_eq(keys, &group.keys));
-        for other in std::mem::take(waiting) {
+        let mut oldest = None::<Arc<BTreeSet<Bytes>>>;
+        let absorb = |other: &mut Group| {
+            let may_share = takes_unrelated
+                && group.jobs.len() < UNRELATED_CALLS_MAX
+                && oldest.iter().all(|keys| keys.is_disjoint(&other.keys));
             let joins = ![group.budget_class, other.budget_class].contains(&BudgetClass::Long)
                 && group.jobs.len() < CALLS_MAX
                 && group.keys.len() < KEYS_MAX
-                && !group.keys.is_disjoint(&other.keys)
+                && (may_share || !group.keys.is_disjoint(&other.keys))
                 && running.iter().all(|keys| keys.is_disjoint(&other.keys));
             if joins {
                 Arc::make_mut(&mut group.keys).extend(other.keys.iter().cloned());
-                group.jobs.extend(other.jobs);
-            } else {
-                waiting.push(other);
+                group.jobs.append(&mut other.jobs);
+            } else if oldest.is_none() {
+                oldest = Some(Arc::clone(&other.keys));
             }
-        }
+            joins
+        };
+        let candidates = waiting.len().min(CANDIDATES_MAX);
+        waiting.extract_if(..candidates, absorb).for_each(drop);
         running.push(Arc::clone(&group.keys));
     }
 
     /// Removes a group that has released its locks, and returns the groups to start.
-    pub(super) fn finish(&self, group: &Group) -> Vec<Group> {
+    pub(super) fn finish(&self, group: &Group, has_failed: bool) -> Vec<Group> {
         let mut lanes = self.0.lock();
+        let running_max = running_max(lanes.len());
         let lane = lanes.entry(group.home).or_default();
         lane.running.retain(|keys| !Arc::ptr_eq(keys, &group.keys));
         lane.finished += 1;
-        let started = lane.start_from(0);
+        if has_failed {
+            lane.apart_until = lane.finished + RUNNING_MAX;
+        }
+        let started = lane.start_from(0, running_max);
         if lane.running.is_empty() {
             lanes.remove(&group.home);
         }
@@ -135,7 +166,7 @@ impl Schedule {
 impl RegionQueue {
     /// Starts the waiting groups from `position` on whose keys are free. None may overtake the oldest
     /// on one of its keys, so a call with many keys cannot starve.
-    fn start_from(&mut self, position: usize) -> Vec<Group> {
+    fn start_from(&mut self, position: usize, running_max: usize) -> Vec<Group> {
         let mut oldest = self.waiting[..position]
             .first()
             .map(|it| Arc::clone(&it.keys));
@@ -143,7 +174,7 @@ impl RegionQueue {
         let starts = |group: &mut Group| {
             let mut taken = running.iter().chain(&oldest);
             let is_free =
-                running.len() < RUNNING_MAX && taken.all(|keys| keys.is_disjoint(&group.keys));
+                running.len() < running_max && taken.all(|keys| keys.is_disjoint(&group.keys));
             if is_free {
                 running.push(Arc::clone(&group.keys));
             } else if oldest.is_none() {
@@ -152,5 +183,43 @@ impl RegionQueue {
             is_free
         };
         self.waiting.extract_if(position.., starts).collect()
+    }
+}
+
+/// Returns the number of transactions that each of so many busy regions may run.
+fn running_max(regions: usize) -> usize {
+    (STORE_RUNNING_MAX / regions.max(1)).clamp(RUNNING_MIN, RUNNING_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::serve::call::Destination;
+
+    /// Adds calls with one key each, and returns the groups that start.
+    fn push(schedule: &Schedule, keys: impl Iterator<Item = usize>) -> Vec<Group> {
+        let to = Destination::new(None, "", Duration::from_secs(2)).expect("a destination");
+        let push = |key: usize| {
+            let (job, _) = Job::new(to, &Arc::default(), Duration::ZERO);
+            let keys = BTreeSet::from([key.to_string().into()]);
+            schedule.push(job, keys, BudgetClass::Quick).expect("room")
+        };
+        keys.flat_map(push).collect()
+    }
+
+    #[test]
+    fn a_backlog_of_unrelated_calls_shares_transactions_until_one_fails() {
+        let schedule = Schedule::default();
+        let mut running = push(&schedule, 0..200);
+        assert_eq!(running.len(), RUNNING_MAX);
+        schedule.absorb_waiting(&mut running[0]);
+        assert_eq!(running[0].jobs.len(), UNRELATED_CALLS_MAX);
+        assert_eq!(running[0].keys.len(), UNRELATED_CALLS_MAX);
+
+        let mut next = schedule.finish(&running[0], true).remove(0);
+        schedule.absorb_waiting(&mut next);
+        assert_eq!(next.jobs.len(), 1);
     }
 }
