@@ -12,7 +12,7 @@ const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
 const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 
 /// Maximum time for which a call waits in a queue. It bounds the backlog after an overload.
-const QUEUE_TIME_MAX: Duration = Duration::from_secs(3);
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum time reserved for the response to reach the client.
 const MARGIN_MAX: Duration = Duration::from_millis(25);

@@ -27,7 +27,7 @@ const TIMEOUT_PER_WORD_NS: u64 = 100_000;
 const TIMEOUT_PER_BYTE_NS: u64 = 500;
 
 /// Time after which a call is no longer sent to an overloaded leader.
-const OVERLOAD_TIME_MAX: Duration = Duration::from_millis(2_500);
+const OVERLOAD_TIME_MAX: Duration = Duration::from_millis(1_800);
 
 /// Pause after a failed copy.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
