@@ -84,7 +84,8 @@ impl Shares {
         }
     }
 
-    /// Returns this process's shares of the `given` budget, or by default of the system's budget.
+    /// Returns this process's shares of the `given` budget, or by default of the system's budget, and
+    /// adapts the allocator to it.
     ///
     /// # Errors
     /// [`Failure::Configuration`] if `given` is less than [`BUDGET_MIN`].
@@ -108,6 +109,7 @@ impl Shares {
             );
         }
         let shares = Shares::from_budget(budget);
+        allocator::tune_huge_pages(shares.budget);
         tracing::info!("memory: {shares}");
         Ok(shares)
     }
