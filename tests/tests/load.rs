@@ -175,6 +175,23 @@ fn slow_readers_and_transactions_on_large_values_stay_near_the_budget() {
     assert!(growth < 128 << 20, "{growth}");
 }
 
+#[test]
+fn large_puts_beyond_the_memory_are_refused_as_busy_and_repeated() {
+    let cluster = one_store(&["--memory", "128MiB"]);
+    within_limit(async {
+        let client = tinykv_cluster::load::client(&cluster.placements(), TIME_LIMIT).await?;
+        let puts = (0..32).map(|number| client.put(format!("k{number}"), vec![number; 1 << 20]));
+        futures::future::try_join_all(puts)
+            .await
+            .expect("no put is undetermined");
+        assert_eq!(
+            client.get("k31").await.expect("a read"),
+            Some(vec![31; 1 << 20].into())
+        );
+        Ok::<_, String>(())
+    });
+}
+
 /// Repeats a call that the store refuses as busy.
 fn until_served(call: impl FnMut() -> Answer) -> Answer {
     std::iter::repeat_with(call)

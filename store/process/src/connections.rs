@@ -8,6 +8,7 @@
 mod connection;
 mod direct;
 mod gate;
+mod incoming;
 mod slots;
 mod unsent;
 
@@ -34,6 +35,7 @@ pub(crate) use connection::Connection;
 pub use direct::{DIRECT_MARK, DirectConnection, DirectHandler};
 pub(crate) use gate::{Gate, Handlers, unknown_path};
 pub use gate::{IsRecipient, StartupHandlers};
+pub use incoming::RequestLimit;
 use slots::{Kind, Purpose, Slots};
 
 /// The connections of a port. Clones share the same state.

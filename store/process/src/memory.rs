@@ -2,7 +2,7 @@
 //!
 //! The budget comes from `--memory`, else from the container's limit, else it is half of the
 //! machine's memory. It is divided once, at startup ([`Shares`]). Running calls and their responses
-//! reserve from a [`MemoryPool`]. Memory that cannot be allotted in advance, such as messages being decoded,
+//! reserve from a [`MemoryPool`]. Memory that cannot be allotted in advance, such as small requests,
 //! is limited by [`MemoryMonitor`], which monitors actual usage.
 
 mod allocator;
@@ -124,6 +124,11 @@ impl Shares {
     /// Returns the limit for each queue of Raft messages. It has room for the largest command.
     pub fn message_queue_bytes_max(&self) -> usize {
         (self.budget / 16).clamp(12 << 20, 64 << 20) as usize
+    }
+
+    /// Returns the limit for the large gRPC requests that are being read or executed.
+    pub fn request_bytes_max(&self) -> usize {
+        usize::try_from(self.budget / 16).unwrap_or(usize::MAX)
     }
 
     /// Returns the limit for each of the minor caches: scripts, interpreters and recent changes.

@@ -33,8 +33,8 @@ use tonic::service::Routes;
 
 use crate::accept::{Acceptor, listen};
 use crate::connections::{
-    Connection, Connections, DirectHandler, Gate, Handlers, IsRecipient, StartupHandlers,
-    unknown_path,
+    Connection, Connections, DirectHandler, Gate, Handlers, IsRecipient, RequestLimit,
+    StartupHandlers, unknown_path,
 };
 use crate::descriptors::{self, Shares};
 use crate::failure::Failure;
@@ -78,6 +78,7 @@ pub struct Server {
     guard: Arc<Guard>,
     accept_failures: Counter,
     direct: Option<DirectHandler>,
+    request_limit: Option<RequestLimit>,
     is_recipient: IsRecipient,
     handlers: Arc<SetOnce<Handlers>>,
     closing: CancellationToken,
@@ -148,6 +149,7 @@ impl Listener {
             guard: Arc::clone(&self.guard),
             accept_failures: self.acceptor.failures(),
             direct: None,
+            request_limit: None,
             is_recipient: Arc::new(|_| true),
             handlers: Arc::default(),
             closing: CancellationToken::new(),
@@ -173,6 +175,15 @@ impl Server {
     pub fn with_direct(self, handler: DirectHandler) -> Server {
         Server {
             direct: Some(handler),
+            ..self
+        }
+    }
+
+    /// Sets the limit on the memory of large requests.
+    #[must_use]
+    pub fn with_request_limit(self, limit: RequestLimit) -> Server {
+        Server {
+            request_limit: Some(limit),
             ..self
         }
     }
@@ -230,6 +241,7 @@ impl Server {
             router: router.with_state::<()>(()),
             is_recipient: Arc::clone(&self.is_recipient),
             direct: self.direct.take(),
+            request_limit: self.request_limit.take(),
         });
         assert!(installed.is_ok(), "a server is served once");
     }

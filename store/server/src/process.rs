@@ -8,6 +8,7 @@ mod hooks;
 mod join;
 mod local_reads;
 pub(crate) mod local_routes;
+mod request_limit;
 mod resp;
 mod routes;
 pub mod services;
@@ -273,6 +274,7 @@ impl Store {
         let grpc = listeners
             .grpc
             .with_direct(node.peer_service().direct_handler())
+            .with_request_limit(request_limit::request_limit(&shares))
             .with_recipient_check(is_recipient(identity));
         let until = serving.clone();
         servers.spawn_long_running("server", async move {

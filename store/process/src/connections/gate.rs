@@ -22,6 +22,7 @@ use tower_service::Service;
 
 use super::connection::{LastLogin, Origin};
 use super::direct::DirectHandler;
+use super::incoming::RequestLimit;
 use super::slots::Purpose;
 use crate::grpc_timeout;
 use crate::memory::MemoryMonitor;
@@ -44,6 +45,7 @@ pub(crate) struct Handlers {
     pub(crate) router: Router,
     pub(crate) is_recipient: IsRecipient,
     pub(crate) direct: Option<DirectHandler>,
+    pub(crate) request_limit: Option<RequestLimit>,
 }
 
 /// The calls that a process answers while it is starting.
@@ -136,11 +138,21 @@ impl Gate {
         {
             Box::pin(memory.wait_while_low(UNREAD_TIME_MAX)).await;
         }
+        let mut reservation = None;
+        if let Some(limit) = self.handlers.get().and_then(|it| it.request_limit.as_ref())
+            && (limit.applies_to)(path)
+        {
+            reservation = limit.admit(request.body_mut()).await;
+            if reservation.is_none() {
+                return refuse(limit.refuse());
+            }
+        }
         // tonic reads the caller's address from this extension.
         request.extensions_mut().insert(origin.addresses.clone());
         request.extensions_mut().insert(session);
         // A router is always ready.
-        Right(router.clone().call(request))
+        let response = router.clone().call(request);
+        Right(response.inspect(move |_| drop(reservation)))
     }
 }
 
