@@ -249,7 +249,7 @@ impl Reporter {
     fn report(&mut self) -> BTreeMap<GroupId, LogIndex> {
         let news = self.flushed.take_advanced(self.parts.engine.lsm());
         let parts = &self.parts;
-        let pressure = parts.engine.lsm().pressure().fraction;
+        let pressure = parts.engine.lsm().pressure();
         parts.throttle.set_pressure(pressure);
         self.check_space();
         let parts = &self.parts;
@@ -258,7 +258,7 @@ impl Reporter {
         }
         self.reports = self.reports.wrapping_add(1);
         // Writes to the active memtable cause no pressure unless another memtable awaits its flush.
-        self.is_quiet = pressure <= 0.0
+        self.is_quiet = pressure.fraction <= 0.0
             && parts.engine.lsm().statistics().immutable_memtables == 0
             && !parts.pool.has_suspended_jobs();
         news

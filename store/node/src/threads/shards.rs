@@ -156,9 +156,9 @@ impl<S: StateMachine> Sink for Shards<S> {
     }
 
     fn deliver(&self, messages: Drain<'_, PeerMessage>) {
-        let log_keeps_up = self.throttle.accepts_entries();
+        let keeps_up = self.throttle.accepts_entries();
         let _routing = self.routing.read();
-        let accepted = messages.filter(|it| log_keeps_up || !it.carries_entries());
+        let accepted = messages.filter(|it| keeps_up || !it.carries_entries());
         let mut routed = accepted
             .map(|it| (self.shard_map.shard_of(it.group), it))
             .peekable();

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use tinykv_lsm::{Pressure, PressureCause};
 use tinykv_replica::BusyReason;
 
 /// Maximum delay of a command while the engine is under pressure but not yet at its limit.
@@ -18,6 +19,7 @@ pub(crate) struct Throttle {
     log_queue_bytes_max: usize,
     /// The engine's write pressure, in thousandths.
     pressure: AtomicU32,
+    memtables_are_full: AtomicBool,
     log_is_stuck: AtomicBool,
     disk_is_low: AtomicBool,
     is_out_of_space: AtomicBool,
@@ -47,6 +49,7 @@ impl Throttle {
             log_queue_bytes: AtomicUsize::new(0),
             log_queue_bytes_max,
             pressure: AtomicU32::new(0),
+            memtables_are_full: AtomicBool::new(false),
             log_is_stuck: AtomicBool::new(false),
             disk_is_low: AtomicBool::new(false),
             is_out_of_space: AtomicBool::new(false),
@@ -73,11 +76,12 @@ impl Throttle {
         Admission::After(DELAY_MAX.mul_f64(share * share))
     }
 
-    /// Returns whether to accept entries from other leaders, which requires the log to keep up. The
-    /// queue length alone is not enough, because a log that waits for space drains its queue
-    /// without writing.
+    /// Returns whether to accept entries from other leaders, which requires the log and the flushes
+    /// to keep up. The queue length alone is not enough, because a log that waits for space drains its
+    /// queue without writing.
     pub(crate) fn accepts_entries(&self) -> bool {
         !self.log_is_stuck.load(Ordering::Relaxed)
+            && !self.memtables_are_full.load(Ordering::Relaxed)
             && self.log_queue_bytes.load(Ordering::Relaxed) < self.log_queue_bytes_max
     }
 
@@ -93,7 +97,9 @@ impl Throttle {
         self.log_is_stuck.store(stuck, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_pressure(&self, fraction: f64) {
+    pub(crate) fn set_pressure(&self, Pressure { fraction, cause }: Pressure) {
+        let are_full = fraction >= 1.0 && cause == PressureCause::Memtables;
+        self.memtables_are_full.store(are_full, Ordering::Relaxed);
         let thousandths = (fraction.clamp(0.0, 1.0) * 1000.0) as u32;
         self.pressure.store(thousandths, Ordering::Relaxed);
     }
@@ -174,11 +180,15 @@ mod tests {
     fn commands_are_slowed_before_they_are_refused() {
         let throttle = Throttle::new(100);
         assert_eq!(throttle.admit_command(), Admission::After(Duration::ZERO));
-        throttle.set_pressure(0.5);
+        let set_pressure = |fraction, cause| throttle.set_pressure(Pressure { fraction, cause });
+        set_pressure(0.5, PressureCause::Memtables);
         assert_eq!(throttle.admit_command(), Admission::After(DELAY_MAX / 4));
-        throttle.set_pressure(1.0);
+        set_pressure(1.0, PressureCause::Debt);
         assert!(matches!(throttle.admit_command(), Admission::Busy { .. }));
-        throttle.set_pressure(0.0);
+        assert!(throttle.accepts_entries());
+        set_pressure(1.0, PressureCause::Memtables);
+        assert!(!throttle.accepts_entries());
+        set_pressure(0.0, PressureCause::None);
         throttle.log_queue_grew(100);
         assert!(!throttle.accepts_entries());
         assert!(matches!(throttle.admit_command(), Admission::Busy { .. }));
