@@ -7,7 +7,7 @@ use std::ffi::c_long;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use libmimalloc_sys::{mi_option_set, mi_option_t};
+use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
 use mimalloc::MiMalloc;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -89,6 +89,13 @@ pub(super) fn tune_purge_delay(budget: u64) {
     let delay = c_long::try_from(delay).expect("at most 1000");
     // SAFETY: only sets an integer option, which is allowed at any time.
     unsafe { mi_option_set(PURGE_DELAY, delay) };
+}
+
+/// Returns all freed memory to the system, and keeps doing so at once until [`tune_purge_delay`].
+pub(super) fn purge_eagerly() {
+    // SAFETY: releases only unused memory, which is allowed at any time.
+    unsafe { mi_collect(true) };
+    tune_purge_delay(0);
 }
 
 /// Turns transparent huge pages off for this process if `budget` has no room for them.

@@ -90,13 +90,22 @@ impl MemoryMonitor {
         allocator::tune_purge_delay(self.shares.budget);
         let memory = self.clone();
         tasks.spawn_long_running("memory", async move {
-            let (mut statm, mut cache_bytes) = (None, memory.shares.cache);
+            let (mut statm, mut cache_bytes, mut was_tight) = (None, memory.shares.cache, false);
             while !stop.is_requested() {
                 statm = statm.or_else(|| File::open(STATM).ok());
                 if let Some(resident) = statm.as_ref().and_then(read_resident) {
                     memory.record_resident(resident);
                 }
-                let left = memory.shares.cache_beside(memory.calls.used() as u64);
+                let reserved = memory.calls.used() as u64;
+                // Reserved memory may become resident before the next sample.
+                let is_tight = memory.resident() + reserved >= memory.pressure_threshold;
+                match (std::mem::replace(&mut was_tight, is_tight), is_tight) {
+                    (false, true) => allocator::purge_eagerly(),
+                    (true, false) => allocator::tune_purge_delay(memory.shares.budget),
+                    _ => {}
+                }
+                let excess = memory.resident().saturating_sub(memory.pressure_threshold);
+                let left = memory.shares.cache_beside(reserved + excess);
                 if std::mem::replace(&mut cache_bytes, left) != left {
                     resize_cache(left);
                 }
