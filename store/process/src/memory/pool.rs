@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -39,6 +40,11 @@ struct State {
     /// The sizes that callers wait for, in the order of their arrival.
     waiters: VecDeque<(usize, oneshot::Sender<Reservation>)>,
 }
+
+struct ChargedBytes(
+    Bytes,
+    #[expect(dead_code, reason = "it is only held")] Reservation,
+);
 
 /// A place in the queue. Leaving it lets the next waiters proceed.
 struct Waiter<'a> {
@@ -80,6 +86,12 @@ impl MemoryPool {
         };
         reservation.resize(bytes);
         reservation
+    }
+
+    /// Returns the same bytes, which are charged to the pool until their last clone is dropped.
+    pub fn hold(&self, bytes: Bytes) -> Bytes {
+        let reservation = self.charge(bytes.len());
+        Bytes::from_owner(ChargedBytes(bytes, reservation))
     }
 
     /// Waits until `bytes` are free and all earlier callers are served. Dropping the future ends the wait.
@@ -168,6 +180,12 @@ impl State {
     /// Returns whether a reservation of `held` bytes can grow to `wanted`.
     fn fits(&self, held: usize, wanted: usize) -> bool {
         self.used == held || (self.used - held).saturating_add(wanted) <= self.limit
+    }
+}
+
+impl AsRef<[u8]> for ChargedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
     }
 }
 

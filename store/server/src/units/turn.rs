@@ -148,8 +148,17 @@ impl UnitService {
         );
         let has_space = !self.shared.platform.disk_is_low();
         let form = self.shared.cluster.string_form();
+        // gRPC copies a response, and the next long read must not take its memory before that. This store's
+        // Redis port counts its replies itself.
+        let pool = (lane.is_some() && self.session().is_some())
+            .then(|| self.shared.admission.pool().clone());
         let work = move |view: &View<'_>| {
-            evaluate(&state.options, view, &calls, seed, pace, has_space, form)
+            let mut turn = evaluate(&state.options, view, &calls, seed, pace, has_space, form)?;
+            if let (Some(pool), Step::Answer(response)) = (&pool, &mut turn.batch.outcomes[0].step)
+            {
+                *response = pool.hold(std::mem::take(response));
+            }
+            Ok(turn)
         };
         self.read(
             &to.target,
