@@ -42,7 +42,10 @@ enum ConnectionError {
     /// The connection was refused, so the process is not running.
     #[error("{0}")]
     Gone(String),
-    /// Any other failure, such as a partition, a rejected hello or a reset.
+    /// The hello was rejected, for example by a process that has replaced the store.
+    #[error("{0}")]
+    Rejected(String),
+    /// Any other failure, such as a partition or a reset.
     #[error("{0}")]
     Lost(String),
 }
@@ -165,7 +168,7 @@ async fn open_link(
     let offer = outgoing::offer_direct(stream, queue.lane(), &hello).map(Ok);
     match credentials.handshake(address, offer).await? {
         OfferOutcome::Accepted(stream) => Ok(Link::Direct(stream)),
-        OfferOutcome::Refused(reason) => Err(ConnectionError::Lost(reason)),
+        OfferOutcome::Refused(reason) => Err(ConnectionError::Rejected(reason)),
         OfferOutcome::Declined => Ok(Link::Grpc(credentials.open_channel(address).await?)),
     }
 }
@@ -202,7 +205,7 @@ fn report_failure(transport: &Transport, store: StoreId, broken: &ConnectionErro
             tracing::info!(%store, "the address of a peer is not known")
         }
         ConnectionError::Gone(error) if is_news => tracing::info!(%store, error, "a peer is gone"),
-        ConnectionError::Lost(error) if is_news => {
+        ConnectionError::Lost(error) | ConnectionError::Rejected(error) if is_news => {
             tracing::info!(%store, error, "the connection to a peer is lost");
         }
         _ => tracing::debug!(%store, ?broken, "a peer is still out of reach"),
