@@ -12,7 +12,6 @@ const LARGE_BATCH_MIN: u64 = 2_000;
 
 /// The code paths and faults that every batch must hit to be meaningful.
 const MUST_HIT: &[&str] = &[
-    "all_volumes_replaced",
     "host_vanished",
     "store_moved",
     "store_announced_its_address",
@@ -123,6 +122,7 @@ const MUST_HIT: &[&str] = &[
 ];
 /// Rarer code paths, which only a large batch must hit.
 const MUST_HIT_RARELY: &[&str] = &[
+    "all_volumes_replaced",
     "client_commit_undetermined",
     "outdated_order_ignored",
     "log_read_again",

@@ -50,6 +50,11 @@ pub(super) fn may_add_watchers(seed: u64) -> bool {
     matches!(seed % 10, 1 | 3 | 6)
 }
 
+/// Returns whether the seed wipes volumes. Such a run is long, so the gate has few.
+fn has_wipes(seed: u64) -> bool {
+    seed % if seed < GATE_SEEDS { 500 } else { 100 } == 94
+}
+
 impl Focus {
     /// Returns the seed's focus, if it has one.
     pub(super) fn of(seed: u64, profile: Profile) -> Option<Focus> {
@@ -59,7 +64,7 @@ impl Focus {
             8 | 38 => Some(Focus::HandOvers),
             20 => Some(Focus::CommitAfterMerge),
             40 => Some(Focus::SnapshotAfterSplit),
-            44 if seed / SEEDS_PER_FOCUS % 2 == 1 => Some(Focus::Wipes),
+            44 if has_wipes(seed) => Some(Focus::Wipes),
             49 => Some(Focus::Succession),
             _ => None,
         }
