@@ -179,6 +179,15 @@ pub fn is_unsupported(error: &io::Error) -> bool {
     })
 }
 
+/// Returns whether a failed read indicates lost data: a bad sector, a bad checksum of the file
+/// system, or a file that is too short or missing.
+pub fn is_unreadable(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound
+    ) || matches!(errno(error), Some(libc::EIO | libc::EBADMSG))
+}
+
 /// Returns the operating system's error number, if there is one.
 pub fn errno(error: &io::Error) -> Option<i32> {
     let known = find_failed_call(error).and_then(|failed| failed.errno);

@@ -59,7 +59,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use directory::create_dir_durably;
-pub use failure::{Call, ErrorClass, classify, errno, failed_call, is_shortage, is_unsupported};
+pub use failure::{
+    Call, ErrorClass, classify, errno, failed_call, is_shortage, is_unreadable, is_unsupported,
+};
 pub use interfaces::interface_addresses;
 pub use os::OsEnv;
 pub use random::Prng;

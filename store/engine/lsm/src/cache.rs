@@ -5,6 +5,7 @@
 //! entries). The hasher is fixed, so that every run of a simulation evicts the same blocks and
 //! serves the same lookups without I/O.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
+use tinykv_sync::Mutex;
 
 use crate::table::{Block, Filter, OpenFiles};
 
@@ -41,6 +43,8 @@ pub(crate) struct BlockCache {
     pub(crate) filters: FilterCounters,
     /// The open files from which cache misses are read.
     pub(crate) files: OpenFiles,
+    /// The numbers of the tables in which a read has met damage since they were last examined.
+    pub(crate) suspects: Mutex<BTreeSet<u64>>,
 }
 
 /// Counters of filter effectiveness, across all tables.
@@ -106,6 +110,7 @@ impl BlockCache {
             misses: AtomicU64::new(0),
             filters: FilterCounters::default(),
             files: OpenFiles::new(FILES_MAX),
+            suspects: Mutex::default(),
         }
     }
 

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tinykv_env::{ErrorClass, classify};
+use tinykv_env::{ErrorClass, classify, is_unreadable};
 
 /// An error of the tree. It is cheap to clone, because a fatal error is returned to every later
 /// caller.
@@ -78,6 +78,15 @@ impl LsmError {
     /// once there is space (D8).
     pub fn is_disk_full(&self) -> bool {
         matches!(self, LsmError::Io { source } if classify(source) == ErrorClass::NoSpace)
+    }
+
+    /// Returns whether the error of a read indicates lost data.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            LsmError::Corruption { .. } => true,
+            LsmError::Io { source } => is_unreadable(source),
+            _ => false,
+        }
     }
 
     pub(crate) fn corruption(file: &Path, offset: u64, reason: impl Into<String>) -> LsmError {

@@ -241,7 +241,8 @@ pub(crate) fn plan_small_merge(inner: &Arc<Inner>) -> Option<Job> {
     })
 }
 
-/// Picks a due compaction, or else one requested by a sweep or a compaction filter pass.
+/// Picks the rewrite of an abandoned table, a due compaction, or else one requested by a sweep or a
+/// compaction filter pass.
 fn pick_any(
     inner: &Inner,
     version: &Version,
@@ -257,7 +258,9 @@ fn pick_any(
                       is_rewritten: &dyn Fn(&TableFile) -> bool| {
             compaction::pick_matching(version, options, busy, room, goes_down, is_rewritten)
         };
-        compaction::pick(version, options, busy, room, pending_from)
+        let is_abandoned = |file: &TableFile| file.damage.abandoned_gaps().is_some();
+        wanted(&is_abandoned, &is_abandoned)
+            .or_else(|| compaction::pick(version, options, busy, room, pending_from))
             .or_else(|| {
                 let sweep = sweep.as_ref()?;
                 wanted(&|file| sweep.must_move(file), &|file| {
@@ -367,6 +370,11 @@ impl Job {
                     let available = space::available_bytes(&inner);
                     let now = inner.context.env.now();
                     inner.space.on_no_space(bytes, available, now);
+                }
+                if done.as_ref().is_err_and(LsmError::is_damage) {
+                    for (_, file) in &compaction.task.inputs {
+                        file.damage.on_failed_compaction();
+                    }
                 }
                 // Unless other threads are still working on the compaction, this releases its
                 // inputs for the purge below.

@@ -23,6 +23,7 @@
 //! * A file is deleted only when the last version that references it is dropped.
 //! * Every block read is verified against its checksum, which covers the file's salt and the
 //!   block's offset.
+//! * Unreadable data is dropped only after the caller has abandoned it ([`DamagedTable`]).
 //!
 //! # Threads
 //!
@@ -37,9 +38,11 @@ mod open;
 mod options;
 mod tree;
 
+mod damage;
 mod iter;
 mod salvage;
 mod snapshot;
+mod verification;
 
 mod cache;
 mod memtable;
@@ -79,6 +82,7 @@ pub mod fuzzing;
 pub use batch::{AppliedChange, Operation, OriginId, WriteBatch};
 pub use changes::Changes;
 pub use compaction::CompactionFilter;
+pub use damage::DamagedTable;
 pub use error::LsmError;
 pub use extent::Contents;
 pub use ingest::Ingest;
@@ -94,3 +98,4 @@ pub use sst_writer::{SstSummary, SstWriter};
 pub use statistics::{LevelStatistics, Statistics};
 pub use table_image::TableImage;
 pub use tree::Lsm;
+pub use verification::VerificationCursor;

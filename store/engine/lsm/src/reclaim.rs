@@ -9,6 +9,7 @@
 //! whose deletes would free enough space is therefore flushed after a delay.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -192,7 +193,10 @@ impl Inner {
     pub(crate) fn purge(&self) -> Result<(), LsmError> {
         let mut result = Ok(());
         for path in self.context.obsolete_files.take() {
-            if let Err(error) = self.context.env.remove_file(&path) {
+            // A table may be obsolete because its file was lost.
+            if let Err(error) = self.context.env.remove_file(&path)
+                && error.kind() != ErrorKind::NotFound
+            {
                 self.context.obsolete_files.push(path);
                 result = Err(error.into());
             } else {

@@ -10,6 +10,7 @@ mod lookup;
 use std::sync::Arc;
 
 use crate::LsmError;
+use crate::damage::SkippedGaps;
 use crate::iter::{Iter, LevelIter, Merge, Source};
 use crate::key::Sequence;
 use crate::memtable::Memtable;
@@ -141,6 +142,7 @@ impl Snapshot {
         wanted: impl Fn(&TableFile) -> Result<bool, LsmError>,
     ) -> Result<Iter, LsmError> {
         let mut sources = Vec::new();
+        let mut skipped = SkippedGaps::default();
         let level_iter =
             |files| Source::Level(LevelIter::new(files, fetch).salvaging(losses.cloned()));
         let mut tombstones: Vec<Arc<Fragments>> = Vec::new();
@@ -158,6 +160,13 @@ impl Snapshot {
             for file in files {
                 if !in_bounds(&file.meta().range, lower, upper) {
                     continue;
+                }
+                if let Some(gaps) = file.damage.gaps() {
+                    let is_needed = self.gap_filter(file, lower, upper);
+                    skipped.add(file, gaps.iter().filter(|gap| !is_needed(gap)));
+                    if skipped.has_table(file) {
+                        continue;
+                    }
                 }
                 // A table's range tombstones apply even if its keys are skipped.
                 if file.meta().range_tombstones > 0 {
@@ -179,6 +188,7 @@ impl Snapshot {
                 sources.push(level_iter(inside));
             }
         }
+        skipped.apply_to(&mut sources);
         let upper_bound = (!upper.is_empty()).then_some(upper);
         let parts: Vec<Fragments> = tombstones
             .iter()
@@ -193,6 +203,6 @@ impl Snapshot {
     }
 }
 
-fn in_bounds(range: &KeyRange, lower: &[u8], upper: &[u8]) -> bool {
+pub(crate) fn in_bounds(range: &KeyRange, lower: &[u8], upper: &[u8]) -> bool {
     !range.ends_before(lower) && (upper.is_empty() || range.start.as_ref() < upper)
 }

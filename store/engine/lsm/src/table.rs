@@ -32,6 +32,7 @@ mod writer;
 pub(crate) mod fuzz;
 
 pub(crate) use block::Block;
+pub(crate) use damage::{Findings, Gap};
 pub(crate) use filter::Filter;
 pub(crate) use format::Properties;
 pub(crate) use get::PointReader;

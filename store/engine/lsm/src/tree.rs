@@ -45,7 +45,7 @@ pub(crate) use write::Writer;
 /// locked until the last clone and the last job are dropped.
 #[derive(Clone, Debug)]
 pub struct Lsm {
-    inner: Arc<Inner>,
+    pub(crate) inner: Arc<Inner>,
 }
 
 /// State shared by all clones.
@@ -139,6 +139,14 @@ impl Lsm {
         let state = self.inner.state();
         let visible = self.inner.visible.load(Ordering::Acquire);
         Snapshot::new(Arc::new(state.without_memtables()), visible)
+    }
+
+    /// Returns [`Lsm::flushed_snapshot`] and the origins that have data in it. It waits for a
+    /// version edit in progress.
+    pub fn flushed_snapshot_and_origins(&self) -> (Snapshot, Vec<OriginId>) {
+        let manifest = self.inner.manifest.lock();
+        let origins = manifest.state().applied.keys().copied().collect();
+        (self.flushed_snapshot(), origins)
     }
 
     /// Returns the in-memory applied index of an origin, or 0 if the origin is unknown.
@@ -487,6 +495,11 @@ impl Inner {
         if manifest.size() < self.options.manifest_bytes_max {
             return Ok(());
         }
+        self.roll(manifest)
+    }
+
+    /// Starts a new MANIFEST from the state in memory.
+    pub(crate) fn roll(&self, manifest: &mut Manifest) -> Result<(), LsmError> {
         let number = self.new_file_number();
         let mut state = manifest.state().clone();
         state.next_file = self.next_file.load(Ordering::Relaxed);

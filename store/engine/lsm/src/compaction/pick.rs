@@ -27,6 +27,9 @@
 //!
 //! A compaction is not chosen if its output does not fit on the disk. When disk space is low,
 //! tables with deletes have the highest priority.
+//!
+//! A [damaged](crate::damage) table on which a compaction has failed is left out until it is
+//! abandoned. If that keeps level 0 from moving down, its newer tables are merged with each other.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -220,6 +223,13 @@ pub(crate) fn pick(
         .or_else(small)
         .or_else(stale)
         .or_else(|| pick_for_space(version, options, &targets, busy))
+        .or_else(|| {
+            let mut files = version.files();
+            let is_blocked = is_urgent
+                && busy.is_empty()
+                && files.any(|(_, file)| file.damage.blocks_compactions());
+            is_blocked.then(|| pick_newest(version, options, busy, room, pending_from, u64::MAX))?
+        })
 }
 
 /// Picks a merge of the newest level 0 tables into one level 0 table, if there are enough small
@@ -240,6 +250,19 @@ pub(crate) fn pick_small(
     room: u64,
     pending_from: u64,
 ) -> Option<CompactionTask> {
+    let bytes_max = options.memtable_bytes_max;
+    pick_newest(version, options, busy, room, pending_from, bytes_max)
+}
+
+/// Like [`pick_small`], with inputs of up to `bytes_max` together.
+fn pick_newest(
+    version: &Version,
+    options: &LsmOptions,
+    busy: &[&Reservation],
+    room: u64,
+    pending_from: u64,
+    bytes_max: u64,
+) -> Option<CompactionTask> {
     let is_urgent = version.level(0).len() >= options.l0_slowdown_files;
     let small = options.memtable_bytes_max / SMALL_TABLE_DIVISOR;
     let mut bytes = 0;
@@ -247,9 +270,7 @@ pub(crate) fn pick_small(
         let size = file.meta().size;
         let is_little = size <= small.max(bytes);
         bytes += size;
-        let number = file.meta().number;
-        let taken = busy.iter().any(|b| b.files.contains(&number));
-        (is_little || is_urgent) && bytes <= options.memtable_bytes_max && !taken
+        (is_little || is_urgent) && bytes <= bytes_max && is_available(file, busy)
     };
     let is_ahead = |file: &&Arc<TableFile>| file.meta().largest_sequence >= pending_from;
     let files: Vec<_> = version
@@ -336,9 +357,12 @@ fn unclaimed_tables<'a>(
     files: &'a [Arc<TableFile>],
     busy: &'a [&Reservation],
 ) -> impl Iterator<Item = &'a Arc<TableFile>> {
-    files
-        .iter()
-        .filter(|file| !busy.iter().any(|b| b.files.contains(&file.meta().number)))
+    files.iter().filter(|file| is_available(file, busy))
+}
+
+fn is_available(file: &TableFile, busy: &[&Reservation]) -> bool {
+    let number = file.meta().number;
+    !busy.iter().any(|b| b.files.contains(&number)) && !file.damage.blocks_compactions()
 }
 
 /// Picks a compaction out of `level` that starts from a table matching `wanted`.
@@ -422,10 +446,7 @@ fn try_build_task(
         .map(|file| (from, file))
         .chain(dragged.iter().map(|file| (to, file.clone())))
         .collect();
-    let taken = inputs.iter().any(|(_, file)| {
-        let number = file.meta().number;
-        busy.iter().any(|b| b.files.contains(&number))
-    });
+    let taken = inputs.iter().any(|(_, file)| !is_available(file, busy));
     if taken || busy.iter().any(|b| b.conflicts_with((from, to), &range)) {
         return None;
     }

@@ -19,6 +19,7 @@ use tinykv_sync::Mutex;
 use crate::LsmError;
 use crate::build::{OutputOptions, build_tables};
 use crate::compaction::CompactionTask;
+use crate::damage::SkippedGaps;
 use crate::extent;
 use crate::iter::{LevelIter, Merge, Source};
 use crate::job::{JobReport, RangeClaim};
@@ -60,6 +61,8 @@ struct Plan {
     /// Tables of the lower level that are left unchanged. Each starts a part, so that no output
     /// table spans it.
     skipped_tables: Vec<Arc<TableFile>>,
+    /// The abandoned gaps of the inputs.
+    gaps: SkippedGaps,
 }
 
 #[derive(Debug)]
@@ -177,8 +180,12 @@ impl Compaction {
     fn plan(&self, inner: &Arc<Inner>) -> Result<Plan, LsmError> {
         let choice = &self.task;
         let mut parts = Vec::new();
+        let mut gaps = SkippedGaps::default();
         for (_, file) in &choice.inputs {
-            if file.meta().range_tombstones > 0 {
+            if let Some(abandoned) = file.damage.abandoned_gaps() {
+                gaps.add(file, abandoned.iter());
+            }
+            if file.meta().range_tombstones > 0 && !gaps.has_table(file) {
                 parts.push(file.table()?.tombstones().clone());
             }
         }
@@ -192,11 +199,11 @@ impl Compaction {
         });
         let is_read = |file: &TableFile| {
             let meta = file.meta();
-            !tombstones.covers_all(&meta.range, meta.largest_sequence)
+            !tombstones.covers_all(&meta.range, meta.largest_sequence) && !gaps.has_table(file)
         };
         let (mut inputs, mut spared) = (Tables::new(), Vec::new());
         for (level, file) in choice.inputs.iter().filter(|(_, file)| is_read(file)) {
-            match *level > choice.from && self.may_skip_table(inner, file)? {
+            match *level > choice.from && gaps.is_empty() && self.may_skip_table(inner, file)? {
                 true => spared.push(file.clone()),
                 false => inputs.push((*level, file.clone())),
             }
@@ -225,6 +232,7 @@ impl Compaction {
             kept,
             inputs,
             skipped_tables: spared,
+            gaps,
         })
     }
 
@@ -293,6 +301,7 @@ impl Compaction {
             sorted_run,
             ReadPolicy::ReadOnce,
         )));
+        plan.gaps.apply_to(&mut sources);
         let output = OutputOptions {
             level: self.task.to,
             settings: TableSettings::new(&inner.options, self.levels_below().is_empty()),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::LsmError;
+use crate::damage::SkippedGaps;
 use crate::key;
 use crate::salvage::Losses;
 use crate::skiplist;
@@ -20,6 +21,13 @@ pub(crate) enum Source {
 }
 
 impl Source {
+    /// See [`LevelIter::skip`]. Other sources are in memory, and have no gaps.
+    pub(crate) fn skip(&mut self, skipped: &SkippedGaps) {
+        if let Source::Level(iter) = self {
+            iter.skip(skipped);
+        }
+    }
+
     pub(crate) fn valid(&self) -> bool {
         match self {
             Source::Memtable(iter) => iter.valid(),
@@ -96,6 +104,7 @@ pub(crate) struct LevelIter {
     table: Option<TableIter>,
     /// If set, damage is recorded here and skipped. Otherwise it is an error.
     losses: Option<Losses>,
+    skipped: SkippedGaps,
 }
 
 impl LevelIter {
@@ -106,12 +115,19 @@ impl LevelIter {
             index: 0,
             table: None,
             losses: None,
+            skipped: SkippedGaps::default(),
         }
     }
 
     /// Makes the iterator skip unreadable data. Only forward iteration is supported then.
     pub(crate) fn salvaging(self, losses: Option<Losses>) -> LevelIter {
         LevelIter { losses, ..self }
+    }
+
+    /// Makes the iterator pass over gaps that cannot affect its caller's result.
+    fn skip(&mut self, skipped: &SkippedGaps) {
+        self.files.retain(|file| !skipped.has_table(file));
+        self.skipped = skipped.clone();
     }
 
     fn valid(&self) -> bool {
@@ -210,7 +226,9 @@ impl LevelIter {
         if self.table.is_none() || self.index != index {
             self.table = None;
             self.index = index;
-            self.table = Some(TableIter::new(file.table()?, self.fetch));
+            self.table = Some(
+                TableIter::new(file.table()?, self.fetch).skipping(self.skipped.blocks_of(file)),
+            );
         }
         Ok(())
     }

@@ -89,7 +89,7 @@ impl Snapshot {
         Ok(values)
     }
 
-    fn lookup(&self, user: &[u8], fetch: ReadPolicy) -> Result<Cached, LsmError> {
+    pub(crate) fn lookup(&self, user: &[u8], fetch: ReadPolicy) -> Result<Cached, LsmError> {
         let mut asked = KeyLookup::new(user, self.sequence);
         asked.answer = self.search_memtables(&mut asked)?;
         if asked.answer.is_none() {

@@ -135,8 +135,12 @@ pub(super) fn frame_into(
     u32::try_from(len).expect("keys and values are limited to far less than 4 GiB")
 }
 
-/// Verifies a framed block and returns its uncompressed contents.
-pub(super) fn unframe(framed: Bytes, salt: u64, offset: u64) -> Result<Bytes, Malformed> {
+/// Verifies a framed block. Returns its codec and its length without the trailer.
+pub(super) fn check_frame(
+    framed: &[u8],
+    salt: u64,
+    offset: u64,
+) -> Result<(Codec, usize), Malformed> {
     let body_end = framed
         .len()
         .checked_sub(BLOCK_TRAILER_BYTES)
@@ -146,7 +150,13 @@ pub(super) fn unframe(framed: Bytes, salt: u64, offset: u64) -> Result<Bytes, Ma
     if trailer.u32()? != checksum(salt, offset, &framed[..=body_end]) {
         return Err(Malformed("the block's checksum does not match"));
     }
-    match Codec::from_byte(codec)? {
+    Ok((Codec::from_byte(codec)?, body_end))
+}
+
+/// Verifies a framed block and returns its uncompressed contents.
+pub(super) fn unframe(framed: Bytes, salt: u64, offset: u64) -> Result<Bytes, Malformed> {
+    let (codec, body_end) = check_frame(&framed, salt, offset)?;
+    match codec {
         Codec::Stored => Ok(framed.slice(..body_end)),
         codec => uncompress(codec, &framed[..body_end]).map(Bytes::from),
     }

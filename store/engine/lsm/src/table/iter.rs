@@ -28,6 +28,10 @@ pub(crate) struct TableIter {
     index: Option<Cursor>,
     data: Option<Cursor>,
     ahead: Box<ReadAhead>,
+    /// The offsets of the data and index blocks that count as empty, in ascending order.
+    skipped: Box<[u64]>,
+    /// Whether the cursors are at such a block.
+    is_in_gap: bool,
 }
 
 impl TableIter {
@@ -39,7 +43,14 @@ impl TableIter {
             index: None,
             data: None,
             ahead: Box::default(),
+            skipped: Box::default(),
+            is_in_gap: false,
         }
+    }
+
+    /// Makes the iterator pass over the blocks at these ascending offsets without reading them.
+    pub(crate) fn skipping(self, skipped: Box<[u64]>) -> TableIter {
+        TableIter { skipped, ..self }
     }
 
     /// Returns the number of file reads for data blocks.
@@ -84,7 +95,8 @@ impl TableIter {
         self.enter_partition(0)?;
         self.move_index(BlockIter::first)?;
         self.enter_block()?;
-        self.move_data(BlockIter::first)
+        self.move_data(BlockIter::first)?;
+        self.skip_forward()
     }
 
     pub(crate) fn last(&mut self) -> Result<(), LsmError> {
@@ -95,7 +107,8 @@ impl TableIter {
         self.enter_partition(partition)?;
         self.move_index(BlockIter::last)?;
         self.enter_block()?;
-        self.move_data(BlockIter::last)
+        self.move_data(BlockIter::last)?;
+        self.skip_backward()
     }
 
     pub(crate) fn next(&mut self) -> Result<(), LsmError> {
@@ -105,11 +118,16 @@ impl TableIter {
 
     pub(crate) fn prev(&mut self) -> Result<(), LsmError> {
         self.move_data(BlockIter::prev)?;
-        while self.data.as_ref().is_some_and(|data| !data.iter.valid()) {
+        self.skip_backward()
+    }
+
+    /// Moves to the previous block if the current one is exhausted.
+    fn skip_backward(&mut self) -> Result<(), LsmError> {
+        while self.is_block_exhausted() {
             self.move_index(BlockIter::prev)?;
             if !self.index_valid() {
                 let Some(partition) = self.partition.checked_sub(1) else {
-                    self.data = None;
+                    (self.data, self.is_in_gap) = (None, false);
                     return Ok(());
                 };
                 self.enter_partition(partition)?;
@@ -123,7 +141,7 @@ impl TableIter {
 
     /// Advances to the next block if the current one is exhausted.
     fn skip_forward(&mut self) -> Result<(), LsmError> {
-        while self.data.as_ref().is_some_and(|data| !data.iter.valid()) {
+        while self.is_block_exhausted() {
             self.move_index(BlockIter::next)?;
             if !self.index_valid() {
                 self.enter_partition(self.partition + 1)?;
@@ -135,6 +153,16 @@ impl TableIter {
         Ok(())
     }
 
+    fn is_block_exhausted(&self) -> bool {
+        self.data
+            .as_ref()
+            .map_or(self.is_in_gap, |data| !data.iter.valid())
+    }
+
+    fn skips(&self, handle: Handle) -> bool {
+        self.skipped.binary_search(&handle.offset).is_ok()
+    }
+
     fn index_valid(&self) -> bool {
         self.index.as_ref().is_some_and(|index| index.iter.valid())
     }
@@ -144,9 +172,10 @@ impl TableIter {
         if self.index.is_some() && self.partition == partition {
             return Ok(());
         }
-        self.partition = partition;
+        (self.partition, self.index) = (partition, None);
         self.index = match self.table.partitions().get(partition) {
             None => None,
+            Some(entry) if self.skips(entry.index) => None,
             Some(entry) => Some(Cursor {
                 handle: entry.index,
                 iter: BlockIter::new(self.table.block(entry.index, self.fetch)?, None),
@@ -159,10 +188,15 @@ impl TableIter {
     /// invalid.
     fn enter_block(&mut self) -> Result<(), LsmError> {
         let Some(index) = self.index.as_ref().filter(|index| index.iter.valid()) else {
+            self.is_in_gap = self.index.is_none() && self.partition < self.table.partition_count();
             self.data = None;
             return Ok(());
         };
         let handle = self.table.data_handle(index.handle, &index.iter)?;
+        if self.skips(handle) {
+            (self.data, self.is_in_gap) = (None, true);
+            return Ok(());
+        }
         if self.data.as_ref().is_some_and(|data| data.handle == handle) {
             return Ok(());
         }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_env::Env;
+use tinykv_env::{Env, is_unreadable};
 
 use super::block::{Block, BlockIter};
 use super::filter::{self, Filter};
@@ -413,6 +413,17 @@ impl Table {
         self.unframe(self.read_framed(handle)?, handle)
     }
 
+    /// Verifies a block's checksum in the file, without uncompressing the block.
+    pub(super) fn check_block(
+        &self,
+        handle: Handle,
+        ahead: &mut ReadAhead,
+    ) -> Result<(), LsmError> {
+        self.check_bounds(handle)?;
+        let checked = format::check_frame(&ahead.read(self, handle)?, self.salt, handle.offset);
+        checked.map(drop).map_err(|m| self.corrupt(handle, m))
+    }
+
     fn check_bounds(&self, handle: Handle) -> Result<(), LsmError> {
         let len = u64::from(handle.len) + BLOCK_TRAILER_BYTES as u64;
         let end = handle.offset.checked_add(len);
@@ -431,7 +442,12 @@ impl Table {
     pub(super) fn read_bytes(&self, offset: u64, len: usize) -> Result<Vec<u8>, LsmError> {
         let mut bytes = vec![0; len];
         self.medium
-            .read(&self.source, &self.cache.files, &mut bytes, offset)?;
+            .read(&self.source, &self.cache.files, &mut bytes, offset)
+            .inspect_err(|error| {
+                if is_unreadable(error) {
+                    self.suspect();
+                }
+            })?;
         Ok(bytes)
     }
 
@@ -440,7 +456,12 @@ impl Table {
     }
 
     pub(super) fn corrupt(&self, handle: Handle, malformed: Malformed) -> LsmError {
+        self.suspect();
         LsmError::corruption(self.path(), handle.offset, malformed.0)
+    }
+
+    fn suspect(&self) {
+        self.cache.suspects.lock().insert(self.source.number);
     }
 }
 

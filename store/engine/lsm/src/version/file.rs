@@ -9,6 +9,7 @@ use tinykv_sync::Mutex;
 
 use crate::cache::BlockCache;
 use crate::changes::Changes;
+use crate::damage::DamageCell;
 use crate::key;
 use crate::range::KeyRange;
 use crate::table::{Properties, ReadPolicy, Table, TableIter, TableSource, TableSummary};
@@ -131,6 +132,7 @@ pub(crate) struct TableFile {
     obsolete: AtomicBool,
     /// The latest estimate of the bytes covered by other tables' range deletes.
     covered_bytes: AtomicU64,
+    pub(crate) damage: DamageCell,
 }
 
 impl TableFile {
@@ -141,6 +143,7 @@ impl TableFile {
             table: OnceLock::new(),
             obsolete: AtomicBool::new(false),
             covered_bytes: AtomicU64::new(0),
+            damage: DamageCell::default(),
         })
     }
 
@@ -176,8 +179,11 @@ impl TableFile {
             size: Some(self.meta.size),
             sequence: self.meta.sequence,
         };
-        let table = Table::open(&self.context.env, source, &self.context.cache)?;
-        Ok(Arc::new(table))
+        let table = Table::open(&self.context.env, source, &self.context.cache);
+        if table.as_ref().is_err_and(LsmError::is_damage) {
+            self.context.cache.suspects.lock().insert(self.meta.number);
+        }
+        table.map(Arc::new)
     }
 
     /// Returns the approximate number of bytes that a compaction must rewrite.

@@ -22,6 +22,7 @@ mod middle;
 mod model;
 mod page_cache;
 mod reclaim;
+mod repair;
 mod rewrites;
 mod small_tables;
 mod space;
