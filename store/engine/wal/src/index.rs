@@ -31,6 +31,9 @@ pub(crate) struct Index {
     pub(crate) written: Position,
     /// Everything before this position is durable.
     pub(crate) durable: Position,
+    /// The newest segment in which a read has met damage, or 0. Maintenance retires all segments up
+    /// to it.
+    pub(crate) damaged_segment: u32,
 }
 
 /// A segment in use.
@@ -38,6 +41,8 @@ pub(crate) struct Index {
 pub(crate) struct SegmentUse {
     /// The segment's file. Readers hold a clone, which prevents recycling until it is dropped.
     pub(crate) segment: Arc<Segment>,
+    /// The end of the segment's last frame, or its start if it has none.
+    pub(crate) end: Position,
     /// Every group that may have live records in this segment, with the range of entry indexes that
     /// it wrote here.
     pub(crate) groups: BTreeMap<GroupId, Option<IndexRange>>,

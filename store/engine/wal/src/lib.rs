@@ -90,6 +90,7 @@ mod scan;
 mod segment;
 mod stored;
 mod tail;
+mod verify;
 mod writer;
 
 #[cfg(any(test, feature = "fuzzing"))]
@@ -104,4 +105,5 @@ pub use reader::{Extent, WalReader};
 pub use record::{Batch, Record};
 pub use recovered::{Damage, Recovered, RecoveredGroup};
 pub use segment::SpareFile;
+pub use verify::VerifiedSegment;
 pub use writer::{Maintenance, Wal, WalStatus};

@@ -90,12 +90,20 @@ impl Wal {
     }
 
     fn retire_segments(&mut self, maintenance: &mut Maintenance) -> Result<(), WalError> {
+        let damaged = self.index.lock().damaged_segment;
+        if self.current.as_ref().is_some_and(|it| it.number == damaged) {
+            self.sync()?;
+            self.ensure_spares(1, WritePurpose::Maintenance)?;
+            self.enter_next_segment();
+            self.write_internal([])?;
+        }
         let numbers: Vec<u32> = self.index.lock().segments.keys().copied().collect();
         let mut oldest = self.oldest;
         let mut copied = 0;
         for (i, pair) in numbers.windows(2).enumerate() {
             let [number, next] = [pair[0], pair[1]];
-            let crowded = numbers.len() - i > self.options.segments_target as usize;
+            let crowded =
+                numbers.len() - i > self.options.segments_target as usize || number <= damaged;
             let mut alive = LiveRecords::from_segment(&self.index.lock(), number, crowded);
             alive.has_any &= !planted(Mutant::RecycledBeforeCopied) || !alive.pins.is_empty();
             if alive.has_any {
@@ -117,6 +125,10 @@ impl Wal {
                 let synced = self.sync();
                 let copy = synced.and_then(|_| self.copy_forward(number, &alive, maintenance));
                 if copy.is_err() || !maintenance.unreadable.is_empty() {
+                    if number <= damaged {
+                        // Entries that cannot be copied must be truncated.
+                        maintenance.pinned.clone_from(&alive.pins);
+                    }
                     // Segments that are already dead are still released.
                     record_if_transient(copy, maintenance)?;
                     break;
@@ -176,7 +188,8 @@ impl Wal {
     ) -> Result<(), WalError> {
         let mut parts = EncodedRecords::from_records(self.log_id, alive.states.iter().cloned());
         for (group, _) in &alive.pins {
-            match self.add_copies(*group, number, &mut parts) {
+            let added = self.add_copies(*group, number, &mut parts);
+            match added.inspect_err(|error| self.index.lock().on_read_error(number, error)) {
                 Ok(()) => {}
                 // A failed read may succeed on the next call.
                 Err(ReadError::Io(error)) => return Err(WalError::Io(error)),

@@ -1,9 +1,11 @@
 //! Reads log entries concurrently with the writer.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tinykv_env::Env;
 use tinykv_raft::{Entry, EntryId, GroupId, LogIndex, Term};
 
 use crate::ReadError;
@@ -16,8 +18,10 @@ use crate::segment::Segment;
 /// It sees all appended entries, whether or not they are durable.
 #[derive(Clone)]
 pub struct WalReader {
-    log_id: u64,
-    index: Arc<Mutex<Index>>,
+    pub(crate) log_id: u64,
+    pub(crate) index: Arc<Mutex<Index>>,
+    pub(crate) env: Arc<dyn Env>,
+    pub(crate) dir: Arc<Path>,
 }
 
 /// The extent of a group's log.
@@ -34,10 +38,6 @@ pub struct Extent {
 }
 
 impl WalReader {
-    pub(crate) fn new(log_id: u64, index: Arc<Mutex<Index>>) -> WalReader {
-        WalReader { log_id, index }
-    }
-
     /// Returns the entries `from..=upto`, limited to a total [`Entry::size`] of `bytes_max`. At
     /// least one entry is returned.
     ///
@@ -55,7 +55,10 @@ impl WalReader {
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
         for (segment, run) in pieces {
-            for entry in read_record(self.log_id, &segment, group, &run)? {
+            let read = read_record(self.log_id, &segment, group, &run);
+            for entry in
+                read.inspect_err(|error| self.index.lock().on_read_error(segment.number, error))?
+            {
                 let index = entry.id.index;
                 let wanted = from.max(run.span.first)..=upto.min(run.span.last);
                 if !wanted.contains(&index) {

@@ -136,8 +136,9 @@ fn replay(log_id: u64, scan: &Scan, chain: &Chain) -> Result<Index, WalError> {
         frames.push(frame);
     }
     for scanned in &scan.files {
-        if by_segment.contains_key(&scanned.segment) {
+        if let Some(last) = by_segment.get(&scanned.segment).and_then(|it| it.last()) {
             let segment = SegmentUse {
+                end: last.end(),
                 segment: Arc::new(Segment {
                     number: scanned.segment,
                     file: scanned.file.clone(),

@@ -298,7 +298,12 @@ impl Wal {
 
     /// Returns a reader of the log's entries, which is cheap to clone.
     pub fn reader(&self) -> WalReader {
-        WalReader::new(self.log_id, self.index.clone())
+        WalReader {
+            log_id: self.log_id,
+            index: self.index.clone(),
+            env: Arc::clone(&self.env),
+            dir: self.dir.as_path().into(),
+        }
     }
 
     /// Returns the position before which everything is durable.
@@ -391,6 +396,7 @@ impl Wal {
             number,
             SegmentUse {
                 segment: segment.clone(),
+                end: Position::new(number, 0),
                 groups: std::collections::BTreeMap::new(),
             },
         );

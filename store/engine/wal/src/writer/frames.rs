@@ -113,6 +113,9 @@ impl Wal {
             number: header.number,
         };
         let mut index = self.index.lock();
+        if let Some(mut used) = index.segments.last_entry() {
+            used.get_mut().end = end;
+        }
         let mut at = Position(position.0 + u64::from(FRAME_HEADER_BYTES));
         for part in parts {
             index.apply(&part.stored, at, part.len as u32);
@@ -159,7 +162,7 @@ impl Wal {
         plan
     }
 
-    fn enter_next_segment(&mut self) {
+    pub(crate) fn enter_next_segment(&mut self) {
         let number = self.current.as_ref().map_or(0, |current| current.number);
         self.enter_segment(number + 1);
     }

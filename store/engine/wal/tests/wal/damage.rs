@@ -358,3 +358,66 @@ fn an_entry_corrupted_at_runtime_is_never_served() {
     }
     assert!(refused > 100, "only {refused} reads met damage");
 }
+
+#[test]
+fn an_open_log_retires_a_damaged_segment_and_loses_no_group() {
+    let sample = three_groups(1);
+    let mut truncations = 0;
+    for path in segment_files(&sample.env) {
+        for frame in frames(&sample.env, &path) {
+            let mut life = three_groups(1);
+            let mut wal = life.wal.take().expect("open");
+            let reader = wal.reader();
+            let count_damaged = || {
+                let segments = reader.segments().into_iter();
+                segments
+                    .filter_map(|it| reader.verify_segment(it).expect("read").damage)
+                    .count()
+            };
+            assert_eq!(count_damaged(), 0);
+            for offset in [20, 200] {
+                life.env.flip(&path, frame + offset, 1).expect("flip");
+            }
+            assert_eq!(count_damaged(), 1);
+            assert!(reader.has_damaged_segment());
+            for _ in 0..3 {
+                for (group, index) in wal.maintain().expect("maintained").pinned {
+                    let upto = EntryId {
+                        term: Term(1),
+                        index,
+                    };
+                    wal.append(&Batch::from(vec![Record::Truncated { group, upto }]))
+                        .expect("append");
+                    truncations += 1;
+                }
+            }
+            assert!(!reader.has_damaged_segment());
+            assert_eq!(count_damaged(), 0);
+            drop(wal);
+            let (_, recovered) = open(&life.env, &life).expect("open");
+            let whole = recovered
+                .groups
+                .values()
+                .filter(|it| !it.damaged && it.last.index.0 == 4);
+            assert_eq!(whole.count(), 3);
+        }
+    }
+    assert!(truncations > 0, "no entry was hit");
+}
+
+#[test]
+fn an_open_log_writes_its_damaged_identity_again() {
+    let mut life = three_groups(1);
+    let reader = life.wal.take().expect("open").reader();
+    assert!(reader.verify_identity().expect("read").is_none());
+    let entries = life.env.list_dir(Path::new(DIR)).expect("list");
+    let identity = entries
+        .iter()
+        .find(|it| !it.name.ends_with(".wal"))
+        .expect("a file");
+    life.env
+        .flip(&Path::new(DIR).join(&identity.name), 15, 1)
+        .expect("flip");
+    assert!(reader.verify_identity().expect("written").is_some());
+    open(&life.env, &life).expect("open");
+}
