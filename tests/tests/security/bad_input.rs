@@ -57,6 +57,7 @@ async fn each_security_misconfiguration_has_a_specific_error() {
             "user grant writer read",
             "--prefix, --keyspace or --cluster",
         ),
+        ("check --tls-ca certs/ca.crt --user reader", "lacks admin"),
         ("user remove admin", "no administrator"),
         ("user revoke admin admin --cluster", "no administrator"),
         ("--user reader scan", "lacks read on the whole range"),

@@ -20,7 +20,7 @@ use tinykv_proto::metapb;
 use tinykv_proto::placement::{OverviewRequest, OverviewResponse};
 use tinykv_tls::Recipient;
 use tokio::time::{Instant, sleep};
-use tonic::Request;
+use tonic::{Code, Request, Status};
 
 use crate::failure::Failure;
 use crate::global::Global;
@@ -143,7 +143,7 @@ async fn check(
             return Ok((Verdict::unchecked(id, problem), region.end_key));
         }
         let answer = match leader {
-            None => Err("it has no leader".to_owned()),
+            None => Err(Status::unavailable("it has no leader")),
             Some(address) => request_check(global, link.cluster_id(), &address, region.id).await,
         };
         let problem = match answer {
@@ -152,13 +152,24 @@ async fn check(
                 return Ok((Verdict::of(region.id, answer), end));
             }
             Ok(refused) => refused.error,
-            Err(problem) => problem,
+            Err(status) if is_refusal(&status) => {
+                return Err(Failure::Refused(status.message().to_owned()));
+            }
+            Err(status) => status.message().to_owned(),
         };
         if Instant::now() >= until {
             return Ok((Verdict::unchecked(region.id, problem), region.end_key));
         }
         sleep(RETRY_INTERVAL).await;
     }
+}
+
+/// Returns whether the caller is refused, which no retry and no other region can change.
+fn is_refusal(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::PermissionDenied | Code::Unauthenticated
+    )
 }
 
 async fn locate(link: &Link, start: &Bytes) -> Result<RegionLocation, Failure> {
@@ -189,9 +200,12 @@ async fn request_check(
     cluster: u64,
     address: &str,
     region: u64,
-) -> Result<CheckRegionResponse, String> {
-    let unreachable =
-        |error| format!("the store of its leader, at {address}, cannot be reached: {error}");
+) -> Result<CheckRegionResponse, Status> {
+    let unreachable = |error| {
+        Status::unavailable(format!(
+            "the store of its leader, at {address}, cannot be reached: {error}"
+        ))
+    };
     let channel = global.credentials.for_long_calls().open_channel(address);
     let channel = channel.await.map_err(unreachable)?;
     let recipient = Recipient::Store {
@@ -202,7 +216,6 @@ async fn request_check(
     request.set_timeout(global.timeout.unwrap_or(REGION_TIMEOUT));
     let answer = CheckClient::new(channel.to(recipient))
         .check_region(request)
-        .await;
-    let answer = answer.map_err(|status| status.message().to_owned())?;
+        .await?;
     Ok(answer.into_inner())
 }
