@@ -44,6 +44,31 @@ groups:
         for: 2m
         annotations:
           summary: "{{ $labels.instance }} cannot flush or compact: see tinykv-ctl status and its log"
+      - alert: TinykvTaskFails
+        expr: tinykv_store_task_fails == 1
+        for: 5m
+        annotations:
+          summary: "{{ $labels.instance }} cannot trim a journal, or sweep pages, locks or versions: see tinykv-ctl status"
+      - alert: TinykvDamageRemains
+        expr: tinykv_store_damaged == 1 or tinykv_damaged_regions > 0
+        for: 15m
+        annotations:
+          summary: "{{ $labels.instance }} has damage that is not repaired yet: see tinykv-ctl status"
+      - alert: TinykvDamageFound
+        expr: tinykv_store_verification_found > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} counted {{ $value }} damaged files in its last verification: check its disk"
+      - alert: TinykvReplicasDiffer
+        expr: tinykv_store_different_regions > 0
+        for: 1m
+        annotations:
+          summary: "{{ $labels.instance }} found {{ $value }} regions whose replicas differ: see tinykv-ctl status"
+      - alert: TinykvVerificationOverdue
+        expr: tinykv_store_verification_overdue == 1
+        for: 1h
+        annotations:
+          summary: "{{ $labels.instance }} has not finished a search for damage in two intervals: see tinykv-ctl status"
       - alert: TinykvInboxDrops
         expr: rate(tinykv_inbox_dropped_total[1m]) > 10
         for: 2m

@@ -51,17 +51,25 @@ function showHealth({ problems, since_ms, now_ms, stores, regions }) {
   update(byId("problems"), problems.map((it) => advice(it.text, since(since_ms[it.id]), it.command)));
 }
 
-function showSafety({ regions, regions_complete, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error }) {
+function showSafety({ regions, regions_complete, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error, integrity }) {
   const [lacking, isVerified] = [regions - regions_complete, (verified_age_ms ?? Infinity) < 8 * DAY_MS];
   if (regions_unavailable) say("risk", `${count(regions_unavailable, "region")} unavailable, without a majority`, "answer bad");
+  else if (integrity?.damaged_replicas) say("risk", `${count(integrity.damaged_replicas, "replica")} damaged`, "answer warn");
   else if (lacking) say("risk", `${count(lacking, "region")} without all replicas, but available`, "answer warn");
   else if (replicas < 2) say("risk", "Yes, with a single disk", "answer warn");
   else say("risk", `Every key is on ${replicas} stores`, "answer");
   const age = (ms) => (ms == null ? "none" : `${duration(ms)} old`);
+  const pass = (name, last, finding) => {
+    if (!last) return [name, "off", "warn"];
+    const text = last.age_ms == null ? "not yet" : `${duration(last.age_ms)} ago`;
+    return [name, last.found ? `${text}, ${number(last.found)} ${finding}` : text, last.found || last.is_overdue ? "warn" : ""];
+  };
   figures("safety", [
     ["complete regions", `${number(regions_complete)} of ${number(regions)}`],
     ["last backup", age(backup_age_ms)],
     ["last verified backup", age(verified_age_ms), isVerified ? "good" : "warn"],
+    pass("files verified", integrity?.verification, "damaged"),
+    pass("replicas compared", integrity?.comparison, "different"),
   ]);
   const advices = [
     backup_error && [`The last backup failed: ${backup_error}`, "create URL --wait"],

@@ -4,6 +4,7 @@
 
 mod feeds;
 mod ids;
+mod integrity;
 mod network;
 mod operators;
 mod rows;
@@ -28,6 +29,7 @@ use crate::view::{
 pub use feeds::feed_settings_to_proto;
 pub(crate) use feeds::feed_stats_to_proto;
 pub use ids::{split_ids_to_proto, timestamp_to_proto};
+pub(crate) use integrity::{integrity_to_proto, pass_from_proto};
 pub(crate) use network::network_to_proto;
 pub use operators::manual_from_proto;
 pub(crate) use rows::{rows_to_proto, state_copy, state_from_rows};
@@ -176,6 +178,11 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
         stalled_ms: heartbeat.stalled_ms,
         disk_bytes: heartbeat.disk_bytes,
         maintenance_failure: heartbeat.maintenance_failure.clone(),
+        task_failure: heartbeat.task_failure.chars().take(TEXT_MAX).collect(),
+        integrity: heartbeat
+            .integrity
+            .as_ref()
+            .map(integrity::integrity_from_proto),
         is_stopping: stats.is_stopping,
         damaged_regions: stats.damaged_regions_id.clone(),
         slow_score: stats.slow_score,

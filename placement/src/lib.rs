@@ -15,6 +15,7 @@
 //! * [`convert`]: conversions to and from wire messages.
 //! * [`problems`]: detection of cluster problems.
 //! * [`feeds`]: the summary of change feeds.
+//! * [`integrity`]: the summary of the searches for damage.
 //! * `monitor`: samples of the last hour.
 //!
 //! [`core`] assembles a member. `leader_loop` starts and ends leaderships, plans, and allocates ids
@@ -44,6 +45,7 @@ pub mod core;
 pub mod deadlocks;
 pub mod feeds;
 pub mod ids;
+pub mod integrity;
 pub mod machine;
 mod members;
 pub mod membership;

@@ -6,6 +6,7 @@ use serde::Serialize;
 use tinykv_proto::metapb::StoreState;
 use tinykv_proto::placement::{OverviewResponse, StoreStatus};
 
+use crate::integrity::Integrity;
 use crate::network::id_of;
 
 /// Minimum duration of a reported disk stall. A shorter one may be a single slow write, because a
@@ -48,6 +49,15 @@ impl Problem {
             text: text.into(),
             command: format!("tinykv-ctl {arguments}"),
         }
+    }
+
+    /// Returns whether the problem concerns only stored data, and so can outlast a complete start.
+    pub fn is_about_data(&self) -> bool {
+        let kind = self.id.split(' ').next();
+        matches!(
+            kind,
+            Some("damage" | "irreparable" | "different" | "task" | "backup")
+        )
     }
 
     /// Creates the problem for a placement member that does not respond.
@@ -136,6 +146,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
             None => problems.push(Problem::new("replicas", text, "region list --incomplete")),
         }
     }
+    problems.extend(data_problems(overview));
     // A manual backup reports its failure to its caller.
     if let Some(backups) = &overview.backups
         && let Some(schedule) = &backups.schedule
@@ -161,6 +172,50 @@ fn replacement_of(status: &StoreStatus, overview: &OverviewResponse) -> Option<u
             .find(|it| it.address == old.address)?
             .id,
     )
+}
+
+/// Returns the problems of regions whose data needs an operator's decision.
+fn data_problems(overview: &OverviewResponse) -> impl Iterator<Item = Problem> {
+    let stores = overview.stores.iter();
+    let irreparable = stores.flat_map(|it| &it.irreparable_region_ids).min();
+    let irreparable = irreparable.map(|id| {
+        let text = format!("every replica of region {id} is damaged: some keys need a backup");
+        Problem::new("irreparable", text, &format!("explain region {id}"))
+    });
+    let different = Integrity::of(overview).different_regions.first().map(|id| {
+        let arguments = format!("check {id}  # then `region remove-peer` for the one that differs");
+        Problem::new(
+            "different",
+            format!("the replicas of region {id} differ"),
+            &arguments,
+        )
+    });
+    irreparable.into_iter().chain(different)
+}
+
+fn damage_problem(status: &StoreStatus, address: &str) -> Option<Problem> {
+    let (id, regions) = (id_of(status), &status.damaged_region_ids);
+    let damage = status
+        .integrity
+        .as_ref()
+        .map(|it| it.damage.as_str())
+        .filter(|it| !it.is_empty());
+    let (state, arguments) = match regions.first() {
+        Some(first) => (
+            format!(
+                "waits for {} of its replicas to be rebuilt: {}",
+                regions.len(),
+                damage.unwrap_or("they are damaged")
+            ),
+            format!("explain region {first}"),
+        ),
+        None => (
+            format!("is replacing a file: {}", damage?),
+            format!("explain store {id}"),
+        ),
+    };
+    let text = format!("store {id} ({address}) {state}");
+    Some(Problem::new(format!("damage {id}"), text, &arguments))
 }
 
 fn is_silent(status: &StoreStatus) -> bool {
@@ -249,6 +304,12 @@ fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
             status.maintenance_failure
         );
         problems.push(Problem::new(format!("maintenance {id}"), text, "doctor"));
+    }
+    problems.extend(damage_problem(status, &address));
+    // A full, stalled or damaged disk already explains a failing task.
+    if problems.is_empty() && !status.task_failure.is_empty() {
+        let text = format!("store {id} ({address}) {}", status.task_failure);
+        problems.push(Problem::new(format!("task {id}"), text, "doctor"));
     }
     if !status.unreachable_from.is_empty() {
         let from: Vec<String> = status.unreachable_from.iter().map(u64::to_string).collect();

@@ -9,6 +9,7 @@
 
 mod addition_limit;
 mod flow;
+mod integrity;
 mod reachability;
 mod regions;
 mod stores;
@@ -25,6 +26,7 @@ use crate::state::{Settings, State, StoreLifecycle, StoreRecord};
 
 pub use addition_limit::AdditionLimit;
 pub use flow::{Amount, Flow, TrafficSample};
+pub use integrity::{IntegrityStats, PassStats};
 pub use reachability::{Reachability, UnreachableReport};
 pub use regions::{RegionReport, RegionStats, RegionView, StaleTerm, UnsplittableReason};
 pub use stores::{FeedStats, NetworkStats, SplitThresholds, StoreState, StoreStats, StoreView};

@@ -254,7 +254,7 @@ async fn wait_until_ready(link: &Link, stores: usize) -> Result<(), Failure> {
 }
 
 fn is_ready(overview: &Overview, stores: usize) -> bool {
-    overview.stores_up() >= stores && overview.is_healthy()
+    overview.stores_up() >= stores && overview.is_started
 }
 
 async fn first_exit(processes: &mut [Process]) -> Failure {

@@ -2,6 +2,7 @@
 
 mod backups;
 pub(crate) mod feeds;
+pub(crate) mod integrity;
 pub(crate) mod network;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use serde::Serialize;
 use tinykv_client::Address;
 use tinykv_client::placement::Link;
 use tinykv_placement::feeds::Feeds;
+use tinykv_placement::integrity::Integrity;
 use tinykv_placement::network::Network;
 use tinykv_placement::problems::{self, Probe, Probes, Problem};
 use tinykv_proto::placement::{
@@ -26,6 +28,9 @@ pub(crate) use backups::{Backups, describe_parts};
 pub(crate) struct Overview {
     /// Whether every store is up and every region has a leader and all its replicas.
     pub(crate) healthy: bool,
+    /// Whether the cluster is healthy apart from the state of its data and backups.
+    #[serde(skip)]
+    pub(crate) is_started: bool,
     /// The current problems, one sentence each.
     pub(crate) problems: Vec<String>,
     /// A suggested command for each problem.
@@ -50,6 +55,7 @@ pub(crate) struct Overview {
     pub(crate) regions_without_majority: u64,
     pub(crate) operators: Vec<Operator>,
     pub(crate) backups: Backups,
+    pub(crate) integrity: Integrity,
     pub(crate) network: Network,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) feeds: Option<Feeds>,
@@ -97,6 +103,9 @@ pub(crate) struct Store {
     /// The error from failing flushes or compactions; empty if there is none.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) maintenance_failure: String,
+    /// The error of a background task that keeps failing; empty if there is none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) task_failure: String,
     /// Duration of the current disk stall.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stalled_ms: Option<u64>,
@@ -225,8 +234,10 @@ impl Overview {
         let region_list: Vec<Region> = answer.regions.iter().map(region_from_proto).collect();
         let problems = problems::find_all(answer, probes);
         let network = Network::of(answer);
+        let integrity = Integrity::of(answer);
         Overview {
             healthy: problems.is_empty(),
+            is_started: problems.iter().all(Problem::is_about_data),
             problems: problems.iter().map(|it| it.text.clone()).collect(),
             commands: problems.into_iter().map(|it| it.command).collect(),
             notes: [
@@ -234,9 +245,11 @@ impl Overview {
                 &network.zone_warnings,
                 &network.link_warnings,
                 &network.refusals,
+                &integrity.warnings,
             ]
             .concat(),
             network,
+            integrity,
             cluster_version: answer.cluster_version,
             cluster_version_possible: answer.cluster_version_possible,
             clock_ahead_ms: answer.clock_ahead_ms,
@@ -385,6 +398,7 @@ fn store_from_proto(status: &StoreStatus) -> Store {
             .collect(),
         is_out_of_space: status.is_out_of_space,
         maintenance_failure: status.maintenance_failure.clone(),
+        task_failure: status.task_failure.clone(),
         stalled_ms: status.stalled_ms,
         unreachable_from: status.unreachable_from.clone(),
         unreachable_reason: status.unreachable_reason.clone(),

@@ -50,6 +50,10 @@ impl Cluster<'_> {
         );
         let states = [
             (
+                self.first_damaged(region).is_some(),
+                "a damaged peer stays until another replica has proved to be whole",
+            ),
+            (
                 self.is_in_cooldown(region),
                 "the rules leave it alone for a minute after a manual command",
             ),
@@ -93,7 +97,7 @@ impl Cluster<'_> {
         notes
     }
 
-    /// Returns whether at most half of a region's voters are undamaged and on live stores.
+    /// Returns whether at most half of a region's voters still vote and are on live stores.
     pub(crate) fn lacks_majority(self, region: &RegionView) -> bool {
         let is_heard = |store| {
             matches!(
@@ -103,7 +107,7 @@ impl Cluster<'_> {
         };
         let heard = region
             .voters()
-            .filter(|peer| is_heard(peer.store) && !self.is_damaged(region, *peer));
+            .filter(|peer| is_heard(peer.store) && !self.is_stopped(region, *peer));
         2 * heard.count() <= region.voters().count()
     }
 }

@@ -15,7 +15,8 @@
 //!
 //! A damaged peer is never repaired in place and never returns under its id (D6). Its replacement
 //! is built on another store. If every other store already has a peer, the damaged one is removed
-//! first, and its store gets a new peer with a new id.
+//! first, and its store gets a new peer with a new id. Before all else, a damaged leader hands over to
+//! a healthy voter.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,6 +158,16 @@ impl<'a> Checker<'a> {
     }
 
     fn check(&self, region: &RegionView) -> Option<(Action, Reason)> {
+        if let Some((leader, successor)) = self.cluster.leader_to_relieve(region) {
+            let action = Action::TransferLeader {
+                from: leader.store,
+                to: successor.store,
+            };
+            return Some((action, self.reason(region, Rule::DamagedReplica)));
+        }
+        if self.cluster.is_irreparable(region) {
+            return None;
+        }
         let wanted = self.cluster.view.replicas_wanted as usize;
         let voters = region.voters().count();
         if let Some(decided) = self.check_learners(region, voters < wanted) {
@@ -307,8 +318,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Removes a damaged voter first, so that its store can take a new peer afterwards. Applies
-    /// only if no other store could take one and a majority of the configured voters remain
-    /// healthy.
+    /// only if no other store could take one and the region can do without this one.
     fn remove_damaged_first(&self, region: &RegionView, peer: Peer) -> Option<Action> {
         let mut stores = self.cluster.view.stores.keys();
         let elsewhere = stores.any(|store| {
@@ -316,11 +326,7 @@ impl<'a> Checker<'a> {
                 && region.region.peer_on(*store).is_none()
                 && !self.is_too_close(region, Some(peer), *store)
         });
-        let staying = region
-            .voters()
-            .filter(|other| other.id != peer.id && self.cluster.is_healthy(region, *other));
-        let enough = staying.count() > self.cluster.view.replicas_wanted as usize / 2;
-        if elsewhere || !enough {
+        if elsewhere || !self.cluster.may_discard(region, peer) {
             return None;
         }
         self.removal_action(region, peer)

@@ -20,8 +20,13 @@ impl Cluster<'_> {
 
     /// Like [`Cluster::is_healthy`], but also accepts peers that are not voters.
     fn is_healthy_in_any_role(self, region: &RegionView, peer: Peer) -> bool {
+        self.acknowledges(region, peer) && !self.is_damaged(region, peer)
+    }
+
+    /// Returns whether a peer keeps up with the log, even if it lacks a part of its data.
+    pub(super) fn acknowledges(self, region: &RegionView, peer: Peer) -> bool {
         let heard = matches!(self.state(peer.store), StoreState::Up | StoreState::Offline);
-        heard && region.is_caught_up(peer.id) && !self.is_damaged(region, peer)
+        heard && region.is_caught_up(peer.id) && !self.is_stopped(region, peer)
     }
 
     /// Returns whether all voters of a region are healthy and its leader is known.
@@ -40,36 +45,33 @@ impl Cluster<'_> {
             && !self.is_in_cooldown(region)
     }
 
-    /// Returns the region's first voter or learner that its store reported as damaged (D6).
-    pub(crate) fn first_damaged(self, region: &RegionView) -> Option<Peer> {
-        let mut peers = region.region.peers.iter().copied();
-        peers.find(|peer| self.is_damaged(region, *peer))
-    }
-
-    /// Returns whether the store reported the peer as damaged (D6).
-    pub(super) fn is_damaged(self, region: &RegionView, peer: Peer) -> bool {
-        self.view
-            .stores
-            .get(&peer.store)
-            .and_then(|store| store.damaged.get(&region.region.id))
-            .is_some_and(|damaged| *damaged == peer.id)
-    }
-
     /// Returns whether the voters have a healthy majority without `peer`. A learner can always be
-    /// removed.
+    /// removed, and so can a damaged voter that [may be discarded](Cluster::may_discard).
     pub(super) fn may_remove(self, region: &RegionView, peer: PeerId) -> bool {
         if region.learners().any(|learner| learner.id == peer) {
             return true;
         }
         let remaining: Vec<Peer> = region.voters().filter(|voter| voter.id != peer).collect();
         self.has_healthy_majority(region, &remaining)
+            || region
+                .region
+                .peer(peer)
+                .is_some_and(|it| self.may_discard(region, it))
     }
 
     /// Returns whether the voters have a healthy majority after `new` replaces `old`.
     pub(super) fn may_exchange(self, region: &RegionView, new: Peer, old: PeerId) -> bool {
         let staying = region.voters().filter(|voter| voter.id != old);
         let voters: Vec<Peer> = staying.chain([new]).collect();
+        // The new peer has a whole copy, so it improves on a damaged one whatever the others hold.
+        let is_repair = self.is_healthy_in_any_role(region, new)
+            && region
+                .region
+                .peer(old)
+                .is_some_and(|it| self.is_damaged(region, it));
+        let voting = voters.iter().filter(|it| self.acknowledges(region, **it));
         self.has_healthy_majority(region, &voters)
+            || (is_repair && voting.count() > voters.len() / 2)
     }
 
     /// Returns whether a majority of the future `voters` are healthy.

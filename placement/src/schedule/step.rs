@@ -220,7 +220,8 @@ impl Step {
         })
     }
 
-    /// Returns the peer that must catch up for this step, if it is damaged and so never will.
+    /// Returns the peer that must catch up for this step, or the leader that must send its
+    /// snapshot, if it is damaged.
     fn awaited_damaged_peer(&self, cluster: Cluster<'_>, region: &RegionView) -> Option<PeerId> {
         let peer = match self {
             Step::AddLearner { peer, .. } | Step::Promote { peer, .. } => *peer,
@@ -231,7 +232,13 @@ impl Step {
             | Step::Merge(_) => return None,
         };
         let there = region.region.peer(peer)?;
-        cluster.is_damaged(region, there).then_some(peer)
+        let leader = cluster
+            .leader_to_relieve(region)
+            .filter(|_| !region.is_caught_up(peer));
+        cluster
+            .is_damaged(region, there)
+            .then_some(peer)
+            .or(leader.map(|(leader, _)| leader.id))
     }
 }
 

@@ -114,6 +114,16 @@ fn apply_change(state: &State, change: Change, now_ms: u64) -> Result<Backups, S
             }
             next.error = result.error.chars().take(TEXT_MAX).collect();
         }
+        Change::Loss(loss) => {
+            if loss.lost_ms.contains(&next.completed_ms) {
+                next.completed_ms = loss.completed_ms;
+            }
+            if loss.lost_ms.contains(&next.verified_ms) {
+                next.verified_ms = loss.verified_ms;
+            }
+            // The verified backup may be in another place.
+            next.completed_ms = next.completed_ms.max(next.verified_ms);
+        }
         Change::VerifiedMs(at_ms) => next.verified_ms = next.verified_ms.max(at_ms.min(now_ms)),
     }
     Ok(next)

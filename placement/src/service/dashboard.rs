@@ -19,6 +19,7 @@ use tonic::{Request, Status};
 use super::{Leader, Service, to_millis};
 use crate::coordinator::Coordinator;
 use crate::feeds::Feeds;
+use crate::integrity::Integrity;
 use crate::monitor::SAMPLE_INTERVAL;
 use crate::network::Network;
 use crate::problems::{self, Probes, Problem};
@@ -76,6 +77,7 @@ impl Service {
             operators(&leadership.coordinator(), self.group().now()),
         );
         let (feeds, network) = (Feeds::of(&overview), Network::of(&overview));
+        let integrity = Integrity::of(&overview);
         let mut monitor = self.shared.monitor.lock();
         let (since, backups) = (
             monitor.track_problems(&problems, now_ms).clone(),
@@ -101,6 +103,7 @@ impl Service {
             "stores": overview.stores.iter().filter(|it| it.state != "tombstone").map(store_to_json).collect::<Vec<_>>(),
             "operators": operators,
             "feeds": feeds,
+            "integrity": integrity,
             "network": network,
             "samples": samples,
         });

@@ -12,8 +12,8 @@ use super::explain::refused_stores;
 use super::operators::list_running;
 use super::{Service, lag_bytes, respond, to_millis, zones};
 use crate::convert::{
-    down_to_proto, feed_stats_to_proto, network_to_proto, pending_to_proto, region_to_proto,
-    store_to_proto,
+    down_to_proto, feed_stats_to_proto, integrity_to_proto, network_to_proto, pending_to_proto,
+    region_to_proto, store_to_proto,
 };
 use crate::monitor::Monitor;
 use crate::readiness::VersionReadiness;
@@ -257,6 +257,7 @@ fn list_stores(
 ) -> Vec<placement::StoreStatus> {
     let (counts, settings) = (view.store_counts(), persisted.settings());
     let lags = lag_bytes(view);
+    let cluster = Cluster::new(view, settings, now);
     view.stores
         .iter()
         .map(|(id, store)| {
@@ -268,6 +269,10 @@ fn list_stores(
             let is_heard = matches!(state, StoreState::Up | StoreState::Offline);
             // The regions of a silent store get other leaders, which report the same journals.
             let feeds = store.stats.feeds.as_ref().filter(|_| is_heard);
+            let integrity = store.stats.integrity.as_ref().filter(|_| is_heard);
+            let damaged = || cluster.damaged_regions(store).filter(|_| is_heard);
+            let irreparable =
+                damaged().filter(|it| cluster.is_irreparable(it) && !cluster.lacks_majority(it));
             placement::StoreStatus {
                 store: Some(store_to_proto(&store.record)),
                 state: state.to_string(),
@@ -293,6 +298,10 @@ fn list_stores(
                     .filter(|_| is_heard)
                     .map(network_to_proto),
                 lag_bytes: lags[id],
+                integrity: integrity.map(integrity_to_proto),
+                damaged_region_ids: damaged().map(|it| it.region.id.0).collect(),
+                irreparable_region_ids: irreparable.map(|it| it.region.id.0).collect(),
+                task_failure: store.stats.task_failure.clone(),
                 is_needed: persisted.is_needed(*id),
                 slow_score: store.stats.slow_score,
                 additions_max: store.addition_limit.additions_max(settings),

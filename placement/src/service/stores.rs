@@ -16,6 +16,7 @@ use crate::convert::{
 };
 use crate::leadership::Leadership;
 use crate::readiness::{Process, SupportedVersions};
+use crate::schedule::Cluster;
 use crate::state::{
     Command, IDS_PER_COMMAND_MAX, Refusal, Reply, STORE_HEARTBEAT_INTERVAL_MS, Settings, State,
     StoreLifecycle, StoreRecord,
@@ -286,6 +287,8 @@ impl Service {
             leadership.on_tombstone_report(id, &tombstone_report_from_proto(&message), group.now());
         let drawn = self.leader_loop().allocate_timestamps(&leadership, 1).await;
         self.leader_loop().succession.confirm(group.now());
+        let to_verify = Cluster::new(leadership.coordinator().view(), &settings, group.now())
+            .regions_to_verify(id);
         Ok(pdpb::StoreHeartbeatResponse {
             header: Some(header),
             cluster_version: env!("CARGO_PKG_VERSION").into(),
@@ -301,6 +304,7 @@ impl Service {
             version_wanted,
             feeds: Some(feed_settings_to_proto(&settings)),
             move_bytes_per_s: u64::from(settings.move_kib_per_s) << 10,
+            verify_region_ids: to_verify.iter().map(|it| it.0).collect(),
             ..state_for_store(&group.state().read(), id, message.state_revision)
         })
     }

@@ -9,6 +9,7 @@ use tinykv_replica::StoreId;
 
 use super::ClusterView;
 use super::addition_limit::AdditionLimit;
+use super::integrity::IntegrityStats;
 use super::reachability::UnreachableReport;
 use crate::state::{Settings, StoreLifecycle, StoreRecord};
 
@@ -85,6 +86,10 @@ pub struct StoreStats {
     pub stalled_ms: Option<u64>,
     /// The error of failing flushes or compactions. Empty if they succeed.
     pub maintenance_failure: String,
+    /// The reason a background task on a region keeps failing. Empty if none does.
+    pub task_failure: String,
+    /// The store's damage and its searches for damage. Older releases report none.
+    pub integrity: Option<IntegrityStats>,
     /// Whether the store is shutting down gracefully. It then gets no leaders or peers.
     pub is_stopping: bool,
     /// Regions whose replica on the store is damaged and must be replaced (D6).

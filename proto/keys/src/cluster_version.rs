@@ -58,6 +58,9 @@ pub const STATE_COPIES_FROM: u32 = 7;
 /// Transactions that lock no missing keys, and whose record has only the span of their keys.
 pub const LARGE_TRANSACTIONS_FROM: u32 = 7;
 
+/// The file in which a store keeps the progress of its searches for damage.
+pub const VERIFICATION_FROM: u32 = 7;
+
 /// The setting `move_kib_per_s`.
 pub const BANDWIDTH_FROM: u32 = 7;
 

@@ -742,9 +742,66 @@ pub struct StoreHeartbeatRequest {
     /// The store's links and readiness. Older releases send none.
     #[prost(message, optional, tag = "1017")]
     pub network: ::core::option::Option<NetworkStats>,
+    /// The store's damage and its searches for damage. Older releases send none.
+    #[prost(message, optional, tag = "1018")]
+    pub integrity: ::core::option::Option<IntegrityStats>,
+    /// The reason a background task on a region keeps failing; empty if none does.
+    #[prost(string, tag = "1019")]
+    pub task_failure: ::prost::alloc::string::String,
     /// The revision of the store's copy of placement's state; 0 if it has none.
     #[prost(uint64, tag = "1028")]
     pub state_revision: u64,
+}
+/// TinyKV: a store's damage and its searches for damage.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct IntegrityStats {
+    /// The peers that lack a part of their data. They may still vote.
+    #[prost(message, repeated, tag = "1")]
+    pub unreadable_peers: ::prost::alloc::vec::Vec<UnreadablePeer>,
+    /// The peers of `verify_region_ids` whose data the store has read without an error.
+    #[prost(uint64, repeated, tag = "2")]
+    pub intact_peer_ids: ::prost::alloc::vec::Vec<u64>,
+    /// The error of a damaged file that is still in use; empty if there is none.
+    #[prost(string, tag = "3")]
+    pub damage: ::prost::alloc::string::String,
+    /// The regions whose replicas differed when this store last compared them.
+    #[prost(uint64, repeated, tag = "4")]
+    pub different_region_ids: ::prost::alloc::vec::Vec<u64>,
+    /// The verification of the store's files; absent if it is switched off.
+    #[prost(message, optional, tag = "5")]
+    pub verification: ::core::option::Option<PassStats>,
+    /// The comparison of replicas; absent if it is switched off.
+    #[prost(message, optional, tag = "6")]
+    pub comparison: ::core::option::Option<PassStats>,
+}
+/// TinyKV: a peer that lacks a part of its data.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnreadablePeer {
+    /// Its region.
+    #[prost(uint64, tag = "1")]
+    pub region_id: u64,
+    /// The peer.
+    #[prost(uint64, tag = "2")]
+    pub peer_id: u64,
+}
+/// TinyKV: the last complete pass of a periodic search for damage.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PassStats {
+    /// The time since its end, in milliseconds; absent before the first one.
+    #[prost(uint64, optional, tag = "1")]
+    pub age_ms: ::core::option::Option<u64>,
+    /// The bytes verified, or the regions compared.
+    #[prost(uint64, tag = "2")]
+    pub checked: u64,
+    /// The damaged files, or the regions whose replicas differ.
+    #[prost(uint64, tag = "3")]
+    pub found: u64,
+    /// The regions in which a replica did not answer.
+    #[prost(uint64, tag = "4")]
+    pub skipped: u64,
+    /// No pass has ended for two intervals.
+    #[prost(bool, tag = "5")]
+    pub is_overdue: bool,
 }
 /// TinyKV: the change feeds of the regions that a store leads.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -854,6 +911,9 @@ pub struct StoreHeartbeatResponse {
     /// The setting `move_kib_per_s`, in bytes per second; 0 from older releases.
     #[prost(uint64, tag = "1010")]
     pub move_bytes_per_s: u64,
+    /// Regions whose local replica the store should verify, so that a damaged one can be discarded.
+    #[prost(uint64, repeated, tag = "1011")]
+    pub verify_region_ids: ::prost::alloc::vec::Vec<u64>,
     /// The number of replicas that remain on the stores which this one replaces.
     #[prost(uint64, tag = "1016")]
     pub replicas_to_replace: u64,

@@ -763,6 +763,18 @@ pub struct StoreStatus {
     /// The approximate bytes of committed log that its replicas lack.
     #[prost(uint64, tag = "23")]
     pub lag_bytes: u64,
+    /// Its damage and its searches for damage, unless it is silent or of an older release.
+    #[prost(message, optional, tag = "24")]
+    pub integrity: ::core::option::Option<super::super::pdpb::IntegrityStats>,
+    /// The regions whose replica on this store is damaged.
+    #[prost(uint64, repeated, tag = "25")]
+    pub damaged_region_ids: ::prost::alloc::vec::Vec<u64>,
+    /// Those of them whose other voters are all damaged too.
+    #[prost(uint64, repeated, tag = "26")]
+    pub irreparable_region_ids: ::prost::alloc::vec::Vec<u64>,
+    /// The reason a background task on a region keeps failing; empty if none does.
+    #[prost(string, tag = "27")]
+    pub task_failure: ::prost::alloc::string::String,
 }
 /// The status of a region.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -846,7 +858,7 @@ pub struct BackupsRequest {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
     /// The update to apply first; absent for no change.
-    #[prost(oneof = "backups_request::Change", tags = "2, 3, 4")]
+    #[prost(oneof = "backups_request::Change", tags = "2, 3, 4, 5")]
     pub change: ::core::option::Option<backups_request::Change>,
 }
 /// Nested message and enum types in `BackupsRequest`.
@@ -863,7 +875,23 @@ pub mod backups_request {
         /// Records that the backup taken at this time was verified.
         #[prost(uint64, tag = "4")]
         VerifiedMs(u64),
+        /// Records that backups were removed or found damaged.
+        #[prost(message, tag = "5")]
+        Loss(super::BackupLoss),
     }
+}
+/// Backups that a place no longer offers. Each backup is given by its time, in milliseconds.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupLoss {
+    /// The backups that were removed or are damaged.
+    #[prost(uint64, repeated, tag = "1")]
+    pub lost_ms: ::prost::alloc::vec::Vec<u64>,
+    /// The cluster's newest whole backup that remains in the place; 0 if there is none.
+    #[prost(uint64, tag = "2")]
+    pub completed_ms: u64,
+    /// The newest of those that is verified; 0 if there is none.
+    #[prost(uint64, tag = "3")]
+    pub verified_ms: u64,
 }
 /// The status, unless the header holds an error (INVALID_VALUE: nothing changed).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

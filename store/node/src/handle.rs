@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tinykv_engine::Engine;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
 use tinykv_process::identity::Identity;
@@ -76,7 +77,7 @@ pub struct NodeHandle<S: StateMachine> {
 pub(crate) struct Inner<S: StateMachine> {
     pub(crate) identity: Identity,
     pub(crate) env: Arc<dyn Env>,
-    pub(crate) lsm: Lsm,
+    pub(crate) engine: Engine,
     pub(crate) pool: Pool,
     pub(crate) checksums: Arc<Checksums>,
     pub(crate) directory: Arc<Directory>,
@@ -116,7 +117,12 @@ impl<S: StateMachine> NodeHandle<S> {
 
     /// Returns the storage engine, for taking snapshots.
     pub fn lsm(&self) -> &Lsm {
-        &self.inner.lsm
+        self.inner.engine.lsm()
+    }
+
+    /// Returns the tree together with the log, for verifying their files.
+    pub fn engine(&self) -> &Engine {
+        &self.inner.engine
     }
 
     /// Returns the thread pool for reads that block on the disk.

@@ -204,7 +204,7 @@ impl<S: StateMachine> Node<S> {
         self.pool.close();
         let other_threads = self.other_threads;
         log_join_failure(runtime.spawn_blocking(move || other_threads.join()).await);
-        self.handle.inner.lsm.close();
+        self.handle.lsm().close();
     }
 
     /// Transfers all leaderships that can be transferred within [`NodeOptions::evict_time_max`].
@@ -425,7 +425,7 @@ impl<S: StateMachine> SharedState<S> {
             inner: Arc::new(Inner {
                 identity: self.identity,
                 env: Arc::clone(&self.env),
-                lsm: storage.lsm().clone(),
+                engine: storage.engine.clone(),
                 pool: self.pool.clone(),
                 checksums: Arc::clone(&self.checksums),
                 directory: Arc::clone(&self.directory),

@@ -13,6 +13,7 @@ pub mod long_reads;
 pub mod placement;
 pub mod platform;
 pub(crate) mod state_copy;
+pub mod task_failures;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use feeds::FeedState;
 use intervals::Intervals;
 use long_reads::LongReads;
 use platform::Platform;
+use task_failures::TaskFailures;
 
 /// The state that all tasks of a store share. Clones refer to the same state.
 #[derive(Clone)]
@@ -47,6 +49,8 @@ pub struct StoreContext {
     pub long_reads: Arc<LongReads>,
     /// The settings and statistics of change feeds.
     pub feeds: Arc<FeedState>,
+    /// The background tasks that keep failing.
+    pub task_failures: Arc<TaskFailures>,
     /// The signal that stops background tasks.
     pub stop: Stop,
     /// Reports a fatal error, such as this store's removal from the cluster.

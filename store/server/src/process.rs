@@ -58,7 +58,7 @@ use crate::context::placement::{Placement, Stores, call_failure};
 use crate::context::platform::NodePlatform;
 use crate::raw::expiry::{self, Expiry};
 use crate::regions::consistency::{self, Checker};
-use crate::regions::{RegionsContext, load_split};
+use crate::regions::{RegionsContext, integrity, load_split};
 use crate::serve::Calls;
 use config::{Settings, Switch};
 use hooks::StoreHooks;
@@ -178,6 +178,7 @@ struct Store {
     services: Services,
     /// The compaction filter for expired values.
     expiry: Arc<Expiry>,
+    checker: Checker,
     /// The metrics of load splits.
     load_splits: load_split::Metrics,
     /// The tasks for reporting and orders, which are stopped first.
@@ -242,7 +243,7 @@ impl Store {
         let options = resp::unit_options(&settings, &shares, &hooks);
         let services = Services::new(calls, &context, options, Arc::clone(&hooks.tails));
         let probes = Probes::new(fatal, stop.clone(), readiness_check(cluster, node.handle()));
-        let checker = Checker::new(node.handle(), Arc::clone(&env), stores.clone());
+        let checker = Checker::new(node.handle(), context.clone(), stores.clone());
         let process = (listening_on, placement.credentials(), shares.budget);
         let mut routes = routes::routes(&services, &context, &hooks, &settings, process)?
             .add_service(ProcessServer::new(node.handle()))
@@ -290,6 +291,7 @@ impl Store {
             context,
             services,
             expiry,
+            checker,
             load_splits,
             reporters,
             servers,
@@ -327,6 +329,16 @@ impl Store {
         let figures = self.load_splits.clone();
         let looks = load_split::run(self.context.clone(), thresholds, figures);
         self.reporters.spawn_long_running("load", looks);
+        if let Some(schedule) = self.settings.schedule(self.settings.verify_every_s) {
+            let passes = integrity::verification::run(context.clone(), schedule);
+            self.reporters.spawn_long_running("verification", passes);
+        }
+        if let Some(schedule) = self.settings.schedule(self.settings.compare_every_s) {
+            let passes = consistency::periodic::run(self.checker.clone(), schedule);
+            self.reporters.spawn_long_running("comparison", passes);
+        }
+        let rechecks = consistency::periodic::recheck(self.checker.clone());
+        self.reporters.spawn_long_running("differences", rechecks);
         let expiry = Arc::clone(&self.expiry);
         self.reporters
             .spawn_long_running("expiry", expiry::run(StoreContext::clone(context), expiry));
@@ -361,6 +373,7 @@ fn store_context(
         cluster: Arc::clone(&hooks.cluster),
         long_reads: Arc::default(),
         feeds: Arc::default(),
+        task_failures: Arc::default(),
         stop,
         fatal,
     }

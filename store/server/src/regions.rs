@@ -2,10 +2,11 @@
 //!
 //! [`reporting`] sends heartbeats for the [`changed`] regions and executes placement's orders.
 //! [`splitting`] splits a region on request (`split_call`) or by size, and [`load_split`] by load.
-//! [`consistency`] compares the replicas of a region.
+//! [`consistency`] compares the replicas of a region, and [`integrity`] searches for damage.
 
 pub mod changed;
 pub mod consistency;
+pub mod integrity;
 pub mod load_split;
 pub mod reporting;
 pub(crate) mod split_call;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 use crate::context::StoreContext;
 use changed::ChangedRegions;
+use integrity::Integrity;
 use reporting::flows::Flows;
 use splitting::Splitter;
 use splitting::sizes::Sizes;
@@ -28,6 +30,8 @@ pub struct RegionsContext {
     pub changed_regions: Arc<ChangedRegions>,
     /// Splits regions.
     pub splitter: Arc<Splitter>,
+    /// The store's damage and its searches for damage.
+    pub integrity: Arc<Integrity>,
     /// The sizes of the regions that this store leads.
     sizes: Arc<Sizes>,
     /// This store's read and write traffic.
@@ -47,6 +51,7 @@ impl RegionsContext {
             store_context.intervals.order_time_max,
         );
         RegionsContext {
+            integrity: Arc::new(Integrity::load(&store_context)),
             store_context,
             changed_regions,
             splitter: Arc::new(splitter),

@@ -91,6 +91,8 @@ pub(super) enum SimEvent {
     NetworkDrill,
     /// The loss and rebuild of placement advance by a step.
     Rebuild,
+    /// The rot drill takes its next step.
+    RotDrill,
     /// A client's timer expires.
     ClientTimer { client: usize, attempt: u64 },
     /// A client starts its next task.

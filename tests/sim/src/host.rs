@@ -225,6 +225,7 @@ impl<S: StateMachine> Host<S> {
                 job_ios_max: 20,
                 failing_sync: None,
                 data_loss: None,
+                may_rot: false,
             },
             life: 0,
             running: None,

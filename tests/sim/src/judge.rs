@@ -168,6 +168,8 @@ const MUST_HIT_RARELY: &[&str] = &[
     "record_collected",
     "rebuilt_with_a_survivor",
     "rebuilt_without_a_store",
+    "rot_drill_passed",
+    "damaged_table_abandoned",
     "drill_of_hung_disk",
     "drill_of_crawling_disk",
     "drill_of_equal_disks",

@@ -106,6 +106,7 @@
 //! | D5, D6 | `Host::recover`: damage is detected, and a crash is not reported as damage; `D::on_recovered`: discarded entries never reappear; `D::on_send`: peers that were damaged or lost neither vote nor acknowledge |
 //! | D8 | liveness once space is available again; the checker: writes rejected meanwhile had no effect |
 //! | D9 | `placement::member`: a member with its log may participate; `world::members`: a process exits if and only if it was removed |
+//! | D10 | `world::rot_drill`: a rotten table is gone and its regions are whole within a time limit |
 //! | K1 | the checker: a rejected write is never visible |
 //! | K4 | `host/work`: an expired proposal is rejected immediately; the checker |
 //! | K2 | `client::fates` |

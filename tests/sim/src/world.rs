@@ -12,6 +12,7 @@ mod members;
 mod network_drill;
 mod placement;
 mod rebuild;
+mod rot_drill;
 mod size;
 mod topology;
 mod transactions;
@@ -51,6 +52,7 @@ use self::focus::Focus;
 use self::members::Newcomer;
 use self::network_drill::NetworkDrill;
 use self::rebuild::RebuildPhase;
+use self::rot_drill::RotDrill;
 use self::size::Size;
 
 /// Minimum number of successful operations for a run to be meaningful.
@@ -88,6 +90,8 @@ pub(super) struct World {
     has_wipes: bool,
     /// The progress of a seed that loses placement.
     rebuild: Option<RebuildPhase>,
+    /// The rot drill, which replaces the fault plan in some seeds.
+    rot_drill: Option<RotDrill>,
     /// The stopped processes whose hosts neither reset nor refuse connections.
     vanished: BTreeSet<StoreId>,
     /// All keys of the run.
@@ -117,7 +121,8 @@ impl World {
         let mut size = Size::generate(setup.profile, &mut random);
         let drill = Drill::for_seed(seed, setup, &mut random);
         let network_drill = NetworkDrill::of(seed, setup);
-        let is_drill = drill.is_some() || network_drill.is_some();
+        let rot_drill = RotDrill::of(seed, setup);
+        let is_drill = drill.is_some() || rot_drill.is_some() || network_drill.is_some();
         let setup = &if is_drill {
             Drill::without_other_faults(setup)
         } else {
@@ -130,6 +135,7 @@ impl World {
                 .map_or(size.members, NetworkDrill::members);
             (size.stores, weather) = (3, Conditions::HEALTHY);
         }
+        size = rot_drill.as_ref().map_or(size, |drill| drill.resize(size));
         let focus = Focus::of(seed, setup.profile);
         if let Some(focus) = focus {
             (size, weather) = (focus.resize(size), Conditions::HEALTHY);
@@ -149,13 +155,7 @@ impl World {
             })
             .map(|host| Store::new(host, Contacts::new(member_ids.clone())))
             .collect();
-        let members: Vec<Member> = member_ids
-            .iter()
-            .map(|id| {
-                let host = Host::new(*id, &mut random).restricted_to(setup);
-                Member::founder(host, &member_ids)
-            })
-            .collect();
+        let members = founders(&member_ids, setup, &mut random);
         let kinds = Keys::generate(size.keys_multiplier, &mut random);
         let keys = kinds.all();
         let (fewest, most) = setup.profile.clients();
@@ -202,6 +202,7 @@ impl World {
             network_drill,
             has_wipes: focus == Some(Focus::Wipes),
             rebuild,
+            rot_drill: None,
             vanished: BTreeSet::new(),
             keys,
             history: Vec::new(),
@@ -210,7 +211,7 @@ impl World {
             healed: None,
         };
         let world = if has_units { world.with_units() } else { world };
-        world.with_feeds(seed)
+        world.with_feeds(seed).with_rot(rot_drill)
     }
 
     /// Adds watchers if the seed has any. Their writers may replace all other clients.
@@ -387,6 +388,7 @@ impl World {
             SimEvent::Drill => self.step_drill()?,
             SimEvent::NetworkDrill => self.step_network_drill()?,
             SimEvent::Rebuild => self.step_rebuild()?,
+            SimEvent::RotDrill => self.step_rot_drill()?,
             SimEvent::CheckConvergence => self.check_convergence()?,
         }
         Ok(())
@@ -534,6 +536,13 @@ impl World {
         };
         (process, &mut self.context)
     }
+}
+
+fn founders(ids: &[StoreId], setup: &Setup, random: &mut Prng) -> Vec<Member> {
+    let hosts = ids
+        .iter()
+        .map(|id| Host::new(*id, random).restricted_to(setup));
+    hosts.map(|host| Member::founder(host, ids)).collect()
 }
 
 fn store_host(

@@ -117,6 +117,49 @@ fn failing_compactions_are_a_problem_while_the_store_reports_them() {
 }
 
 #[test]
+fn damage_and_failing_tasks_are_problems_and_past_damage_is_a_note() {
+    let with = |edit: fn(&mut StoreStatus)| {
+        let mut status = store(1, "up", Some(10));
+        edit(&mut status);
+        Overview::of(&answer(vec![status], 6, 6))
+    };
+    for (overview, text) in [
+        (
+            with(|it| it.task_failure = "cannot trim".to_owned()),
+            "cannot trim",
+        ),
+        (
+            with(|it| it.damaged_region_ids = vec![4, 5]),
+            "2 of its replicas",
+        ),
+        (
+            with(|it| it.irreparable_region_ids = vec![4]),
+            "every replica of region 4",
+        ),
+        (
+            with(|it| it.integrity.get_or_insert_default().damage = "7.sst".to_owned()),
+            "7.sst",
+        ),
+    ] {
+        assert!(
+            matches!(&overview.problems[..], [one] if one.contains(text)),
+            "{text}"
+        );
+        assert!(overview.is_started, "a playground must still start");
+    }
+    let repaired = with(|it| {
+        let pass = it
+            .integrity
+            .get_or_insert_default()
+            .verification
+            .get_or_insert_default();
+        (pass.age_ms, pass.found) = (Some(5_000), 1);
+    });
+    assert!(repaired.healthy && repaired.notes[0].contains("check its disk"));
+    assert!(super::integrity::describe(&repaired.integrity).contains("1 damaged file"));
+}
+
+#[test]
 fn an_unfinished_upgrade_and_a_wrong_clock_are_not_problems() {
     let stores = (1..=3).map(|id| store(id, "up", Some(10))).collect();
     let mut answer = answer(stores, 6, 6);

@@ -136,3 +136,76 @@ fn a_split_does_not_delay_replacing_a_damaged_peer() {
          automatically"
     );
 }
+
+/// Returns a cluster whose region 1 is led from store 1 and is unreadable on the given stores.
+fn unreadable_on(stores: u64, damaged: &[u64]) -> World {
+    let mut world = World::new(stores, 3);
+    world.region(1, &[1, 2, 3]);
+    for store in 1..=3 {
+        let peer = damaged
+            .contains(&store)
+            .then_some((GroupId(1), PeerId(100 + store)));
+        world.stats(store, |it| {
+            it.integrity.get_or_insert_default().unreadable.extend(peer)
+        });
+    }
+    world
+}
+
+/// Lets every store that is asked to verify region 1 find it intact, and returns those stores.
+fn verify(world: &mut World) -> Vec<u64> {
+    let cluster = Cluster::new(&world.view, &world.settings, NOW);
+    let asked: Vec<u64> = (1..=3)
+        .filter(|it| !cluster.regions_to_verify(StoreId(*it)).is_empty())
+        .collect();
+    for store in &asked {
+        world.stats(*store, |it| {
+            it.integrity.get_or_insert_default().intact = [PeerId(100 + store)].into()
+        });
+    }
+    asked
+}
+
+#[test]
+fn an_unreadable_voter_stays_until_another_replica_is_verified() {
+    for (damaged, asked) in [(&[2][..], &[1, 3][..]), (&[2, 3], &[1])] {
+        let mut world = unreadable_on(3, damaged);
+        assert_eq!(world.planned(), [""; 0]);
+        assert_eq!(verify(&mut world), asked);
+        assert_eq!(world.planned(), ["1: remove from 2 (damaged-replica)"]);
+        world.admit();
+        let mut operator = world.view.operators.take(GroupId(1)).expect("a removal");
+        let progress = operator.advance(&world.view, &world.settings, NOW);
+        assert!(matches!(progress, Progress::Order(_)), "{progress:?}");
+        world.known(1).region.peers.remove(1);
+        assert_eq!(world.planned(), ["1: add on 2 (missing-replica)"]);
+    }
+}
+
+#[test]
+fn an_unreadable_leader_hands_over_before_it_is_replaced() {
+    let world = unreadable_on(4, &[1, 2]);
+    let action = Action::TransferLeader {
+        from: StoreId(1),
+        to: StoreId(3),
+    };
+    assert_eq!(plan(&world.view, &world.settings, NOW)[0].action, action);
+}
+
+#[test]
+fn an_unreadable_voter_stays_if_its_data_or_its_vote_is_needed() {
+    let mut short_of_votes = unreadable_on(3, &[2]);
+    short_of_votes.silent_for(3, 60);
+    for mut world in [
+        unreadable_on(3, &[1, 2, 3]),
+        unreadable_on(4, &[1, 2, 3]),
+        short_of_votes,
+    ] {
+        assert_eq!(verify(&mut world), [0; 0]);
+        assert_eq!(world.planned(), [""; 0]);
+        let cluster = Cluster::new(&world.view, &world.settings, NOW);
+        let region = &world.view.regions[&GroupId(1)];
+        assert!(!cluster.lacks_majority(region));
+        assert!(region.voters().all(|it| !cluster.may_remove(region, it.id)));
+    }
+}

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use tinykv_env::Env;
 
 use super::starts::StartHistory;
-use super::{Identity, write};
+use super::{IDENTITY, Identity, read_checked, write};
+use crate::failure::Failure;
 use crate::version::{CLUSTER_VERSION_MIN, Versions};
 
 /// The mutable fields of the file.
@@ -97,6 +98,20 @@ impl IdentityRecord {
         self.raise_versions(version, version)
     }
 
+    /// Verifies the file. If it cannot be read, writes it again and returns the reason. Blocks on
+    /// disk I/O.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn verify(&self) -> io::Result<Option<Failure>> {
+        let written = self.written.lock();
+        let damage = read_checked(self.env.as_ref(), &self.dir, IDENTITY).err();
+        if let (Some(identity), Some(_)) = (&written.0, &damage) {
+            write(self.env.as_ref(), &self.dir, identity, &written.1)?;
+        }
+        Ok(damage)
+    }
+
     fn raise_versions(&self, in_force: u32, required: u32) -> io::Result<()> {
         self.change(|content| {
             let versions = &mut content.versions;
@@ -140,6 +155,21 @@ mod tests {
 
     fn open(path: &Path) -> DataDir {
         DataDir::open(OsEnv::shared(), path, Role::Store).expect("our own directory")
+    }
+
+    #[test]
+    fn a_damaged_file_is_written_again() {
+        let temp = tempfile::tempdir().expect("temp dir");
+        let mut dir = open(temp.path());
+        dir.establish(7, 11).expect("established");
+        assert!(dir.record().verify().expect("read").is_none());
+        std::fs::write(temp.path().join(IDENTITY), "rot").expect("damaged");
+        assert!(dir.record().verify().expect("written").is_some());
+        drop(dir);
+        assert_eq!(
+            open(temp.path()).identity().map(|it| it.member_id),
+            Some(11)
+        );
     }
 
     #[test]

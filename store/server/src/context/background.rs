@@ -1,18 +1,20 @@
 //! Reads and writes of local regions for the store's own tasks, which serve no client.
 
-use std::sync::Arc;
+use std::fmt::Display;
 use std::time::Duration;
 
 use tinykv_command::value::PlacementTime;
 use tinykv_command::{Command, Operation};
-use tinykv_lsm::{Lsm, LsmError};
+use tinykv_lsm::Lsm;
 use tinykv_machine::apply::MachineState;
 use tinykv_node::handle::RequestTarget;
 use tinykv_node::regions::directory::RegionEntry;
-use tinykv_replica::{Outcome, Region};
+use tinykv_raft::GroupId;
+use tinykv_replica::{Outcome, Refusal, Region};
 
 use super::StoreContext;
 use super::platform::Platform;
+use super::task_failures::{Step, Task};
 
 /// Time limit for one command.
 const TIME_MAX: Duration = Duration::from_secs(10);
@@ -32,18 +34,27 @@ pub(crate) fn leads_first_region(platform: &dyn Platform) -> bool {
 }
 
 /// Reads a region's data on a thread that may block on disk I/O. Returns `None` if the read fails.
-pub(crate) async fn read_region<T: Send + 'static>(
-    platform: &Arc<dyn Platform>,
+pub(crate) async fn read_region<T: Send + 'static, E: Display>(
+    context: &StoreContext,
+    task: Task,
     region: &Region,
-    look: impl FnOnce(&Lsm, &Region) -> Result<T, LsmError> + Send + 'static,
+    look: impl FnOnce(&Lsm, &Region) -> Result<T, E> + Send + 'static,
 ) -> Option<T> {
+    let (platform, key) = (&context.platform, (region.id, task, Step::Read));
     let (lsm, region) = (platform.lsm().clone(), region.clone());
-    let found = platform.on_pool(move || look(&lsm, &region)).await;
-    found.ok()?.ok()
+    let found = platform.on_pool(move || look(&lsm, &region).map_err(|error| error.to_string()));
+    let found = found.await.ok()?;
+    record(context, key, found.as_ref().err().cloned());
+    found.ok()
 }
 
 /// Proposes one of the store's own commands, and returns whether it was applied.
-pub(crate) async fn propose(context: &StoreContext, region: &Region, operation: Operation) -> bool {
+pub(crate) async fn propose(
+    context: &StoreContext,
+    task: Task,
+    region: &Region,
+    operation: Operation,
+) -> bool {
     let command = Command {
         now: PlacementTime(0),
         operation,
@@ -60,5 +71,35 @@ pub(crate) async fn propose(context: &StoreContext, region: &Region, operation: 
         deadline,
         answer_by: deadline,
     };
-    matches!(platform.propose(target, envelope).await, Outcome::Ok(_))
+    let error = match platform.propose(target, envelope).await {
+        Outcome::Ok(_) => None,
+        // The region has changed, and the next round starts from its new state.
+        Outcome::DefinitelyNot(Refusal::EpochNotMatch { .. } | Refusal::NotLeader { .. }) => {
+            return false;
+        }
+        Outcome::DefinitelyNot(refusal) => Some(format!("the write is refused ({refusal:?})")),
+        Outcome::Undetermined(reason) => Some(format!("the write is not confirmed ({reason:?})")),
+    };
+    let is_applied = error.is_none();
+    record(context, (region.id, task, Step::Write), error);
+    is_applied
+}
+
+/// Records an attempt of a task with its error, if it had one.
+pub(crate) fn record(context: &StoreContext, key: (GroupId, Task, Step), error: Option<String>) {
+    context
+        .task_failures
+        .record(key, error, context.platform.now());
+}
+
+/// Describes a task that keeps failing, if there is one.
+pub(crate) fn task_failure(context: &StoreContext) -> Option<String> {
+    let leads = |region| {
+        context
+            .platform
+            .directory()
+            .group(region)
+            .is_some_and(|it| it.view().leads)
+    };
+    context.task_failures.current(leads, context.platform.now())
 }

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use tinykv_backup::Location;
 use tinykv_command::Reply;
+use tinykv_engine::Engine;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
 use tinykv_node::handle::{NodeStats, RequestTarget};
@@ -87,6 +88,8 @@ pub trait LocalNode {
     fn directory(&self) -> &Directory;
     /// Returns the LSM tree.
     fn lsm(&self) -> &Lsm;
+    /// Returns the tree together with the log.
+    fn engine(&self) -> &Engine;
     /// Returns the status of each of `groups` that has a peer on this store.
     fn statuses_of<'a>(
         &'a self,

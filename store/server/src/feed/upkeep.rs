@@ -18,7 +18,8 @@ use tinykv_replica::Region;
 
 use super::FeedService;
 use crate::context::StoreContext;
-use crate::context::background::{propose, published_state};
+use crate::context::background::{propose, published_state, read_region};
+use crate::context::task_failures::Task;
 
 /// Maximum interval between rounds.
 const INTERVAL_MAX: Duration = Duration::from_secs(2);
@@ -151,17 +152,14 @@ impl Upkeep {
         let platform = &context.platform;
         let applied = platform.lsm().applied(OriginId(region.id.0));
         if applied != self.applied {
-            let (mut retention, copy) = (Retention::clone(&self.retention), region.clone());
+            let mut retention = Retention::clone(&self.retention);
             let (snapshot, now) = (platform.lsm().snapshot(), platform.now());
-            let update = move || {
+            let updated = read_region(context, Task::JournalTrim, region, move |_, region| {
                 retention
-                    .update(&snapshot, &copy, limits, now)
+                    .update(&snapshot, region, limits, now)
                     .map(|()| retention)
-            };
-            let updated = platform.on_pool(update).await.ok()?;
-            let warn =
-                |error: &_| tracing::warn!(region = %region.id, "cannot trim the journal: {error}");
-            (self.retention, self.applied) = (Arc::new(updated.inspect_err(warn).ok()?), applied);
+            });
+            (self.retention, self.applied) = (Arc::new(updated.await?), applied);
         }
         Some(())
     }
@@ -171,7 +169,14 @@ impl Upkeep {
 async fn execute(context: &StoreContext, region: Region, commands: Vec<JournalCommand>) -> GroupId {
     for command in commands {
         let is_end = matches!(command, JournalCommand::End(..));
-        if !propose(context, &region, Operation::Journal(Box::new(command))).await {
+        if !propose(
+            context,
+            Task::JournalTrim,
+            &region,
+            Operation::Journal(Box::new(command)),
+        )
+        .await
+        {
             break;
         }
         probe::hit(if is_end {

@@ -30,6 +30,7 @@ use crate::context::StoreContext;
 use crate::context::background::published_state;
 use crate::context::background::{leads_first_region, propose, read_region};
 use crate::context::platform::{Platform, RegionAnswer, RegionCall};
+use crate::context::task_failures::Task;
 
 /// Maximum number of locks scanned in one call.
 const LOCKS_AT_ONCE: u32 = 256;
@@ -151,26 +152,33 @@ async fn call_leader(
 
 /// Collects the garbage older than `cleared` in a region, if this store leads it.
 async fn collect(context: &StoreContext, entry: &RegionEntry, cleared: Timestamp) {
-    let platform = &context.platform;
     let view = entry.view();
     let Some(state) = view.state.as_ref().filter(|_| view.leads) else {
         return;
     };
     let region = &state.region;
-    if read_region(platform, region, has_versions).await != Some(true) {
+    if read_region(context, Task::VersionCollection, region, has_versions).await != Some(true) {
         return;
     }
     let safe_point = published_state(entry).safe_point;
     let raise = Operation::RaiseSafePoint(cleared);
-    if safe_point < cleared && !propose(context, region, raise).await {
+    if safe_point < cleared && !propose(context, Task::VersionCollection, region, raise).await {
         return;
     }
     let replaced = move |lsm: &Lsm, region: &Region| replaced_bodies(lsm, region, cleared);
-    while let Some(gone) = read_region(platform, region, replaced).await {
+    while let Some(gone) = read_region(context, Task::VersionCollection, region, replaced).await {
         let is_last = gone.len() < BODIES_AT_ONCE;
         let is_done = match gone.is_empty() {
             true => true,
-            false => propose(context, region, Operation::DropBodies(gone)).await,
+            false => {
+                propose(
+                    context,
+                    Task::VersionCollection,
+                    region,
+                    Operation::DropBodies(gone),
+                )
+                .await
+            }
         };
         // A refused command is retried in the next round.
         if is_last || !is_done {

@@ -13,6 +13,7 @@ use tinykv_process::reachable::{is_unspecified, reachable_address};
 use tinykv_process::settings::CommonArgs;
 use tinykv_redis::MultiMode;
 
+use crate::regions::integrity::Schedule;
 use crate::regions::load_split::watch::Thresholds;
 
 pub(crate) use tinykv_process::settings::ByteSize;
@@ -111,6 +112,18 @@ pub struct Settings {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub shards: Option<u16>,
 
+    /// Seconds between verifications of all files of this store; 0 for never
+    #[arg(long, value_name = "SECONDS", default_value_t = 604_800)]
+    pub verify_every_s: u32,
+
+    /// Seconds between comparisons of the replicas of each region; 0 for never
+    #[arg(long, value_name = "SECONDS", default_value_t = 604_800)]
+    pub compare_every_s: u32,
+
+    /// MiB per second that a verification or a scheduled comparison reads
+    #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
+    pub verify_mib_per_s: u32,
+
     /// Log a call as slow if it takes at least this many milliseconds
     #[arg(long, value_name = "MS", default_value_t = 500)]
     pub slow_log_ms: u64,
@@ -129,6 +142,14 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Returns the schedule of a search for damage, unless it is switched off.
+    pub(crate) fn schedule(&self, every_s: u32) -> Option<Schedule> {
+        (every_s > 0).then(|| Schedule {
+            interval: Duration::from_secs(every_s.into()),
+            bytes_per_s: u64::from(self.verify_mib_per_s) << 20,
+        })
+    }
+
     /// Validates the settings beyond what parsing the individual flags checks.
     ///
     /// # Errors

@@ -16,6 +16,7 @@ use crate::mvcc::{MvccService, deadlocks, gc};
 use crate::raw::RawService;
 use crate::raw::locks::sweeper;
 use crate::regions::RegionsContext;
+use crate::regions::integrity::repair;
 use crate::regions::load_split::watch::Thresholds;
 use crate::regions::reporting::{orphans, regions, store};
 use crate::regions::splitting::{Splitter, sizes};
@@ -84,7 +85,7 @@ impl Services {
         context: &RegionsContext,
         split_size: u64,
         by_load: Thresholds,
-    ) -> [(&'static str, PlatformFuture<'static, ()>); 8] {
+    ) -> [(&'static str, PlatformFuture<'static, ()>); 9] {
         let shared = || StoreContext::clone(context);
         let heartbeats = store::run(context.clone(), split_size, by_load);
         let upkeep = feed::upkeep::run(shared(), self.feeds.clone());
@@ -98,6 +99,7 @@ impl Services {
             ("sizes", Box::pin(sizes::run(context.clone(), split_size))),
             ("journals", Box::pin(upkeep)),
             ("watched locks", Box::pin(feed::locks::run(shared()))),
+            ("repair", Box::pin(repair::run(context.clone()))),
         ]
     }
 

@@ -7,7 +7,7 @@
 //! same log index, so writes need not stop. A lagging follower is compared if it reaches that index
 //! before the deadline.
 //!
-//! A difference is only reported: in the response, as an error in the log and in a metric
+//! A difference is only reported: in the response, to placement, in the log and in a metric
 //! (`tinykv_store_checks`), with the region, index, peers and all checksums. Checksums cannot prove
 //! which replica is wrong. It is probably the one outside the majority, but a bug shared by two
 //! replicas looks the same. The operator decides, and removes a peer with `region remove-peer`.
@@ -21,6 +21,7 @@
 pub mod compare;
 pub(crate) mod grpc;
 mod metrics;
+pub(crate) mod periodic;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +29,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use tinykv_env::Env;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::regions::checksum::ReplicaChecksum;
@@ -37,11 +37,13 @@ use tinykv_proto::check as pb;
 use tinykv_proto::check::check_client::CheckClient;
 use tinykv_raft::{EntryId, GroupId, LogIndex, Term};
 use tinykv_replica::{
-    AdminAction, AdminCommand, Answer, Outcome, Peer, Refusal, Region, RegionEpoch,
+    AdminAction, AdminCommand, Answer, Outcome, Peer, Refusal, Region, RegionEpoch, StoreId,
 };
-use tinykv_tls::Recipient;
+use tinykv_tls::{Channel, Recipient};
 use tonic::Request;
 
+use super::RegionsContext;
+use super::integrity::metrics::Gauges;
 use compare::Comparison;
 use metrics::{CheckOutcome, Metrics};
 
@@ -93,7 +95,7 @@ pub struct Checker {
 
 struct Shared {
     node: NodeHandle<StoreMachine>,
-    env: Arc<dyn Env>,
+    context: RegionsContext,
     stores: Arc<dyn Resolver>,
     in_progress: Mutex<BTreeSet<GroupId>>,
     metrics: Metrics,
@@ -115,13 +117,13 @@ impl Checker {
     /// Creates a checker with no checks in progress.
     pub fn new(
         node: NodeHandle<StoreMachine>,
-        env: Arc<dyn Env>,
+        context: RegionsContext,
         stores: Arc<dyn Resolver>,
     ) -> Checker {
         Checker {
             shared: Arc::new(Shared {
                 node,
-                env,
+                context,
                 stores,
                 in_progress: Mutex::default(),
                 metrics: Metrics::default(),
@@ -129,9 +131,10 @@ impl Checker {
         }
     }
 
-    /// Registers the checker's metrics.
+    /// Registers the metrics of checks and of damage.
     pub fn register(&self, registry: &mut Registry) {
         self.shared.metrics.register(registry);
+        registry.register_collector(Box::new(Gauges(self.shared.context.clone())));
     }
 
     /// Compares all replicas of a region that this store leads, within `time`. Returns the region
@@ -171,7 +174,7 @@ impl Checker {
         let time = time.saturating_sub(RESPONSE_MARGIN);
         let deadline = node.now() + time;
         let epoch = self.epoch_if_leader(group)?;
-        let id = self.shared.env.random_u64();
+        let id = self.shared.context.platform.env().random_u64();
         let region = self.propose(group, epoch, id, deadline).await?;
         let told = region.peers.iter().map(|peer| async move {
             let left = deadline.saturating_sub(node.now());
@@ -240,22 +243,13 @@ impl Checker {
         if peer.store.0 == self.shared.node.identity().member_id {
             return self.local_checksum(group, id).await;
         }
-        let store = self.shared.stores.resolve(peer.store).await;
-        let store = store.ok_or("the address of its store is unknown")?;
-        let unreachable = |error| format!("its store cannot be reached: {error}");
-        let credentials = self.shared.stores.credentials().for_long_calls();
-        let channel = credentials
-            .open_channel(&store.address)
-            .await
-            .map_err(unreachable)?;
-        let cluster = self.shared.node.identity().cluster_id;
-        let channel = channel.to(Recipient::store(cluster, peer.store.0));
+        let mut client = self.connect(peer.store).await?;
         let mut request = Request::new(pb::ReplicaSumRequest {
             region_id: group.0,
             check_id: id,
         });
         request.set_timeout(time);
-        let answer = CheckClient::new(channel).replica_sum(request).await;
+        let answer = client.replica_sum(request).await;
         let answer = answer.map_err(|status| status.message().to_owned())?;
         let pb::ReplicaSumResponse { sum, error } = answer.into_inner();
         let sum = sum.ok_or(error)?;
@@ -268,6 +262,36 @@ impl Checker {
             pairs: sum.pairs,
             bytes: sum.bytes,
         })
+    }
+
+    async fn connect(&self, id: StoreId) -> Result<CheckClient<Channel>, String> {
+        let store = self.shared.stores.resolve(id).await;
+        let store = store.ok_or("the address of its store is unknown")?;
+        let unreachable = |error| format!("its store cannot be reached: {error}");
+        let credentials = self.shared.stores.credentials().for_long_calls();
+        let channel = credentials
+            .open_channel(&store.address)
+            .await
+            .map_err(unreachable)?;
+        let cluster = self.shared.node.identity().cluster_id;
+        let channel = channel.to(Recipient::store(cluster, id.0));
+        Ok(CheckClient::new(channel))
+    }
+
+    /// Keeps a difference for the store's heartbeat, until a complete check finds none.
+    fn record(&self, group: GroupId, replicas: &[pb::Replica]) {
+        let odd: Vec<u64> = replicas
+            .iter()
+            .filter(|it| it.is_odd)
+            .map(|it| it.peer_id)
+            .collect();
+        self.shared.context.integrity.with_record(|record| {
+            if !odd.is_empty() {
+                record.differences.insert(group.0, odd);
+            } else if replicas.iter().all(|it| it.sum.is_some()) {
+                record.differences.remove(&group.0);
+            }
+        });
     }
 
     /// Waits for a local replica's checksum and returns it.

@@ -27,6 +27,7 @@ use tinykv_types::purge;
 
 use crate::context::StoreContext;
 use crate::context::background::{propose, published_state, read_region};
+use crate::context::task_failures::Task;
 use crate::raw::expiry::advance_time;
 
 /// Number of live generations after which a round ends. Garbage does not count, so it cannot pile up.
@@ -113,14 +114,20 @@ async fn sweep(
         // The epoch is read before the time, so the entry is refused if the time is of another range.
         let region = entry.view().state.as_ref()?.region.clone();
         let (time, mut next) = (published_state(entry).time, walk.clone());
-        let found = read_region(platform, &region, move |lsm, region| {
-            Ok((next.step(&lsm.snapshot(), region, time)?, next))
+        let found = read_region(context, Task::PageSweep, &region, move |lsm, region| {
+            next.step(&lsm.snapshot(), region, time)
+                .map(|it| (it, next))
         });
         let (garbage, next) = found.await?;
         if !garbage.is_empty() {
-            propose(context, &region, Operation::DropPages(garbage))
-                .await
-                .then_some(())?;
+            propose(
+                context,
+                Task::PageSweep,
+                &region,
+                Operation::DropPages(garbage),
+            )
+            .await
+            .then_some(())?;
             probe::hit("pages_swept");
         }
         *budget = budget.saturating_sub(next.live - walk.live);

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tinykv_env::{CrashMode, Env, SimEnv};
+use tinykv_lsm::LsmError;
 
 use super::{Clock, DataLossFault, without_faults};
 
@@ -32,9 +33,16 @@ pub(crate) struct Computer {
     pub(super) failing_sync: Option<u64>,
     /// The disk fault that may have lost acknowledged data. The next start must detect it unaided.
     pub(crate) data_loss: Option<DataLossFault>,
+    /// Whether the seed changes bytes of files while the process runs.
+    pub(crate) may_rot: bool,
 }
 
 impl Computer {
+    /// Returns whether rot can be the cause of an error.
+    pub(crate) fn explains(&self, error: &LsmError) -> bool {
+        self.may_rot && matches!(error, LsmError::Corruption { .. })
+    }
+
     /// Arms a crash in the middle of the I/O that is `ios` operations ahead.
     pub(crate) fn crash_at_io(&mut self, ios: u64, mode: CrashMode) {
         self.crash_mode = mode;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tinykv_engine::EngineError;
 use tinykv_replica::{Event, PersistToken, StateMachine};
 use tinykv_wal::{Batch, WalError};
 
@@ -204,6 +205,10 @@ impl<S: StateMachine> Host<S> {
             });
             match job.run() {
                 Ok(_) => {}
+                Err(EngineError::Lsm(error)) if self.computer.explains(&error) => {
+                    context.report.probe("compaction_met_rot");
+                    return Ok(());
+                }
                 // The next round of maintenance retries the job.
                 Err(error) => match self.engine_failure(&error) {
                     Some(failure) => return Err(failure),

@@ -40,6 +40,7 @@ impl<S: StateMachine> Host<S> {
                 Ok(pairs) => data.extend(pairs),
                 // This transfer fails, and the leader sends another snapshot.
                 Err(LsmError::Io { source }) if is_shortage(&source) => is_read = false,
+                Err(error) if self.computer.explains(&error) => is_read = false,
                 Err(error) => return Err(self.failure(&error)),
             }
         }

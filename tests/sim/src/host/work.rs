@@ -353,6 +353,15 @@ impl<S: StateMachine> Host<S> {
         if self.computer.env.is_stopped() {
             return Err(HostError::Crashed);
         }
+        // Rot stops a peer whose read fails. Its log is whole, so it may vote after a restart.
+        if self.computer.may_rot {
+            context.report.probe("replica_met_rot");
+            context.trace(format_args!(
+                "store {} group {group} stops: {error}",
+                self.id
+            ));
+            return Ok(());
+        }
         // A peer without a durable record may have been lost with the damaged log.
         let is_kept = context
             .invariants

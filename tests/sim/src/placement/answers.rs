@@ -145,6 +145,7 @@ async fn serve_request(
     Ok(match question {
         Question::PutStore(it) => Reply::StorePut(call!(service.put_store(said!(it)))),
         Question::StoreHeartbeat(it) => {
+            let it = *it;
             Reply::StoreHeartbeat(call!(service.store_heartbeat(said!(it))))
         }
         Question::LockWaits(it) => Reply::Deadlocks(call!(service.report_lock_waits(said!(it)))),

@@ -52,7 +52,7 @@ messages! {
         /// A store registers its start.
         PutStore(pdpb::PutStoreRequest),
         /// A store reports that it is alive.
-        StoreHeartbeat(pdpb::StoreHeartbeatRequest),
+        StoreHeartbeat(Box<pdpb::StoreHeartbeatRequest>),
         /// A store reports the transactions that are waiting for its locks.
         LockWaits(placement::ReportLockWaitsRequest),
         /// A region's leader reports the region's state.

@@ -38,6 +38,7 @@ impl Store {
             };
             let (services, platform) = (life.services.clone(), life.platform.clone());
             let writes = platform.writes.clone();
+            let may_rot = self.host.computer.may_rot;
             let serve = Box::pin(async move {
                 let syscall = match method.serve(&services, bytes).await {
                     Ok(bytes) if is_misdirected && !is_refused(method, &bytes) => Syscall::Fail(
@@ -48,6 +49,10 @@ impl Store {
                         method,
                         bytes,
                     }),
+                    // The client learns nothing from the error, as from a lost response.
+                    Err(status) if may_rot && status.code() == tonic::Code::DataLoss => {
+                        Syscall::Probe("call_met_rot")
+                    }
                     Err(status) => Syscall::Fail(status.message().to_owned()),
                 };
                 platform.syscalls.push(syscall);

@@ -51,7 +51,7 @@ impl Store {
         if (cleared.is_valid() || context.units.is_some() || context.has_only_feeds())
             && context.random.chance(REFRESH_ONE_IN)
         {
-            let lsm = &life.platform.lsm;
+            let lsm = life.platform.engine.lsm();
             let _the_cutoffs_may_stay = self.collection.expiry.refresh(lsm);
             if context.random.chance(REVISIT_ONE_IN) {
                 lsm.revisit();
@@ -68,7 +68,15 @@ impl Store {
             return Ok(());
         };
         context.report.probe("record_collected");
-        let flushed = without_faults(&self.host.computer.env, || states(&life.platform.lsm));
+        let flushed = without_faults(&self.host.computer.env, || {
+            states(life.platform.engine.lsm())
+        });
+        if flushed
+            .as_ref()
+            .is_err_and(|it| self.host.computer.explains(it))
+        {
+            return Ok(());
+        }
         let flushed = flushed.map_err(|error| self.host.failure(&error))?;
         for (key, value) in dropped {
             let holds = |state: &&RegionState| {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use tinykv_command::Reply as Applied;
+use tinykv_engine::Engine;
 use tinykv_env::{Env, SimEnv};
 use tinykv_lsm::Lsm;
 use tinykv_machine::apply::StoreMachine;
@@ -59,7 +60,7 @@ pub(super) struct SimPlatform {
     pub(super) generations: Generations,
     pub(super) starts: StartHistory,
     pub(super) directory: Arc<Directory>,
-    pub(super) lsm: Lsm,
+    pub(super) engine: Engine,
     pub(super) latencies: Latencies,
     pub(super) link: Arc<Link>,
     pub(super) condition: Mutex<Condition>,
@@ -207,7 +208,11 @@ impl LocalNode for SimPlatform {
     }
 
     fn lsm(&self) -> &Lsm {
-        &self.lsm
+        self.engine.lsm()
+    }
+
+    fn engine(&self) -> &Engine {
+        &self.engine
     }
 
     fn statuses_of<'a>(
@@ -384,13 +389,16 @@ impl ClusterCalls for SimPlatform {
         &self,
         heartbeat: pdpb::StoreHeartbeatRequest,
     ) -> PlacementFuture<'_, pdpb::StoreHeartbeatResponse> {
-        self.call(Question::StoreHeartbeat(heartbeat), |reply| match reply {
-            Reply::StoreHeartbeat(mut it) => {
-                it.feeds = it.feeds.map(|sent| self.feed_settings.unwrap_or(sent));
-                check_header(it.header.clone().as_ref(), it)
-            }
-            _ => None,
-        })
+        self.call(
+            Question::StoreHeartbeat(Box::new(heartbeat)),
+            |reply| match reply {
+                Reply::StoreHeartbeat(mut it) => {
+                    it.feeds = it.feeds.map(|sent| self.feed_settings.unwrap_or(sent));
+                    check_header(it.header.clone().as_ref(), it)
+                }
+                _ => None,
+            },
+        )
     }
 
     fn report_lock_waits(

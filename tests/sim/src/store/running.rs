@@ -26,6 +26,7 @@ use tinykv_store::context::cluster::ClusterState;
 use tinykv_store::context::intervals::Intervals;
 use tinykv_store::process::services::Services;
 use tinykv_store::regions::RegionsContext;
+use tinykv_store::regions::integrity::{Schedule, verification};
 use tinykv_store::regions::load_split::watch::Thresholds;
 use tinykv_store::serve::Calls;
 use tinykv_store::units::UnitOptions;
@@ -51,6 +52,12 @@ const INTERVALS: Intervals = Intervals {
     leaderless: Duration::from_secs(3),
     raw_lock_ttl: Duration::from_millis(600),
     gc: Duration::from_millis(300),
+};
+
+/// The verification of a disk that may rot.
+const VERIFICATION: Schedule = Schedule {
+    interval: Duration::from_secs(1),
+    bytes_per_s: 1 << 20,
 };
 
 /// The memory budget of the process.
@@ -86,7 +93,7 @@ impl RunningStore {
             store: host.id,
             generations: context.generations.clone(),
             directory: Arc::clone(&running.directory),
-            lsm: running.engine.lsm().clone(),
+            engine: running.engine.clone(),
             latencies: Latencies::default(),
             link: Arc::clone(link),
             condition: Mutex::default(),
@@ -106,6 +113,7 @@ impl RunningStore {
             cluster: Arc::new(ClusterState::new(open(env, host.id).record())),
             long_reads: Arc::default(),
             feeds: Arc::default(),
+            task_failures: Arc::default(),
             stop: Stop::new(),
             fatal: FatalHandler::new(move |failure| {
                 *noted.lock().unwrap_or_else(PoisonError::into_inner) = Some(failure);
@@ -119,8 +127,12 @@ impl RunningStore {
             .units
             .map_or_else(UnitOptions::default, UnitSettings::options);
         options.recordings = Arc::clone(&running.recordings);
+        let mut runtime = Runtime::new(syscalls);
+        if host.computer.may_rot {
+            runtime.spawn(verification::run(reporting.clone(), VERIFICATION));
+        }
         RunningStore {
-            runtime: Runtime::new(syscalls),
+            runtime,
             services: Services::new(calls, &reporting, options, Arc::clone(&running.tails)),
             reporting,
             platform,

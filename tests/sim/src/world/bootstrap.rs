@@ -204,6 +204,10 @@ impl World {
                 .schedule
                 .after(Duration::ZERO, SimEvent::NetworkDrill),
             None if self.has_wipes => self.begin_wipes(),
+            None if self.rot_drill.is_some() => self
+                .context
+                .schedule
+                .after(Duration::ZERO, SimEvent::RotDrill),
             None => self.next_fault(),
         }
     }

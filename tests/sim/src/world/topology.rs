@@ -267,7 +267,7 @@ impl World {
     }
 
     /// Splits a region at one or two points, each at a key or between two keys.
-    fn split(&mut self, index: usize, region: &Region) -> bool {
+    pub(super) fn split(&mut self, index: usize, region: &Region) -> bool {
         let Some(keys) = self.pick_split_keys(region) else {
             return false;
         };

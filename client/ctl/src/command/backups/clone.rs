@@ -188,7 +188,7 @@ async fn await_ready(name: &str, address: &str, global: &Global) -> Result<(), F
     );
     loop {
         let state = match overview_with_regions(&link).await {
-            Ok(clone) if clone.is_healthy() && clone.has_all_keys() => {
+            Ok(clone) if clone.is_started && clone.has_all_keys() => {
                 let outcome = json!({"name": name, "state": "running", "cluster_id": clone.cluster_id, "placement": address});
                 global.show(
                     &outcome,

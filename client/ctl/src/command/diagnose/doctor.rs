@@ -197,6 +197,7 @@ fn cluster_findings(overview: &Overview) -> Vec<Finding> {
         ),
         overview.regions_without_majority,
     );
+    findings.extend(data_findings(overview));
     let failed = overview.backups.error.iter();
     let failed = failed.map(|error| format!("the last one failed: {error}"));
     findings.extend(warning_findings(
@@ -214,6 +215,31 @@ fn cluster_findings(overview: &Overview) -> Vec<Finding> {
         "see the stores that `status` names",
     ));
     findings
+}
+
+fn data_findings(overview: &Overview) -> Vec<Finding> {
+    let integrity = &overview.integrity;
+    let mut warnings = integrity.warnings.clone();
+    for (count, what) in [
+        (integrity.damaged_replicas, "damaged replica"),
+        (
+            integrity.different_regions.len() as u64,
+            "inconsistent region",
+        ),
+    ] {
+        warnings
+            .extend((count > 0).then(|| format!("{}: see `status`", format_count(count, what))));
+    }
+    let failing = overview
+        .stores
+        .iter()
+        .filter(|it| it.state == "up" && !it.task_failure.is_empty());
+    warnings.extend(failing.map(|it| format!("store {} {}", it.id, it.task_failure)));
+    warning_findings(
+        "data",
+        warnings,
+        "no damage is known, and no clean-up fails",
+    )
 }
 
 fn new_finding(check: &'static str, is_ok: bool, found: String, remedy: &str) -> Finding {

@@ -102,6 +102,7 @@ fn print(overview: &Overview) {
         overview.regions, overview.regions_complete
     ));
     output::print_line(&overview.backups.to_string());
+    output::print_line(&crate::status::integrity::describe(&overview.integrity));
     output::print_line("");
     crate::command::cluster::member::print(Output::Table, &overview.members);
     output::print_line("");

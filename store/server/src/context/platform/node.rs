@@ -10,6 +10,7 @@ use futures::StreamExt;
 use tinykv_backup::Location;
 use tinykv_client::LeaderCalls;
 use tinykv_command::Reply;
+use tinykv_engine::Engine;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
 use tinykv_machine::apply::StoreMachine;
@@ -81,6 +82,10 @@ impl Runtime for NodePlatform {
 impl LocalNode for NodePlatform {
     fn directory(&self) -> &Directory {
         self.node.directory()
+    }
+
+    fn engine(&self) -> &Engine {
+        self.node.engine()
     }
 
     fn lsm(&self) -> &Lsm {

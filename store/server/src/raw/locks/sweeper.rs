@@ -17,12 +17,14 @@ use tinykv_keys::engine::{self, Kind};
 use tinykv_lsm::{Lsm, LsmError};
 use tinykv_machine::space;
 use tinykv_mutants::{Mutant, planted};
+use tinykv_raft::GroupId;
 use tinykv_replica::Region;
 
 use super::{ActiveTransactions, FINISH_TIME_MAX, Participants};
 use crate::context::StoreContext;
-use crate::context::background::{propose, published_state, read_region};
-use crate::context::platform::Platform;
+use crate::context::background::{propose, published_state, read_region, record};
+use crate::context::task_failures::{Step, Task};
+use crate::serve::ServeError;
 use crate::serve::routing::RegionError;
 
 /// Number of sweeps per lock lifetime.
@@ -44,6 +46,8 @@ struct TransactionLocks {
     record: Option<Record>,
     /// The locked keys, grouped by region.
     locked: Vec<Vec<Bytes>>,
+    /// One of those regions, to which a failure is attributed.
+    region: GroupId,
 }
 
 /// Sweeps periodically until the store stops.
@@ -71,7 +75,7 @@ pub(crate) async fn run(context: StoreContext, coordinated: ActiveTransactions) 
             let life = life + TTL_PER_KEY * open.map_or(0, |it| it.keys.len() as u32);
             let is_old = now >= since + life && !coordinated.lock().contains(&owner);
             if is_old && ending.len() < TRANSACTIONS_AT_ONCE && ending.insert(owner.clone()) {
-                tasks.push(end(Arc::clone(platform), owner, remains));
+                tasks.push(end(&context, owner, remains));
             }
         }
     }
@@ -92,7 +96,7 @@ async fn sweep(context: &StoreContext) -> BTreeMap<Owner, TransactionLocks> {
         else {
             continue;
         };
-        let Some(found) = read_region(platform, &state.region, find).await else {
+        let Some(found) = read_region(context, Task::LockSweep, &state.region, find).await else {
             continue;
         };
         // A peer that lost its data during the scan was removed from the directory first.
@@ -102,6 +106,7 @@ async fn sweep(context: &StoreContext) -> BTreeMap<Owner, TransactionLocks> {
         }
         for (owner, here) in found {
             let remains = all.entry(owner).or_default();
+            remains.region = entry.group();
             remains.record = remains.record.take().or(here.record);
             remains.locked.extend(here.locked);
         }
@@ -143,21 +148,28 @@ fn clear(context: &StoreContext, region: Region, upto: Serial) {
     let proposer = context.clone();
     let clear = async move {
         let operation = Operation::Locking(Locking::Clear(upto));
-        propose(&proposer, &region, operation).await;
+        propose(&proposer, Task::LockSweep, &region, operation).await;
     };
     context.platform.spawn("clear", Box::pin(clear));
 }
 
 /// Ends a transaction if this store has its record. Otherwise finishes the local locks according to
 /// the record's status.
-async fn end(platform: Arc<dyn Platform>, owner: Owner, remains: TransactionLocks) -> Owner {
+async fn end(context: &StoreContext, owner: Owner, remains: TransactionLocks) -> Owner {
+    let platform = Arc::clone(&context.platform);
     let participants = Participants {
         deadline: platform.now() + FINISH_TIME_MAX,
         own: None,
         adds_data: false,
         platform,
     };
-    let _tried_again_by_the_next_sweep = resolve(&participants, &owner, remains).await;
+    let key = (remains.region, Task::LockSweep, Step::Write);
+    let error = resolve(&participants, &owner, remains).await.err();
+    record(
+        context,
+        key,
+        error.map(|it| ServeError::Region(it).summary().to_owned()),
+    );
     owner
 }
 
@@ -166,7 +178,9 @@ async fn resolve(
     owner: &Owner,
     remains: TransactionLocks,
 ) -> Result<(), RegionError> {
-    let TransactionLocks { record, mut locked } = remains;
+    let TransactionLocks {
+        record, mut locked, ..
+    } = remains;
     let Some(record) = record else {
         let status = participants.decide(owner, Decision::Ask).await?;
         return participants.finish(owner, status, &locked).await;

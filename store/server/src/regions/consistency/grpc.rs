@@ -39,9 +39,11 @@ impl Check for Checker {
                 is_odd,
             }
         });
+        let replicas: Vec<_> = replicas.collect();
+        self.record(group, &replicas);
         Ok(Response::new(pb::CheckRegionResponse {
             index,
-            replicas: replicas.collect(),
+            replicas,
             end_key: region.end.clone(),
             ..pb::CheckRegionResponse::default()
         }))

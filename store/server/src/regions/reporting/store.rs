@@ -12,6 +12,7 @@ use tinykv_raft::{GroupId, PeerId};
 use super::flows::{FlowBaseline, Interval};
 use super::tombstones::{self, TombstoneCursor};
 use super::{rebuild, version};
+use crate::context::background::task_failure;
 use crate::context::placement::{CallError, directory_failure};
 use crate::regions::RegionsContext;
 use crate::regions::load_split::watch::Thresholds;
@@ -69,12 +70,18 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             read_from_ms: context.long_reads.earliest_ms(now),
             feeds: context.feeds.stats(),
             network: platform.network(),
+            integrity: Some(context.integrity.stats(&context)),
+            task_failure: task_failure(&context).unwrap_or_default(),
             snapshot_bytes: platform.stats().snapshot_bytes,
         };
         let answer = platform.store_heartbeat(heartbeat).await;
         if answer.is_ok() && (told.is_some() || baseline.is_new()) {
             baseline.mark_reported(flow, now);
         }
+        let requested = answer.iter().flat_map(|it| &it.verify_region_ids);
+        context
+            .integrity
+            .on_heartbeat(&context, requested.copied().map(GroupId).collect());
         context.cluster.set_placement_responds(answer.is_ok());
         match answer {
             Ok(answer) => {

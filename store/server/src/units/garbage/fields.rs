@@ -1,5 +1,7 @@
 //! [Purges](tinykv_types::purge) the expired fields of hashes.
 
+use std::convert::Infallible;
+
 use bytes::Bytes;
 use tinykv_command::Operation;
 use tinykv_command::effects::PageId;
@@ -12,6 +14,7 @@ use tinykv_types::source::{Source, Unavailable, ValuePart};
 
 use crate::context::StoreContext;
 use crate::context::background::{propose, read_region};
+use crate::context::task_failures::Task;
 
 /// Size of the log entries after which a round purges no further field.
 pub(super) const ROUND_BYTES_MAX: usize = 16 << 20;
@@ -42,9 +45,9 @@ pub(super) async fn purge(
                 return None;
             }
             let (key, seed) = (key.clone(), platform.env().random_u64());
-            let step = read_region(platform, region, move |lsm, _| {
+            let step = read_region(context, Task::FieldPurge, region, move |lsm, _| {
                 let snapshot = &lsm.snapshot();
-                Ok(purge::step(
+                Ok::<_, Infallible>(purge::step(
                     &mut Records { snapshot, time },
                     &key,
                     time,
@@ -58,7 +61,9 @@ pub(super) async fn purge(
             checked.clone_from(&effects.checks);
             *bytes_left = bytes_left.saturating_sub(effects.encoded_len().max(ENTRY_BYTES_MIN));
             let operation = Operation::Effects(Box::new(effects));
-            propose(context, region, operation).await.then_some(())?;
+            propose(context, Task::FieldPurge, region, operation)
+                .await
+                .then_some(())?;
         }
     }
     Some(())
