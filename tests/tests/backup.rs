@@ -7,6 +7,7 @@ mod keep;
 mod moment;
 mod round_trip;
 mod s3;
+mod status;
 
 use std::path::PathBuf;
 use std::time::Duration;

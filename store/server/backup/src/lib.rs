@@ -45,6 +45,7 @@ mod prune;
 mod cluster;
 mod cluster_snapshot;
 mod job;
+mod loss;
 mod restore;
 
 #[cfg(test)]

@@ -121,10 +121,7 @@ impl Backups {
     async fn run(&self, job: &Job, keep: Option<NonZeroUsize>) -> Result<(), Error> {
         let (url, outcome) = (job.progress().url, job.run().await);
         let removed = match (&outcome, keep) {
-            (Ok(()), Some(keep)) => {
-                let removal = async { Location::open(&url)?.remove(&Removal::AllBut(keep)).await };
-                removal.await.map(drop)
-            }
+            (Ok(()), Some(keep)) => self.remove_old(&url, keep).await,
             _ => Ok(()),
         };
         self.report(url, job.time_ms(), outcome.as_ref().err())
@@ -143,6 +140,18 @@ impl Backups {
             }
         }
         outcome
+    }
+
+    async fn remove_old(&self, url: &str, keep: NonZeroUsize) -> Result<(), Error> {
+        let place = Location::open(url)?;
+        let removed = place.remove(&Removal::AllBut(keep)).await?;
+        if let Err(error) = place
+            .report_loss(&removed.backups, self.cluster.link())
+            .await
+        {
+            tracing::warn!("the removal of backups is not recorded: {error}");
+        }
+        Ok(())
     }
 
     async fn report(&self, url: String, at_ms: u64, error: Option<&Error>) {

@@ -154,6 +154,11 @@ impl RemoveArgs {
                 "this {sentence}: confirm it with --yes"
             )));
         }
+        if !self.dry_run
+            && let Err(error) = place.report_loss(&pruned.backups, &global.link()).await
+        {
+            output::print_note(&format!("`status` may still count these backups: {error}"));
+        }
         let outcome = json!({"backups": pruned.backups, "files": files, "bytes": pruned.bytes, "dry_run": self.dry_run});
         global.show(&outcome, &sentence);
         Ok(())

@@ -90,7 +90,8 @@ async fn record_damage(place: &Location, backup: &Manifest, link: &Link) -> Resu
         at_ms: 0,
         error: place.damage_error(file).to_string(),
     };
-    record_change(backup, Change::Result(result), link).await
+    record_change(backup, Change::Result(result), link).await?;
+    Ok(place.report_loss(&[], link).await?)
 }
 
 async fn record_change(backup: &Manifest, change: Change, link: &Link) -> Result<(), Failure> {
