@@ -6,6 +6,7 @@ mod chaos;
 mod command_line;
 mod compat;
 mod copies;
+mod damage;
 mod explain;
 mod feeds;
 mod foreign;

@@ -27,6 +27,7 @@ mod ports;
 pub mod records;
 pub mod relocation;
 pub mod resp;
+pub mod rot;
 pub mod scenario;
 mod site;
 mod skip;

@@ -23,7 +23,7 @@ mod upgrade;
 pub use connections::{ConnectionsReport, connections};
 pub use container::{ContainerReport, container};
 pub use descriptors::{Descriptors, DescriptorsReport, descriptors};
-pub use difference::{DifferenceReport, difference};
+pub use difference::{DifferenceReport, difference, insert_stray_key};
 pub use drain::{DrainReport, drain};
 pub use failover::{Distribution, failover, silent_failover};
 pub use growth::{GrowthReport, growth};

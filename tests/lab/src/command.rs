@@ -24,6 +24,7 @@ mod regions;
 mod scaling;
 mod sim;
 mod tls;
+mod verification;
 mod watch;
 
 use std::process::ExitCode;
@@ -60,6 +61,7 @@ pub(crate) enum Command {
     FloorReplica(floor::ReplicaArgs),
     Tls(tls::Args),
     Backups(backups::Args),
+    Verification(verification::Args),
     Watch(watch::Args),
     Instructions(instructions::Args),
     #[cfg(feature = "compare")]
@@ -92,6 +94,7 @@ impl Command {
             Command::FloorReplica(args) => floor::replica(args),
             Command::Tls(args) => tls::main(args),
             Command::Backups(args) => backups::main(args),
+            Command::Verification(args) => verification::main(args),
             Command::Watch(args) => watch::main(args),
             Command::Instructions(args) => instructions::main(args),
             #[cfg(feature = "compare")]

@@ -26,6 +26,8 @@ pub(super) struct Requirements {
     pub(super) disks: Vec<Kind>,
     /// Path of libfaketime, which offsets a process's wall clock by the amount given in a file.
     pub(super) faketime: Option<String>,
+    /// Whether the stores verify their files all the time.
+    pub(super) verifies_often: bool,
     /// Whether each process writes its log to a small dedicated disk.
     pub(super) log_disks: bool,
     /// Whether a second cluster runs on the same network.
@@ -86,6 +88,10 @@ impl Fleet {
         }
         let stores = planned.split_off(PLACEMENTS);
         let mut cluster = Cluster::at(binary, dir.path(), planned, stores).map_err(failed)?;
+        if wants.verifies_often {
+            cluster =
+                cluster.with_store_arguments(&["--verify-every-s=2", "--verify-mib-per-s=64"]);
+        }
         cluster.start_all().map_err(failed)?;
         let mut neighbour = None;
         if wants.neighbour {

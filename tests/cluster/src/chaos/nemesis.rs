@@ -10,6 +10,7 @@ mod partition;
 mod power;
 mod process;
 mod quota;
+mod rot;
 mod stall;
 mod sync;
 mod wipe;
@@ -61,6 +62,8 @@ pub enum Nemesis {
     PowerXfs,
     /// Make a store's fsync fail.
     Fsync,
+    /// Damage a table on each store in turn.
+    Rot,
     /// Make a leader's fsyncs hang.
     HungDisk,
     /// Delay a leader's fsyncs by 400 ms.
@@ -145,6 +148,7 @@ impl Nemesis {
         Requirements {
             disks,
             faketime,
+            verifies_often: self == Nemesis::Rot,
             log_disks: self == Nemesis::Log,
             neighbour: self == Nemesis::Vanish,
         }
@@ -167,6 +171,7 @@ impl Nemesis {
             | Nemesis::Leaders => &["partitions", "packets_dropped"],
             Nemesis::PowerExt4 | Nemesis::PowerXfs => &["power_lost"],
             Nemesis::Fsync => &["ended_with_74", "replicas_replaced"],
+            Nemesis::Rot => &["tables_repaired"],
             Nemesis::HungDisk => &[stall::HUNG_RECOVERY_KEY],
             Nemesis::SlowDisk => &[stall::SLOW_RECOVERY_KEY],
             Nemesis::DiskFull => &["disks_filled", DISK_FULL, "served_while_full"],
@@ -201,6 +206,7 @@ impl Nemesis {
             Nemesis::Leaders => partition::inject(scene, Shape::Leaders).await,
             Nemesis::PowerExt4 | Nemesis::PowerXfs => power::inject(scene).await,
             Nemesis::Fsync => sync::inject(scene).await,
+            Nemesis::Rot => rot::inject(scene).await,
             Nemesis::HungDisk => stall::hang(scene).await,
             Nemesis::SlowDisk => stall::slow_disk(scene).await,
             Nemesis::DiskFull => full::inject(scene).await,

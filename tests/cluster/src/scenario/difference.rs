@@ -124,7 +124,10 @@ async fn check(cluster: &Cluster) -> Result<(Option<i32>, Vec<Verdict>), String>
 }
 
 /// Inserts a key directly into the engine of a stopped store, bypassing the Raft log.
-fn insert_stray_key(data_dir: &Path) -> Result<(), String> {
+///
+/// # Errors
+/// The engine cannot be opened or written.
+pub fn insert_stray_key(data_dir: &Path) -> Result<(), String> {
     let env: Arc<dyn Env> = OsEnv::shared();
     let dir = DataDir::open(env, data_dir, Role::Store).map_err(|error| error.to_string())?;
     let storage = Storage::open(&dir, EngineOptions::default());
