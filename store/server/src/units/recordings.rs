@@ -35,7 +35,7 @@ const LIFETIME: Duration = Duration::from_secs(30);
 /// Maximum number of writes in one recording. Beyond it, the recording is dropped.
 const WRITES_MAX: usize = 512 << 10;
 
-/// The recordings of a store. They must receive the node's writes while [active](Recordings::is_active).
+/// The recordings of a store. They must receive the node's writes while any is active.
 #[derive(Debug, Default)]
 pub struct Recordings {
     by_token: Mutex<BTreeMap<u64, Recording>>,
