@@ -12,6 +12,7 @@ mod redis_node;
 mod redis_python;
 mod redis_rust;
 mod resp;
+mod resp_clients;
 mod resp_load;
 mod resp_units;
 #[cfg(feature = "tikv-client")]

@@ -23,7 +23,7 @@ use std::sync::atomic::AtomicU64;
 use parking_lot::Mutex;
 use tinykv_client::RawClient;
 use tinykv_env::Env;
-use tinykv_keys::cluster_version::UNITS_FROM;
+use tinykv_keys::cluster_version::{SHARED_CLIENTS_FROM, UNITS_FROM};
 use tinykv_process::memory::MemoryMonitor;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -164,6 +164,11 @@ impl Executor {
             calls: Semaphore::new(CALLS_MAX),
             waits: Semaphore::new(WAITS_MAX),
         }
+    }
+
+    /// Returns whether the cluster version lets stores tell each other about their clients.
+    fn shares_clients(&self) -> bool {
+        self.settings.version() >= Some(SHARED_CLIENTS_FROM)
     }
 
     /// Returns the mode for the cluster version in force.

@@ -17,38 +17,38 @@ const EXEC_COMMANDS: u32 = 10_000;
 const POLLS_MAX: usize = 1_000_000;
 
 /// A connection that sends inline commands and shows replies as text.
-struct Client(Connection);
+pub(super) struct Client(Connection);
 
 impl Client {
-    fn open(cluster: &Cluster, store: usize) -> Client {
+    pub(super) fn open(cluster: &Cluster, store: usize) -> Client {
         Client(Connection::open(&cluster.resp()[store]).expect("a server"))
     }
 
     /// Sends commands, which are separated by semicolons.
-    fn send(&mut self, commands: &str) {
+    pub(super) fn send(&mut self, commands: &str) {
         let lines = commands.replace("; ", "\r\n") + "\r\n";
         self.0.send(lines.as_bytes()).expect("it is open");
     }
 
-    fn read(&mut self) -> String {
+    pub(super) fn read(&mut self) -> String {
         shown(&self.0.read().expect("a reply"))
     }
 
     /// Sends commands as one pipeline, and returns their replies, except for `QUEUED`.
-    fn ask(&mut self, commands: &str) -> String {
+    pub(super) fn ask(&mut self, commands: &str) -> String {
         self.send(commands);
         let replies = commands.split("; ").map(|_| self.read());
         Vec::from_iter(replies.filter(|reply| reply != "QUEUED")).join("; ")
     }
 
     #[track_caller]
-    fn check(&mut self, commands: &str, replies: &str) {
+    pub(super) fn check(&mut self, commands: &str, replies: &str) {
         assert_eq!(self.ask(commands), replies, "{commands:.200}");
     }
 
     /// Waits until this many clients of the store are blocked.
     #[track_caller]
-    fn until_blocked(&mut self, count: usize) {
+    pub(super) fn until_blocked(&mut self, count: usize) {
         let line = format!("blocked_clients:{count}\r");
         assert!((0..POLLS_MAX).any(|_| self.ask("INFO clients").contains(&line)));
     }

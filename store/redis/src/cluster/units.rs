@@ -20,6 +20,7 @@ use tinykv_types::script::ScriptId;
 use tinykv_types::unit::{Grants, Unit, UnitResult};
 
 use crate::cluster::clock::Clock;
+use crate::pubsub::Hub;
 
 pub use error::SendError;
 
@@ -53,6 +54,8 @@ pub(crate) struct Attachments {
     pub(crate) grants: Option<Grants>,
     /// The scripts that the units run. A text is sent only if the leader asks for it.
     pub(crate) scripts: BTreeMap<ScriptId, Bytes>,
+    /// Counts the recipients of the scripts' messages, if the cluster version allows it.
+    pub(crate) hub: Option<Hub>,
 }
 
 /// The result of one unit.
@@ -131,7 +134,9 @@ impl Sender {
         units.truncate(neighbours.unwrap_or(units.len()));
         let start = |units| {
             let grants = attachments.grants.clone();
-            Attempts::new(units, grants, self.now(), self.env.random_u64())
+            let mut attempts = Attempts::new(units, grants, self.now(), self.env.random_u64());
+            attempts.call.recipients.may_ask = attachments.hub.is_some();
+            attempts
         };
         let mut attempts = start(units);
         attempts.call.spans_regions = neighbours.is_none();

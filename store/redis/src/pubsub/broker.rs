@@ -220,6 +220,9 @@ impl Broker {
                 Answer::Recipients(subscriptions.listeners.is_outdated().into())
             }
             Request::List(kind, pattern) => subscriptions.list(*kind, pattern.as_ref()),
+            Request::CountRecipients(channels) => {
+                Answer::Counts(subscriptions.recipient_counts(channels))
+            }
             Request::Count(kind, names) => {
                 let count = |name: &bytes::Bytes| subscriptions.subscriber_count(*kind, name);
                 Answer::Counts(names.iter().map(count).collect())

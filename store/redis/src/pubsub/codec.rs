@@ -4,7 +4,7 @@
 //! length of 32 bits, and an enum starts with a tag byte.
 
 use bytes::{Buf, BufMut, Bytes};
-use tinykv_types::unit::Message;
+use tinykv_types::unit::{Channel, Message};
 
 use super::frame::{Answer, BadFrame, Frame, Kind, Origin, Request, StoreId};
 
@@ -79,6 +79,7 @@ impl Field for Request {
             Request::FlushScripts => out.put_u8(6),
             Request::Reload => out.put_u8(7),
             Request::CountOutdated => out.put_u8(8),
+            Request::CountRecipients(channels) => write_tagged(9, channels, out),
         }
     }
 
@@ -96,6 +97,7 @@ impl Field for Request {
             6 => Request::FlushScripts,
             7 => Request::Reload,
             8 => Request::CountOutdated,
+            9 => Request::CountRecipients(Vec::read(input)?),
             _ => return None,
         })
     }
@@ -121,6 +123,19 @@ impl Field for Answer {
             4 => Some(Answer::TooLarge),
             _ => None,
         }
+    }
+}
+
+impl Field for Channel {
+    fn write(&self, out: &mut Vec<u8>) {
+        write_tagged(self.is_sharded.into(), &self.name, out);
+    }
+
+    fn read(input: &mut Bytes) -> Option<Channel> {
+        Some(Channel {
+            is_sharded: input.try_get_u8().ok()? != 0,
+            name: Bytes::read(input)?,
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 //! answers before it sends the next.
 
 use bytes::Bytes;
-use tinykv_types::unit::Message;
+use tinykv_types::unit::{Channel, Message};
 
 /// The memory of a queued request, apart from its names and payload.
 const REQUEST_COST_BYTES: usize = 128;
@@ -68,6 +68,8 @@ pub(super) enum Request {
     List(Kind, Option<Bytes>),
     /// Counts the subscribers of each name.
     Count(Kind, Vec<Bytes>),
+    /// Counts the subscriptions that would receive a message on each channel.
+    CountRecipients(Vec<Channel>),
     /// Empties the cache of scripts.
     FlushScripts,
     /// Reports that `notify-keyspace-events` has changed. It is answered like `CountOutdated`.
@@ -108,6 +110,9 @@ impl Request {
             Request::Publish(message) => message.channel.len() + message.payload.len(),
             Request::List(_, pattern) => pattern.as_ref().map_or(0, Bytes::len),
             Request::Count(_, names) => names.iter().map(listed_bytes).sum(),
+            Request::CountRecipients(channels) => {
+                channels.iter().map(|it| listed_bytes(&it.name)).sum()
+            }
         };
         REQUEST_COST_BYTES + contents
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tinykv_types::unit::Message;
+use tinykv_types::unit::{Channel, Message};
 use tokio::sync::{Notify, oneshot};
 
 use super::broker::Broker;
@@ -85,6 +85,20 @@ impl Hub {
             Answer::Recipients(count) => count,
             other => unreachable!("a sum keeps the kind of this store's answer: {other:?}"),
         })
+    }
+
+    /// Returns each channel with the number of subscriptions that would receive its messages.
+    pub(crate) fn count_recipients(
+        &self,
+        channels: Vec<Channel>,
+    ) -> BoxFuture<'static, Vec<(Channel, u64)>> {
+        self.submit(
+            &Request::CountRecipients(channels.clone()),
+            |answer| match answer {
+                Answer::Counts(counts) => channels.into_iter().zip(counts).collect(),
+                other => unreachable!("a sum keeps the kind of this store's answer: {other:?}"),
+            },
+        )
     }
 
     /// Returns the names that have subscribers and match the pattern, in ascending order.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Bytes, BytesMut};
 use tinykv_types::glob;
 use tinykv_types::reply::{Protocol, Reply};
-use tinykv_types::unit::Message;
+use tinykv_types::unit::{Channel, Message};
 
 use super::frame::{Answer, Kind, listed_bytes};
 use super::limits::{
@@ -224,6 +224,22 @@ impl Subscriptions {
 
     pub(super) fn subscriber_count(&self, kind: Kind, name: &[u8]) -> u64 {
         self.names[kind as usize].get(name).map_or(0, BTreeSet::len) as u64
+    }
+
+    /// Returns the number of subscriptions that match each channel. A pattern that is too slow counts as a match.
+    pub(super) fn recipient_counts(&self, channels: &[Channel]) -> Vec<u64> {
+        let mut steps = MATCH_STEPS_MAX;
+        let count = |Channel { name, is_sharded }: &Channel| {
+            if *is_sharded {
+                return self.subscriber_count(Kind::Shard, name);
+            }
+            let patterns = self.names[Kind::Pattern as usize].iter();
+            let matching =
+                patterns.filter(|(it, _)| matches_within(it, name, &mut steps) != Some(false));
+            self.subscriber_count(Kind::Channel, name)
+                + matching.map(|(_, ids)| ids.len() as u64).sum::<u64>()
+        };
+        channels.iter().map(count).collect()
     }
 
     pub(super) fn name_count(&self, kind: Kind) -> usize {

@@ -12,7 +12,7 @@ use tinykv_command::locking::Owner;
 use tinykv_command::value::PlacementTime;
 
 use crate::script::ScriptId;
-use crate::unit::{Grants, Search, Unit, UnitResult};
+use crate::unit::{Channel, Grants, Recipients, Search, Unit, UnitResult};
 
 pub use attempts::{Attempts, NextStep};
 pub use codec::Malformed;
@@ -57,6 +57,8 @@ pub struct Call {
     pub scripts: Vec<Bytes>,
     /// The units; at least one.
     pub units: Vec<Unit>,
+    /// The results of `PUBLISH` in scripts.
+    pub recipients: Recipients,
 }
 
 /// A wait for a change of any of some keys. It is only a hint, and may end early.
@@ -104,6 +106,8 @@ pub enum Response {
     NeedsScript(ScriptId),
     /// The first unit needs the result of this search in [`Unit::listings`].
     NeedsListing(Search),
+    /// The first unit needs the counts of these channels in [`Call::recipients`].
+    NeedsRecipients(Vec<Channel>),
     /// The call should have this home key.
     Moved(Bytes),
     /// The call's deadline has passed or is too far ahead. Holds the region's time.

@@ -92,6 +92,25 @@ pub struct Message {
     pub is_sharded: bool,
 }
 
+/// A channel of `PUBLISH` or `SPUBLISH`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Channel {
+    /// The name.
+    pub name: Bytes,
+    /// Whether it is a shard channel.
+    pub is_sharded: bool,
+}
+
+/// The results of `PUBLISH` in scripts. Messages are sent after the commit, so the recipients are counted
+/// beforehand.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Recipients {
+    /// The number of subscriptions that match each channel, in ascending order of the channels.
+    pub counts: Vec<(Channel, u64)>,
+    /// Whether a unit may [ask for](Stop::NeedsRecipients) other channels. If not, their count is 0.
+    pub may_ask: bool,
+}
+
 /// The reason a unit did not run to its end. It has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stop {
@@ -101,6 +120,8 @@ pub enum Stop {
     NeedsScript(ScriptId),
     /// The unit needs the result of this search in [`Unit::listings`].
     NeedsListing(Search),
+    /// A script needs the [`Recipients`] of these channels.
+    NeedsRecipients(Vec<Channel>),
     /// The unit needs the present time, which the workspace does not know.
     NeedsTime,
     /// The unit adds data, and the disk is full.
@@ -152,6 +173,15 @@ impl Budget {
         memory_bytes: usize::MAX,
         written_bytes: usize::MAX,
     };
+}
+
+impl Recipients {
+    pub(crate) fn count(&self, channel: &Channel) -> Option<u64> {
+        let at = self.counts.binary_search_by(|(it, _)| it.cmp(channel));
+        at.ok()
+            .map(|at| self.counts[at].1)
+            .or((!self.may_ask).then_some(0))
+    }
 }
 
 impl Unit {

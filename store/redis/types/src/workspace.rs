@@ -12,7 +12,7 @@ use crate::failure::{Failure, Outcome, error};
 use crate::script::Interpreter;
 use crate::source::Source;
 use crate::state::State;
-use crate::unit::{Budget, Ending, Grants, Stop, Unit, UnitResult};
+use crate::unit::{Budget, Ending, Grants, Recipients, Stop, Unit, UnitResult};
 
 /// The size in bytes at which a page is split. Readers accept pages of any size.
 pub const PAGE_BYTES: usize = 1024;
@@ -44,6 +44,15 @@ pub struct Environment<'a> {
     pub grants: Option<&'a Grants>,
     /// The unit's limits.
     pub budget: Budget,
+}
+
+/// The parts of a running store that a unit consults.
+#[derive(Clone, Copy, Default)]
+pub struct StoreState<'a> {
+    /// Stops the unit if it refuses the memory that the unit holds.
+    pub allowance: Option<&'a dyn Allowance>,
+    /// The results of `PUBLISH` in scripts.
+    pub recipients: Option<&'a Recipients>,
 }
 
 /// The result of a unit, with what it has used.
@@ -102,19 +111,19 @@ impl Workspace {
 
     /// Runs a unit, which sees the writes of the earlier ones.
     pub fn run(&mut self, unit: &Unit, environment: Environment<'_>) -> Run {
-        self.run_within(unit, environment, None)
+        self.run_within(unit, environment, StoreState::default())
     }
 
-    /// Like [`Workspace::run`], but the unit also stops if `allowance` refuses the memory that it holds.
+    /// Like [`Workspace::run`], in a store.
     pub fn run_within(
         &mut self,
         unit: &Unit,
         environment: Environment<'_>,
-        allowance: Option<&dyn Allowance>,
+        store: StoreState<'_>,
     ) -> Run {
         let savepoint = self.state.begin_unit();
         let mut cx = Context::new(&mut self.state, environment.source, environment.budget);
-        cx.meter.allowance = allowance;
+        cx.meter.allowance = store.allowance;
         cx.session = Session {
             database: unit.database,
             protocol: unit.protocol,
@@ -122,11 +131,22 @@ impl Workspace {
             grants: environment.grants,
             interpreter: Some(environment.interpreter),
             listings: &unit.listings,
+            recipients: store.recipients,
             may_block: !unit.is_transaction && unit.commands.len() == 1,
             ..Session::default()
         };
         let mut outcome = evaluate(&mut cx, unit);
         let work = cx.meter.work;
+        // The run may have exceeded its budget only because of a guessed count.
+        if !cx.session.uncounted.is_empty()
+            && outcome
+                .as_ref()
+                .err()
+                .is_none_or(|it| matches!(**it, Failure::Stop(Stop::Exceeded(_))))
+        {
+            let channels = Vec::from_iter(std::mem::take(&mut cx.session.uncounted));
+            outcome = Err(Stop::NeedsRecipients(channels).into());
+        }
         let adds_data = cx.session.adds_data && outcome.is_ok();
         if adds_data && !self.has_space {
             outcome = Err(Stop::NeedsSpace.into());

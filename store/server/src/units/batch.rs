@@ -14,7 +14,7 @@ use tinykv_mutants::{Mutant, planted};
 use tinykv_types::call::{CALL_LIFETIME_MS, Call, Response};
 use tinykv_types::source::Source;
 use tinykv_types::unit::{Ending, Limit, Stop, UnitResult};
-use tinykv_types::workspace::{Changes, Environment, StringForm, Workspace};
+use tinykv_types::workspace::{Changes, Environment, StoreState, StringForm, Workspace};
 
 use super::UnitOptions;
 use super::budget::{BudgetClass, WORK_PER_MS};
@@ -276,7 +276,11 @@ impl<'a> Evaluation<'a> {
                 grants: call.grants.as_ref(),
                 budget: self.options.limits.budget(self.budget_class),
             };
-            let run = self.workspace.run_within(unit, environment, self.memory);
+            let store = StoreState {
+                allowance: self.memory,
+                recipients: Some(&call.recipients),
+            };
+            let run = self.workspace.run_within(unit, environment, store);
             self.work = self.work.saturating_add(run.work);
             if run.result.is_ok() {
                 has_written |= run.has_written;
@@ -325,6 +329,7 @@ impl<'a> Evaluation<'a> {
             }
             Stop::NeedsScript(id) => return answer(Response::NeedsScript(id)),
             Stop::NeedsListing(search) => return answer(Response::NeedsListing(search)),
+            Stop::NeedsRecipients(channels) => return answer(Response::NeedsRecipients(channels)),
             Stop::NeedsSpace => return Err(Step::NeedsSpace),
             Stop::NeedsTime => return Err(Step::NeedsTime),
             Stop::Exceeded(_) if self.budget_class != BudgetClass::Long => {

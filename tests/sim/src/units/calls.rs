@@ -169,7 +169,9 @@ impl Application {
                 NextStep::Undetermined => return None,
                 NextStep::Send => {}
                 NextStep::AddScript(id) => attempts.call.scripts.push(scripts::text(id).into()),
-                NextStep::AddListing(search) => panic!("no command needs {search:?}"),
+                step @ (NextStep::AddListing(_) | NextStep::AddRecipients(_)) => {
+                    panic!("no command needs {step:?}")
+                }
             }
         }
     }

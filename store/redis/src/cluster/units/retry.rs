@@ -35,6 +35,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Maximum number of responses that ask for a changed copy.
 const AMENDMENTS_MAX: usize = 128;
 
+/// Maximum number of times that recipients are counted for a call. A script may name new channels in each run.
+const COUNTS_MAX: usize = 8;
+
 /// Maximum size of the keys that one search in a unit finds.
 const LISTING_BYTES_MAX: usize = 16 << 20;
 
@@ -62,7 +65,7 @@ impl Sender {
     ) -> Result<Vec<UnitResult>, SendError> {
         let (mut patience, time_max) = time_limits(&attempts.call);
         let began = Instant::now();
-        let (mut until, mut amendments) = (began + time_max, 0);
+        let (mut until, mut amendments, mut counts) = (began + time_max, 0, 0);
         while amendments < AMENDMENTS_MAX {
             let start = Instant::now();
             let response = match self.send(&attempts.call, patience.min(until - start)).await {
@@ -97,6 +100,17 @@ impl Sender {
                 NextStep::AddListing(search) => {
                     let keys = Box::pin(self.list(&search)).await?;
                     attempts.call.units[0].listings.push((search, keys));
+                }
+                NextStep::AddRecipients(channels) => {
+                    let recipients = &mut attempts.call.recipients;
+                    if let Some(hub) = &attachments.hub {
+                        recipients
+                            .counts
+                            .extend(hub.count_recipients(channels).await);
+                        recipients.counts.sort_unstable();
+                    }
+                    counts += 1;
+                    recipients.may_ask = counts < COUNTS_MAX;
                 }
                 NextStep::Undetermined => return Err(undetermined("its reply was lost")),
             }

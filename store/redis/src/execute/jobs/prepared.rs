@@ -47,6 +47,9 @@ impl Runner<'_> {
             watched: watched.unwrap_or_default(),
             ..self.unit(words.collect(), database)
         };
+        if unit.has_script() && self.executor.shares_clients() {
+            self.attachments.hub = Some(self.executor.hub.clone());
+        }
         let is_needed = !unit.commands.is_empty() || !unit.watched.is_empty();
         PreparedUnit {
             unit: is_needed.then_some(unit),

@@ -9,7 +9,7 @@ use tinykv_command::value::PlacementTime;
 
 use super::{CALL_LIFETIME_MS, Call, Response};
 use crate::script::ScriptId;
-use crate::unit::{Grants, Search, Unit, UnitResult};
+use crate::unit::{Channel, Grants, Search, Unit, UnitResult};
 
 /// The home key of a call that declares no key.
 const ANY_HOME: Bytes = Bytes::from_static(b"\0");
@@ -32,6 +32,8 @@ pub enum NextStep {
     AddScript(ScriptId),
     /// The call is to be sent again, with this search's result added to its first unit.
     AddListing(Search),
+    /// The call is to be sent again, with the recipients of these channels added.
+    AddRecipients(Vec<Channel>),
     /// Any prefix of the units may have run.
     Undetermined,
 }
@@ -73,6 +75,7 @@ impl Attempts {
             }
             Response::NeedsScript(id) => NextStep::AddScript(id),
             Response::NeedsListing(search) => NextStep::AddListing(search),
+            Response::NeedsRecipients(channels) => NextStep::AddRecipients(channels),
             Response::Moved(home) if call.may_move => {
                 (call.home, call.may_move) = (home, false);
                 NextStep::Send

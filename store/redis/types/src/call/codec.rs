@@ -13,7 +13,9 @@ use super::{Call, Checked, Fetch, Request, Response, Wait};
 use crate::reply::Protocol;
 use crate::script::ScriptId;
 use crate::time::Times;
-use crate::unit::{Blocked, Ending, Grants, Message, Search, Unit, UnitResult};
+use crate::unit::{
+    Blocked, Channel, Ending, Grants, Message, Recipients, Search, Unit, UnitResult,
+};
 use crate::varint;
 
 const FORMAT: u8 = 1;
@@ -83,6 +85,7 @@ impl Response {
             }
             Response::NeedsScript(id) => put_tagged(out, 1, id),
             Response::NeedsListing(search) => put_tagged(out, 2, search),
+            Response::NeedsRecipients(channels) => put_tagged(out, 13, channels),
             Response::Moved(home) => put_tagged(out, 3, home),
             Response::WrongDeadline(time) => put_tagged(out, 4, time),
             Response::ResultsLost => out.put_u8(5),
@@ -108,6 +111,7 @@ impl Response {
             0 => input.get().map(Response::Ran),
             1 => input.get().map(Response::NeedsScript),
             2 => input.get().map(Response::NeedsListing),
+            13 => input.get().map(Response::NeedsRecipients),
             3 => input.get().map(Response::Moved),
             4 => input.get().map(Response::WrongDeadline),
             5 => Some(Response::ResultsLost),
@@ -157,6 +161,14 @@ struct Input {
 impl Input {
     fn get<T: Wire>(&mut self) -> Option<T> {
         T::get(self)
+    }
+
+    fn get_or_default<T: Wire + Default>(&mut self) -> Option<T> {
+        if self.rest.is_empty() {
+            Some(T::default())
+        } else {
+            self.get()
+        }
     }
 
     fn byte(&mut self) -> Option<u8> {
@@ -309,22 +321,30 @@ converted! {
 }
 
 /// Encodes each struct as its fields, so that one list serves both directions.
+///
+/// The fields after a semicolon need cluster version 7, and end the message. They are left out if all have
+/// their default.
 macro_rules! structs {
-    ($($name:ident { $($field:ident),* })*) => {$(
+    ($($name:ident { $($field:ident),* $(; $($later:ident),*)? })*) => {$(
         impl Wire for $name {
             fn put(&self, out: &mut BytesMut) {
                 $(self.$field.put(out);)*
+                $(if $(self.$later != Default::default())||* {
+                    $(self.$later.put(out);)*
+                })?
             }
 
             fn get(input: &mut Input) -> Option<$name> {
-                Some($name { $($field: input.get()?),* })
+                Some($name { $($field: input.get()?,)* $($($later: input.get_or_default()?,)*)? })
             }
         }
     )*};
 }
 
 structs! {
-    Call { id, home, is_repeated, may_move, spans_regions, grants, scripts, units }
+    Call { id, home, is_repeated, may_move, spans_regions, grants, scripts, units; recipients }
+    Recipients { counts, may_ask }
+    Channel { name, is_sharded }
     CallId { deadline, nonce }
     Grants { user, readable, writable }
     Unit { commands, is_transaction, database, protocol, watched, observed, listings, times }

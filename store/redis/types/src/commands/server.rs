@@ -6,7 +6,7 @@ use super::arguments::{parse_database, wrong_arity};
 use crate::context::Context;
 use crate::failure::{Outcome, error};
 use crate::reply::Reply;
-use crate::unit::Message;
+use crate::unit::{Channel, Message};
 
 pub(super) fn ping(_: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     match words {
@@ -34,16 +34,30 @@ pub(super) fn time(cx: &mut Context<'_>, _: &[Bytes]) -> Outcome {
     ))
 }
 
-/// Queues a message. It is sent after the commit, so the number of receivers is not known.
+/// Queues a message. It is sent after the commit. Outside scripts, the connection's store fills in the count.
 pub(super) fn publish(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     cx.meter
         .charge_output(size_of::<Message>() + words[1].len() + words[2].len())?;
+    let is_sharded = words[0].eq_ignore_ascii_case(b"spublish");
     cx.session.messages.push(Message {
         channel: words[1].clone(),
         payload: words[2].clone(),
-        is_sharded: words[0].eq_ignore_ascii_case(b"spublish"),
+        is_sharded,
     });
-    Ok(Reply::Integer(0))
+    let (Some(recipients), Some(_)) = (cx.session.recipients, &cx.session.script_keys) else {
+        return Ok(Reply::Integer(0));
+    };
+    let channel = Channel {
+        name: words[1].clone(),
+        is_sharded,
+    };
+    Ok(Reply::count(recipients.count(&channel).unwrap_or_else(
+        || {
+            // This run is discarded. A script that believes it is heard goes on to name its other channels.
+            cx.session.uncounted.insert(channel);
+            1
+        },
+    )))
 }
 
 pub(super) fn info(_: &mut Context<'_>, _: &[Bytes]) -> Outcome {

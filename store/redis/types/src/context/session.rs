@@ -1,5 +1,7 @@
 //! The caller of a unit: its database, protocol and grants, and what it gets besides replies.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use tinykv_keys::{Database, KEY_BYTES_MAX, LimitError};
 use tinykv_mutants::{Mutant, planted};
@@ -9,7 +11,7 @@ use crate::glob;
 use crate::reply::Protocol;
 use crate::script::Interpreter;
 use crate::time::Times;
-use crate::unit::{Blocked, Grants, Message, Search};
+use crate::unit::{Blocked, Channel, Grants, Message, Recipients, Search};
 
 /// Maximum number of a key's bytes that an error shows.
 const EXCERPT_BYTES_MAX: usize = 64;
@@ -32,6 +34,9 @@ pub(crate) struct Session<'a> {
     pub(crate) adds_data: bool,
     pub(crate) blocked: Option<Blocked>,
     pub(crate) messages: Vec<Message>,
+    pub(crate) recipients: Option<&'a Recipients>,
+    /// The channels to which a script has published without knowing their recipients.
+    pub(crate) uncounted: BTreeSet<Channel>,
 }
 
 /// The level of a grant.
