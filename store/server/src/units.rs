@@ -6,7 +6,7 @@
 //! under locks instead (`locked`), and reads other stores' records through `fetch` and `recordings`.
 //!
 //! `budget` limits each unit, and `costs` remembers the heavy ones.
-//! `wait` serves blocked clients, and `garbage` removes the pages of deleted collections.
+//! `wait` and `waiters` serve blocked clients, and `garbage` removes the pages of deleted collections.
 //! `drafts` builds the long collections of imports and restores.
 
 mod batch;
@@ -20,6 +20,7 @@ mod queue;
 mod recordings;
 mod turn;
 mod wait;
+mod waiters;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -88,6 +89,7 @@ struct State {
     transactions: locked::Schedule,
     long_calls: locked::LongCalls,
     costs: costs::RecentCosts,
+    waiters: waiters::Waiters,
     splitter: Arc<Splitter>,
 }
 
@@ -130,6 +132,7 @@ impl call::Call for RawUnitsRequest {
             Request::Call(mut call) => {
                 if let Some(user) = user {
                     call.grants = grants_of(user);
+                    call.waiter = None;
                     call.id.nonce = caller_scoped_nonce(user, call.id.nonce);
                 }
                 match units.execute(to, Arc::new(call)).await {
@@ -182,6 +185,7 @@ impl UnitService {
             transactions: locked::Schedule::default(),
             long_calls: locked::LongCalls::default(),
             costs: costs::RecentCosts::default(),
+            waiters: waiters::Waiters::default(),
             splitter,
         });
         UnitService { raw, state }
@@ -204,7 +208,7 @@ impl UnitService {
     }
 
     /// Executes a call, and returns its encoded response.
-    async fn execute(&self, to: Destination, call: Arc<Call>) -> Result<Bytes, ServeError> {
+    async fn execute(&self, to: Destination, mut call: Arc<Call>) -> Result<Bytes, ServeError> {
         self.check(&to, &call)?;
         if draft::is_step(&call.units[0]) {
             return Box::pin(self.run_draft(&to, &call)).await;
@@ -246,7 +250,14 @@ impl UnitService {
                 costs.record(&call, BudgetClass::Quick, platform.now());
             }
             match step {
-                Step::Answer(response) => return Ok(response),
+                Step::Answer(response) => {
+                    self.record_attempt(&call, &response);
+                    return Ok(response);
+                }
+                Step::Awaited(key) => {
+                    Box::pin(self.yield_to_waiters(&to, &key)).await?;
+                    Arc::make_mut(&mut call).has_yielded = true;
+                }
                 Step::Unreadable(error) => return Err(error.into()),
                 Step::NeedsTime => return Err(time_unknown()),
                 Step::NeedsSpace => return Err(self.no_space(&to.target).into()),

@@ -9,6 +9,7 @@ use super::resp_units::Client;
 fn clients_of_different_stores_see_each_other() {
     let cluster = cluster();
     scripts_count_subscribers(&cluster);
+    blocked_clients_get_what_is_then_deleted(&cluster);
 }
 
 fn scripts_count_subscribers(cluster: &Cluster) {
@@ -32,4 +33,37 @@ fn scripts_count_subscribers(cluster: &Cluster) {
         r#"EVAL "return redis.call('publish',math.random(),'')" 0"#,
         "0",
     );
+}
+
+fn blocked_clients_get_what_is_then_deleted(cluster: &Cluster) {
+    let cases = [
+        ("BLPOP k 0", "RPUSH k a b; DEL k", ["[k a]", "[k b]"]),
+        (
+            "BZPOPMIN k 0",
+            "ZADD k 1 a 2 b; EVAL \"redis.call('del','k')\" 0",
+            ["[k a 1]", "[k b 2]"],
+        ),
+        (
+            "XREAD BLOCK 0 STREAMS k $",
+            "XADD k 1 f v; XDEL k 1",
+            ["[[k [[1-0 [f v]]]]]"; 2],
+        ),
+        (
+            "XREAD BLOCK 0 STREAMS k $",
+            "XADD k 2 f v; UNLINK k",
+            ["[[k [[2-0 [f v]]]]]"; 2],
+        ),
+    ];
+    for (wait, commands, expected) in cases {
+        let waiting = [1, 2].map(|store| {
+            let mut client = Client::open(cluster, store);
+            client.send(wait);
+            Client::open(cluster, store).until_blocked(1);
+            client
+        });
+        Client::open(cluster, 0).ask(commands);
+        let mut replies = waiting.map(|mut it| it.read());
+        replies.sort();
+        assert_eq!(replies, expected, "{commands}");
+    }
 }

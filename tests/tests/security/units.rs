@@ -62,6 +62,7 @@ async fn a_client_is_held_to_its_grants_and_cannot_send_store_requests() {
         }],
         is_exclusive: false,
         since: PlacementTime(0),
+        waiter: None,
     });
     let fetch = Request::Fetch(Fetch {
         key: HOME,

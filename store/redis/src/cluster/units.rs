@@ -15,7 +15,7 @@ use tinykv_client::RawClient;
 use tinykv_client::routing::{Point, Route};
 use tinykv_command::value::PlacementTime;
 use tinykv_env::{Env, OsEnv};
-use tinykv_types::call::Attempts;
+use tinykv_types::call::{Attempts, Waiter};
 use tinykv_types::script::ScriptId;
 use tinykv_types::unit::{Grants, Unit, UnitResult};
 
@@ -56,6 +56,8 @@ pub(crate) struct Attachments {
     pub(crate) scripts: BTreeMap<ScriptId, Bytes>,
     /// Counts the recipients of the scripts' messages, if the cluster version allows it.
     pub(crate) hub: Option<Hub>,
+    /// The client of a blocking command, if the cluster version allows it.
+    pub(crate) waiter: Option<Waiter>,
 }
 
 /// The result of one unit.
@@ -136,6 +138,7 @@ impl Sender {
             let grants = attachments.grants.clone();
             let mut attempts = Attempts::new(units, grants, self.now(), self.env.random_u64());
             attempts.call.recipients.may_ask = attachments.hub.is_some();
+            attempts.call.waiter = attachments.waiter;
             attempts
         };
         let mut attempts = start(units);

@@ -59,6 +59,10 @@ pub struct Call {
     pub units: Vec<Unit>,
     /// The results of `PUBLISH` in scripts.
     pub recipients: Recipients,
+    /// The client, if the call is an attempt of a blocking command.
+    pub waiter: Option<Waiter>,
+    /// Whether the leader has already delayed the first unit for blocked clients.
+    pub has_yielded: bool,
 }
 
 /// A wait for a change of any of some keys. It is only a hint, and may end early.
@@ -70,7 +74,22 @@ pub struct Wait {
     pub is_exclusive: bool,
     /// The time at which the client began to wait. The oldest exclusive waiter is woken first.
     pub since: PlacementTime,
+    /// The client.
+    pub waiter: Option<Waiter>,
 }
+
+/// The client of a blocking command, as its attempts and waits describe it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Waiter {
+    /// The same for all requests of the command.
+    pub id: WaiterId,
+    /// The time until the command's timeout in milliseconds, if it is known.
+    pub left_ms: Option<u64>,
+}
+
+/// A random number that identifies a blocking command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WaiterId(pub u64);
 
 /// A request for pages.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -276,6 +276,14 @@ impl State {
         }
     }
 
+    /// Returns the raw keys that the current unit has changed, with their values before and after it.
+    pub(crate) fn unit_changes(&self) -> impl Iterator<Item = (&Bytes, &Value, &Value)> {
+        self.unit_log.iter().filter_map(|undo| match undo {
+            Undo::Value(key, before, _) => Some((self.raw_key(*key), before, self.value(*key))),
+            _ => None,
+        })
+    }
+
     pub(crate) fn changed_keys(&self) -> &[Key] {
         &self.changed
     }

@@ -122,6 +122,8 @@ pub enum Stop {
     NeedsListing(Search),
     /// A script needs the [`Recipients`] of these channels.
     NeedsRecipients(Vec<Channel>),
+    /// The unit empties this raw key, for which a blocked client waits.
+    Awaited(Bytes),
     /// The unit needs the present time, which the workspace does not know.
     NeedsTime,
     /// The unit adds data, and the disk is full.

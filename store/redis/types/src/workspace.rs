@@ -5,13 +5,14 @@ use tinykv_command::effects::{Check, KeyChange};
 use tinykv_command::limits::Allowance;
 use tinykv_command::value::PlacementTime;
 
+use crate::collections::stream::is_empty_stream;
 use crate::commands;
 use crate::context::Context;
 use crate::context::session::Session;
 use crate::failure::{Failure, Outcome, error};
 use crate::script::Interpreter;
 use crate::source::Source;
-use crate::state::State;
+use crate::state::{State, Value};
 use crate::unit::{Budget, Ending, Grants, Recipients, Stop, Unit, UnitResult};
 
 /// The size in bytes at which a page is split. Readers accept pages of any size.
@@ -53,6 +54,8 @@ pub struct StoreState<'a> {
     pub allowance: Option<&'a dyn Allowance>,
     /// The results of `PUBLISH` in scripts.
     pub recipients: Option<&'a Recipients>,
+    /// Returns whether emptying a raw key stops the unit with [`Stop::Awaited`].
+    pub is_awaited: Option<&'a dyn Fn(&Bytes) -> bool>,
 }
 
 /// The result of a unit, with what it has used.
@@ -154,6 +157,11 @@ impl Workspace {
         if self.state.has_read_clock.take() && !self.knows_time {
             outcome = Err(Stop::NeedsTime.into());
         }
+        if let (Ok(_), Some(is_awaited)) = (&outcome, store.is_awaited)
+            && let Some(key) = emptied_keys(&self.state).find(|key| is_awaited(key))
+        {
+            outcome = Err(Stop::Awaited(key.clone()).into());
+        }
         let touched = self.state.take_touched();
         if outcome.is_err() {
             self.state.roll_back_unit(savepoint);
@@ -211,6 +219,17 @@ fn evaluate(cx: &mut Context<'_>, unit: &Unit) -> Outcome<UnitResult> {
         .map_or(Ending::Done, Ending::Blocked);
     result.messages = std::mem::take(&mut cx.session.messages);
     Ok(result)
+}
+
+/// Returns the raw keys from which the current unit has removed the last element.
+fn emptied_keys(state: &State) -> impl Iterator<Item = &Bytes> {
+    let has_elements =
+        |value: &Value| matches!(value, Value::Collection(it) if !is_empty_stream(it));
+    state
+        .unit_changes()
+        .filter_map(move |(key, before, after)| {
+            (has_elements(before) && !has_elements(after)).then_some(key)
+        })
 }
 
 fn observe(cx: &mut Context<'_>, raw_key: &Bytes) -> Outcome<Check> {

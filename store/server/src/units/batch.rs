@@ -18,6 +18,7 @@ use tinykv_types::workspace::{Changes, Environment, StoreState, StringForm, Work
 
 use super::UnitOptions;
 use super::budget::{BudgetClass, WORK_PER_MS};
+use super::waiters::Waiters;
 
 /// Size of the writes, replies and keys after which a batch starts no further unit.
 const BYTES_MAX: usize = 512 << 10;
@@ -57,6 +58,8 @@ pub(super) enum Step {
     NeedsTime,
     /// The first unit adds data, and this store's disk is full.
     NeedsSpace,
+    /// The first unit would empty this key before its blocked clients have seen it.
+    Awaited(Bytes),
     /// A transaction has locked a key.
     Blocked(Blocker),
     /// The engine failed to read.
@@ -102,6 +105,7 @@ pub(super) struct Evaluation<'a> {
     options: &'a UnitOptions,
     records: &'a mut dyn Records,
     workspace: Workspace,
+    waiters: Option<&'a Waiters>,
     memory: Option<&'a dyn Allowance>,
     now: PlacementTime,
     budget_class: BudgetClass,
@@ -158,6 +162,7 @@ impl<'a> Evaluation<'a> {
             options,
             records,
             workspace,
+            waiters: None,
             memory,
             now,
             budget_class: pace,
@@ -170,6 +175,12 @@ impl<'a> Evaluation<'a> {
     /// Sets the form in which large strings are written.
     pub(super) fn with_string_form(mut self, form: StringForm) -> Evaluation<'a> {
         self.workspace.set_string_form(form);
+        self
+    }
+
+    /// Makes units yield to these blocked clients.
+    pub(super) fn with_waiters(mut self, waiters: &'a Waiters) -> Evaluation<'a> {
+        self.waiters = Some(waiters);
         self
     }
 
@@ -276,7 +287,10 @@ impl<'a> Evaluation<'a> {
                 grants: call.grants.as_ref(),
                 budget: self.options.limits.budget(self.budget_class),
             };
+            let is_exempt = call.waiter.is_some() || (call.has_yielded && results.is_empty());
+            let waiters = self.waiters.filter(|_| !is_exempt);
             let store = StoreState {
+                is_awaited: Some(&|key| waiters.is_some_and(|it| it.contains(key))),
                 allowance: self.memory,
                 recipients: Some(&call.recipients),
             };
@@ -330,6 +344,7 @@ impl<'a> Evaluation<'a> {
             Stop::NeedsScript(id) => return answer(Response::NeedsScript(id)),
             Stop::NeedsListing(search) => return answer(Response::NeedsListing(search)),
             Stop::NeedsRecipients(channels) => return answer(Response::NeedsRecipients(channels)),
+            Stop::Awaited(key) => return Err(Step::Awaited(key)),
             Stop::NeedsSpace => return Err(Step::NeedsSpace),
             Stop::NeedsTime => return Err(Step::NeedsTime),
             Stop::Exceeded(_) if self.budget_class != BudgetClass::Long => {

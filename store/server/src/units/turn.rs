@@ -20,7 +20,7 @@ use tinykv_types::workspace::StringForm;
 
 use super::batch::{Batch, Evaluation, Outcome, Records, Step};
 use super::budget::BudgetClass;
-use super::{UnitOptions, UnitService};
+use super::{State, UnitService};
 use crate::serve::ServeError;
 use crate::serve::call::Destination;
 use crate::serve::lanes::Lane;
@@ -153,7 +153,7 @@ impl UnitService {
         let pool = (lane.is_some() && self.session().is_some())
             .then(|| self.shared.admission.pool().clone());
         let work = move |view: &View<'_>| {
-            let mut turn = evaluate(&state.options, view, &calls, seed, pace, has_space, form)?;
+            let mut turn = evaluate(&state, view, &calls, seed, pace, has_space, form)?;
             if let (Some(pool), Step::Answer(response)) = (&pool, &mut turn.batch.outcomes[0].step)
             {
                 *response = pool.hold(std::mem::take(response));
@@ -173,7 +173,7 @@ impl UnitService {
 }
 
 fn evaluate(
-    options: &UnitOptions,
+    units: &State,
     view: &View<'_>,
     calls: &[Arc<Call>],
     seed: u64,
@@ -205,8 +205,9 @@ fn evaluate(
         read_failure: None,
         has_space,
     };
-    let mut batch = Evaluation::new(options, &mut records, view.memory, now, seed, class)
+    let mut batch = Evaluation::new(&units.options, &mut records, view.memory, now, seed, class)
         .with_string_form(form)
+        .with_waiters(&units.waiters)
         .run(calls);
     let is_too_long = |outcome: &Outcome| matches!(outcome.step, Step::TooLong);
     if records.needs_disk || (class < pace && batch.outcomes.iter().any(is_too_long)) {

@@ -12,7 +12,7 @@ use tinykv_command::value::PlacementTime;
 use tinykv_keys::KeyView;
 use tinykv_machine::probe;
 use tinykv_proto::store::RawUnitsRequest;
-use tinykv_types::call::{Attempts, CALL_LIFETIME_MS, NextStep, Request, Response};
+use tinykv_types::call::{Attempts, CALL_LIFETIME_MS, NextStep, Request, Response, Waiter};
 use tinykv_types::unit::{Ending, Grants, Unit, UnitResult};
 
 use super::history::Operation;
@@ -36,6 +36,7 @@ pub(super) struct Pipeline {
     pub(super) watch: Option<Watch>,
     pub(super) grants: Option<Grants>,
     pub(super) spans_regions: bool,
+    pub(super) waiter: Option<Waiter>,
 }
 
 /// A watched key. If its transaction runs, the command that read it must still give the same reply.
@@ -128,6 +129,7 @@ impl Application {
             self.net.random_below(u64::MAX),
         );
         attempts.call.spans_regions = pipeline.spans_regions;
+        attempts.call.waiter = pipeline.waiter;
         attempts
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_client::retry::Access;
 use tinykv_machine::probe;
-use tinykv_types::call::{Request, Response, Wait};
+use tinykv_types::call::{Request, Response, Wait, Waiter, WaiterId};
 use tinykv_types::unit::{Ending, Grants};
 
 use super::Application;
@@ -128,13 +128,22 @@ impl Application {
     /// Repeats a blocking command whenever its wait ends, until it finds an element or `is_over`.
     async fn block(&self, command: &str, is_over: impl Fn() -> bool) {
         let since = self.placement_time();
-        while let Some(result) = self.call(Pipeline::of(command.to_owned())).await.pop()
+        let waiter = Some(Waiter {
+            id: WaiterId(self.net.now().as_nanos() as u64),
+            left_ms: None,
+        });
+        let attempt = || Pipeline {
+            waiter,
+            ..Pipeline::of(command.to_owned())
+        };
+        while let Some(result) = self.call(attempt()).await.pop()
             && let Ending::Blocked(blocked) = result.ending
         {
             let wait = Wait {
                 keys: blocked.keys,
                 is_exclusive: blocked.is_exclusive,
                 since,
+                waiter,
             };
             loop {
                 self.pause(40).await;

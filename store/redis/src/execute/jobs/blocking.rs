@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::{OptionFuture, select_all};
 use tinykv_client::retry::Access;
 use tinykv_command::value::PlacementTime;
-use tinykv_types::call::{Request, Response, Wait};
+use tinykv_types::call::{Request, Response, Wait, Waiter, WaiterId};
 use tinykv_types::commands;
 use tinykv_types::reply::Reply;
 use tinykv_types::unit::{Blocked, Ending};
@@ -43,8 +43,13 @@ impl Runner<'_> {
     pub(super) async fn block(&mut self, command: &Command) -> Result<Option<Reply>, Reply> {
         let (start, since) = (Instant::now(), self.executor.sender.now());
         let (mut command, mut before) = (command.clone(), Vec::new());
-        let mut consumer = None;
+        let (mut consumer, mut until) = (None, None);
+        self.attachments.waiter = self.executor.shares_clients().then(|| Waiter {
+            id: WaiterId(self.executor.env.random_u64()),
+            left_ms: None,
+        });
         loop {
+            self.attachments.waiter = self.waiter(until);
             self.attachments.grants =
                 access::grants(&self.caller).map_err(|it| access::denial_reply(&it))?;
             let (reply, blocked) = match self.attempt(&command).await? {
@@ -52,7 +57,7 @@ impl Runner<'_> {
                 done => return Ok(done.map(|(reply, _)| reply)),
             };
             let limit = Some(Duration::from_millis(blocked.timeout_ms)).filter(|it| !it.is_zero());
-            let until = limit.and_then(|limit| start.checked_add(limit));
+            until = limit.and_then(|limit| start.checked_add(limit));
             consumer = consumer.or_else(|| self.executor.consumers.join(&blocked));
             let _counted = self.executor.metrics.on_block();
             let change = async {
@@ -61,7 +66,7 @@ impl Runner<'_> {
                 }
                 // The last wait ended without a change, and the next may do the same.
                 let pause = (before == blocked.keys).then(|| sleep(WAIT_TIME_MIN / 10));
-                let waited = self.wait(&command, &blocked, since).await;
+                let waited = self.wait(&command, &blocked, since, until).await;
                 OptionFuture::from(pause).await;
                 waited
             };
@@ -73,6 +78,13 @@ impl Runner<'_> {
             }
             (command.words, before) = (blocked.retry, blocked.keys);
         }
+    }
+
+    /// Describes the client to a leader. Its command times out at `until`.
+    fn waiter(&self, until: Option<Instant>) -> Option<Waiter> {
+        let left = until.map(|it| it.saturating_duration_since(Instant::now()));
+        let left_ms = left.and_then(|it| u64::try_from(it.as_millis()).ok());
+        self.attachments.waiter.map(|it| Waiter { left_ms, ..it })
     }
 
     /// Tries a command once, unless the connection is closing. Returns its reply, and its wait if it has
@@ -167,6 +179,7 @@ impl Runner<'_> {
         command: &Command,
         blocked: &Blocked,
         since: PlacementTime,
+        until: Option<Instant>,
     ) -> Result<(), Reply> {
         let (sender, is_exclusive) = (&self.executor.sender, blocked.is_exclusive);
         loop {
@@ -181,6 +194,7 @@ impl Runner<'_> {
                         keys: keys.to_vec(),
                         is_exclusive,
                         since,
+                        waiter: self.waiter(until),
                     })
                     .boxed(),
                 );

@@ -9,7 +9,7 @@ use tinykv_command::locking::{Owner, Serial};
 use tinykv_command::value::{Digest, PlacementTime};
 use tinykv_keys::Database;
 
-use super::{Call, Checked, Fetch, Request, Response, Wait};
+use super::{Call, Checked, Fetch, Request, Response, Wait, Waiter, WaiterId};
 use crate::reply::Protocol;
 use crate::script::ScriptId;
 use crate::time::Times;
@@ -145,6 +145,10 @@ fn decode<T>(encoded: &Bytes, get: impl FnOnce(&mut Input) -> Option<T>) -> Resu
     get(&mut input)
         .filter(|_| input.rest.is_empty())
         .ok_or(Malformed)
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 fn put_tagged(out: &mut BytesMut, tag: u8, value: &impl Wire) {
@@ -316,6 +320,7 @@ converted! {
     Digest as [u8; 16]: |it| it.0.to_le_bytes(), Some(Digest(u128::from_le_bytes(it)));
     ScriptId as [u8; 20]: |it| it.0, Some(ScriptId(it));
     PlacementTime as u64: |it| it.0, Some(PlacementTime(it));
+    WaiterId as u64: |it| it.0, Some(WaiterId(it));
     Serial as u64: |it| it.0, Some(Serial(it));
     Generation as u64: |it| it.0, Some(Generation(it));
 }
@@ -329,7 +334,7 @@ macro_rules! structs {
         impl Wire for $name {
             fn put(&self, out: &mut BytesMut) {
                 $(self.$field.put(out);)*
-                $(if $(self.$later != Default::default())||* {
+                $(if $(!is_default(&self.$later))||* {
                     $(self.$later.put(out);)*
                 })?
             }
@@ -342,7 +347,7 @@ macro_rules! structs {
 }
 
 structs! {
-    Call { id, home, is_repeated, may_move, spans_regions, grants, scripts, units; recipients }
+    Call { id, home, is_repeated, may_move, spans_regions, grants, scripts, units; recipients, waiter, has_yielded }
     Recipients { counts, may_ask }
     Channel { name, is_sharded }
     CallId { deadline, nonce }
@@ -354,7 +359,8 @@ structs! {
     UnitResult { replies, ending, messages, observed }
     Blocked { keys, is_exclusive, timeout_ms, retry }
     Message { channel, payload, is_sharded }
-    Wait { keys, is_exclusive, since }
+    Wait { keys, is_exclusive, since; waiter }
+    Waiter { id, left_ms }
     Fetch { key, pages, ahead_from, ahead_bytes }
     Checked { count, present, token }
     Owner { primary, serial }

@@ -40,6 +40,18 @@ fn a_request_round_trips_and_corrupt_input_is_refused() {
 }
 
 #[test]
+fn the_fields_of_version_7_are_encoded_only_if_they_are_used() {
+    let mut call = attempts().call;
+    let plain = call.encode();
+    call.waiter = Some(Waiter {
+        id: WaiterId(5),
+        left_ms: None,
+    });
+    assert_eq!(call.encode(), [&plain[..], &[0, 0, 1, 5, 0, 0]].concat());
+    assert_eq!(Request::decode(&call.encode()), Ok(Request::Call(call)));
+}
+
+#[test]
 fn the_format_of_receipts_is_stable() {
     let response = Response::Ran(vec![UnitResult {
         replies: vec![Bytes::from(":1\r\n")],

@@ -50,6 +50,11 @@ pub(crate) struct History {
     pub(crate) deleted_id_max: Id,
 }
 
+/// Returns whether a tree is that of a stream without entries.
+pub(crate) fn is_empty_stream(tree: &Tree) -> bool {
+    tree.collection.kind == CollectionKind::Stream && tree.counters[LENGTH_COUNTER] == 0
+}
+
 impl Id {
     pub(crate) const MIN: Id = Id(0);
     pub(crate) const MAX: Id = Id(u128::MAX);
