@@ -29,7 +29,7 @@ STORE_LAYERS = [
 REDIS_LAYERS = [
     {"limits", "protocol"},
     {"pubsub"},
-    {"cluster"},
+    {"cluster", "clients"},
     {"notifications"},
     {"plan"},
     {"execute"},

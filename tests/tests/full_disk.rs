@@ -73,7 +73,7 @@ const OTHERS: &str = "ping, echo x, select 0, time, info, role, wait 0 0, comman
     config get *, hello 2, auth default x, acl whoami, client id, reset, quit, \
     watch k far; multi; exec, unwatch, multi; discard, subscribe c; unsubscribe, \
     psubscribe c; punsubscribe, ssubscribe c; sunsubscribe, pubsub numpat, script exists DIGEST, \
-    script flush, flushdb, flushall";
+    slowlog len, monitor; reset, script flush, flushdb, flushall";
 
 /// A script that calls the command in its arguments.
 const RELAY: &str = "return redis.call(unpack(ARGV))";

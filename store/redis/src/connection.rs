@@ -6,25 +6,25 @@
 //! its replies, no calls start beyond the connection's limits, and further commands are only [read
 //! ahead](read_ahead). An idle connection holds no buffer.
 
+mod calls;
 mod commands;
 mod large_replies;
 mod memory;
 mod overdraft;
 mod pipeline;
 mod read_ahead;
+mod signals;
 mod subscriptions;
 
 use std::future::poll_fn;
 use std::io;
 use std::mem::MaybeUninit;
-use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tinykv_process::memory::Reservation;
@@ -37,15 +37,14 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::cluster::units::Attachments;
+use crate::clients::{Client, Endpoints};
 use crate::execute::Executor;
-use crate::execute::jobs::{ConnectionState, Runner};
+use crate::execute::jobs::ConnectionState;
 use crate::limits::{
-    CALLS_PER_CONNECTION_MAX, COMMANDS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX,
-    CONNECTION_BYTES_MIN, DRAIN_BYTES_MAX, DRAIN_TIME_MAX, MEMORY_POLL_INTERVAL, MEMORY_WAIT_MAX,
-    READ_AHEAD_BYTES_MAX,
+    COMMANDS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN, DRAIN_BYTES_MAX,
+    DRAIN_TIME_MAX, MEMORY_POLL_INTERVAL, MEMORY_WAIT_MAX, READ_AHEAD_BYTES_MAX,
 };
-use crate::plan::{Call, Job, Session};
+use crate::plan::{Call, Session};
 use crate::protocol::parser::RequestParser;
 use crate::pubsub::Subscriber;
 use commands::DeferredCommand;
@@ -81,7 +80,7 @@ struct FinishedCall {
 /// The result of a call.
 enum Completion {
     Call(Reply),
-    /// See [`Runner::run`].
+    /// See [`crate::execute::jobs::Runner::run`].
     Jobs(Vec<Reply>),
 }
 
@@ -90,13 +89,14 @@ pub(super) async fn serve(
     executor: &Executor,
     memory: &MemoryBudget,
     accepted: AcceptedConnection,
-    address: SocketAddr,
+    endpoints: Endpoints,
     stop: Stop,
 ) {
     let (link, certified) = (ConnectionState::default(), accepted.session.clone());
+    let client = executor.shared.clients.add(endpoints);
     let mut calls = Calls::new();
     exchange(
-        Connection::new(executor, memory, &certified, &link, address),
+        Connection::new(executor, memory, &certified, &link, &client),
         accepted,
         &mut calls,
         stop,
@@ -201,12 +201,15 @@ struct Connection<'a> {
     /// The command that waits for all earlier replies. Parsing pauses until it has run.
     held: Option<DeferredCommand>,
     link: &'a ConnectionState,
-    /// Whether a blocking command is running.
-    is_blocked: bool,
+    client: &'a Client,
+    /// The name of the last command, until `client` has it.
+    last_command: Option<&'static str>,
+    /// The next lines of `MONITOR`.
+    monitored: Option<BoxFuture<'a, Reply>>,
     subscriber: Subscriber,
     /// The grants against which the subscriptions were last checked.
     checked_grants: Option<Grants>,
-    /// Whether the caller has lost the grant for a subscription.
+    /// Whether the connection must end without further output, as after the loss of a grant.
     is_revoked: bool,
     /// Whether the TLS layer has flushed everything written to it.
     is_flushed: bool,
@@ -234,16 +237,16 @@ impl<'a> Connection<'a> {
         memory: &'a MemoryBudget,
         certified: &'a security::Session,
         link: &'a ConnectionState,
-        address: SocketAddr,
+        client: &'a Client,
     ) -> Connection<'a> {
         executor.metrics.on_open();
         let session = Session {
-            id: executor.shared.clients.next_id(),
+            id: client.id,
             user: certified.name().map(str::to_owned),
             shared: Arc::clone(&executor.shared),
             ..Session::default()
         };
-        executor.shared.clients.add(&session, address);
+        session.publish();
         Connection {
             executor,
             memory,
@@ -254,7 +257,9 @@ impl<'a> Connection<'a> {
             login: None,
             held: None,
             link,
-            is_blocked: false,
+            client,
+            last_command: None,
+            monitored: None,
             subscriber: executor.hub.subscriber(),
             checked_grants: None,
             is_revoked: false,
@@ -272,97 +277,6 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Starts calls, takes those that have finished and encodes their replies, until all remaining
-    /// calls have to wait.
-    fn advance(&mut self, calls: &mut Calls<'a>) {
-        loop {
-            self.encode();
-            while let Some((number, call)) = self.begin() {
-                calls.push(self.start_reserved(number, call));
-            }
-            let running = self.pipeline.running_count();
-            // This registers no waker. The caller polls the calls again before it waits.
-            while let Some(Some(finished)) = calls.next().now_or_never() {
-                self.end(finished);
-            }
-            if self.pipeline.running_count() == running {
-                return;
-            }
-        }
-    }
-
-    /// Returns the future of a call. The caller and the protocol are those of its command, because
-    /// commands that change them are held.
-    fn start(&mut self, number: SequenceNumber, call: Call) -> BoxFuture<'a, FinishedCall> {
-        let (executor, protocol) = (self.executor, self.session.protocol);
-        let finish = move |completion, read| FinishedCall {
-            number,
-            completion,
-            read,
-            _reservation: None,
-        };
-        let Call::Job(first) = call else {
-            let is_read =
-                call.point_reads().is_some() || matches!(call, Call::Keys(..) | Call::Scan(_));
-            let read = is_read.then(|| call.clone());
-            return async move {
-                finish(
-                    Completion::Call(executor.perform(call, protocol).await),
-                    read,
-                )
-            }
-            .boxed();
-        };
-        self.is_blocked = matches!(*first, Job::Blocking(_));
-        let jobs = Job::batch(first, self.pipeline.waiting());
-        let read = jobs
-            .iter()
-            .all(|job| job.only_reads())
-            .then(|| Call::Job(Arc::clone(&jobs[0])));
-        let runner = Runner {
-            executor,
-            link: self.link,
-            caller: self.caller.clone(),
-            protocol,
-            attachments: Attachments::default(),
-        };
-        runner
-            .run(jobs)
-            .map(move |replies| finish(Completion::Jobs(replies), read))
-            .boxed()
-    }
-
-    fn end(&mut self, finished: FinishedCall) {
-        self.is_blocked = false;
-        let number = finished.number;
-        let Some(completion) = self.keep_replies(finished) else {
-            return;
-        };
-        match completion {
-            Completion::Call(reply) => self.pipeline.end(number, reply),
-            Completion::Jobs(replies) if replies.is_empty() => {
-                self.reading = false;
-                self.pipeline.abandon(number);
-            }
-            Completion::Jobs(replies) => self.pipeline.end_batch(number, replies),
-        }
-    }
-
-    /// Starts a ready call if the limits allow it. The call whose reply is due next may always
-    /// start once nothing else is in flight.
-    fn begin(&mut self) -> Option<(SequenceNumber, Call)> {
-        let running = self.pipeline.running_count();
-        let holds = self.pending_bytes();
-        if running == 0 && self.out.is_empty() {
-            return self.pipeline.begin_first();
-        }
-        let within = running < CALLS_PER_CONNECTION_MAX
-            && holds < CONNECTION_BYTES_MAX
-            && !self.large.has_postponed()
-            && self.has_memory();
-        if within { self.pipeline.begin() } else { None }
-    }
-
     /// Returns the memory of the pending commands and their replies, including the expected ones.
     fn pending_bytes(&self) -> usize {
         self.pipeline.bytes() + self.pipeline.expected_bytes() + self.out.len()
@@ -370,6 +284,7 @@ impl<'a> Connection<'a> {
 
     /// Encodes the replies that are ready to be sent.
     fn encode(&mut self) {
+        self.take_signals();
         self.drain_pushes();
         while self.out.len() < CONNECTION_BYTES_MAX && self.subscriber.may_reply() {
             let Some(answer) = self.pipeline.next_answer() else {
@@ -462,6 +377,9 @@ impl<'a> Connection<'a> {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         let (mut stream, mut progress) = (Pin::new(stream), self.poll_pushes(context)?.map(Ok));
+        if self.poll_signals(context).is_ready() {
+            progress = Poll::Ready(Ok(()));
+        }
         while !self.out.is_empty()
             && let Poll::Ready(written) = stream.as_mut().poll_write(context, &self.out)?
         {

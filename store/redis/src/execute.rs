@@ -3,10 +3,11 @@
 //! * [`access`] handles logins and checks the grants that a call needs.
 //! * [`local`] answers point reads from this store's own regions while they are parsed.
 //! * [`jobs`] executes units, blocking commands and scripts.
-//! * [`calls`] executes the rest, through [`direct`], [`scan`], [`info`] and [`legacy`].
+//! * [`calls`] executes the rest, through [`direct`], [`scan`], [`info`], [`clients`] and [`legacy`].
 
 pub(crate) mod access;
 mod calls;
+mod clients;
 mod consumers;
 mod cursors;
 mod direct;
@@ -28,6 +29,7 @@ use tinykv_process::memory::MemoryMonitor;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use crate::clients::{Clients, Query};
 use crate::cluster::clock::Clock;
 use crate::cluster::scripts::ScriptStore;
 use crate::cluster::units::Sender;
@@ -126,6 +128,7 @@ impl Executor {
         );
         let shared = Arc::new(Shared {
             clock: parts.clock,
+            clients: Clients::new(parts.store),
             refuses_scripts: !parts.allows_scripts,
             transaction_bytes_max: sender
                 .message_bytes_max()
@@ -138,6 +141,10 @@ impl Executor {
             flush();
             legacy.scripts.clear();
         });
+        let queried = Arc::clone(&shared);
+        parts.hub.on_query(Box::new(move |words| {
+            Query::decode(words).map_or_else(Vec::new, |it| it.answer(&queried.clients))
+        }));
         Executor {
             cursors: Mutex::new(Cursors::new(parts.env.random_u64())),
             client: parts.client,

@@ -7,7 +7,7 @@
 //! cluster version 6, `legacy` plans it instead.
 
 mod call;
-mod clients;
+mod described;
 mod job;
 mod session;
 
@@ -16,6 +16,7 @@ mod missing;
 mod planners;
 
 mod channels;
+mod clients;
 mod commands;
 mod config;
 mod connection;

@@ -18,6 +18,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
+use crate::clients::Endpoints;
 use crate::connection::{self, MemoryBudget};
 use crate::execute::{Executor, ServerParts};
 use crate::limits::{CONNECTIONS_MAX, MEMORY_POLL_INTERVAL, VERSION_WAIT_MAX};
@@ -127,7 +128,8 @@ impl RespServer {
         loop {
             tokio::select! {
                 stream = acceptor.next(|| {}), if handshakes.len() < guard.handshakes_max() => {
-                    if let (Some(permit), Ok(address)) = (self.admit(&stream), stream.peer_addr()) {
+                    if let (Some(permit), Ok(peer), Ok(local)) = (self.admit(&stream), stream.peer_addr(), stream.local_addr()) {
+                        let address = Endpoints { peer, local };
                         let accepted = Arc::clone(&guard).accept(stream);
                         handshakes.push(async move { (accepted.await, address, permit) });
                     }

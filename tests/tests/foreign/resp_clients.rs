@@ -9,6 +9,8 @@ use super::resp_units::Client;
 fn clients_of_different_stores_see_each_other() {
     let cluster = cluster();
     scripts_count_subscribers(&cluster);
+    connections_are_listed_and_killed(&cluster);
+    commands_are_monitored_and_logged(&cluster);
     blocked_clients_get_what_is_then_deleted(&cluster);
 }
 
@@ -66,4 +68,58 @@ fn blocked_clients_get_what_is_then_deleted(cluster: &Cluster) {
         replies.sort();
         assert_eq!(replies, expected, "{commands}");
     }
+}
+
+fn connections_are_listed_and_killed(cluster: &Cluster) {
+    let [mut operator, mut worker, mut other] = [0, 1, 1].map(|it| Client::open(cluster, it));
+    worker.check("CLIENT SETNAME mail; CLIENT SETINFO LIB-NAME lib", "OK; OK");
+    let id = worker.ask("CLIENT ID");
+    worker.send("BLPOP nothing 0");
+    other.until_blocked(1);
+    let list = operator.ask(&format!("CLIENT LIST ID 1 {id}"));
+    assert_eq!(list.lines().count(), 1, "{list}");
+    for field in [" name=mail flags=b ", " lib-name=lib ", " cmd=blpop\n"] {
+        assert!(list.contains(field), "{list}");
+    }
+    operator.check(
+        &format!("CLIENT KILL ID {id} TYPE pubsub; CLIENT KILL ID {id}; CLIENT KILL ID {id}"),
+        "0; 1; 0",
+    );
+    assert!(worker.0.is_closed().expect("the end"));
+    other.until_blocked(0);
+    let own = operator.ask("CLIENT ID");
+    operator.check(
+        &format!("CLIENT KILL 127.0.0.1:1; CLIENT KILL ID x; CLIENT KILL ID {own}"),
+        "ERR; ERR; 0",
+    );
+    operator.check(&format!("CLIENT KILL ID {own} SKIPME no"), "1");
+    assert!(operator.0.is_closed().expect("the end"));
+}
+
+fn commands_are_monitored_and_logged(cluster: &Cluster) {
+    let [mut monitor, mut operator, mut worker] = [0, 1, 2].map(|it| Client::open(cluster, it));
+    operator.check(
+        "CONFIG SET slowlog-log-slower-than 0; SLOWLOG RESET",
+        "OK; OK",
+    );
+    monitor.check("MONITOR", "OK");
+    for (command, shown) in [
+        (
+            "AUTH default secret",
+            r#"] "AUTH" "(redacted)" "(redacted)""#,
+        ),
+        ("HSET h f 'a b'", r#"] "HSET" "h" "f" "a b""#),
+        ("GET none", r#"] "GET" "none""#),
+    ] {
+        worker.ask(command);
+        let line = monitor.read();
+        assert!(line.ends_with(shown), "{line}");
+    }
+    let log = operator.ask("SLOWLOG GET");
+    let (_, older) = log.split_once("[GET none] 127.").expect(&log);
+    assert!(older.contains("[HSET h f a b]"), "{log}");
+    operator.check(
+        "SLOWLOG LEN; CONFIG SET slowlog-log-slower-than -1; SLOWLOG RESET; GET none; SLOWLOG GET",
+        "2; OK; OK; nil; []",
+    );
 }

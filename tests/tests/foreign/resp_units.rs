@@ -17,7 +17,7 @@ const EXEC_COMMANDS: u32 = 10_000;
 const POLLS_MAX: usize = 1_000_000;
 
 /// A connection that sends inline commands and shows replies as text.
-pub(super) struct Client(Connection);
+pub(super) struct Client(pub(super) Connection);
 
 impl Client {
     pub(super) fn open(cluster: &Cluster, store: usize) -> Client {

@@ -11,7 +11,7 @@ use super::{PATIENCE, Secured};
 const TABLE: &[(Rank, &str)] = &[
     (
         User,
-        "role, wait 0 0, pubsub numpat, eval return 0, config get *, script load return, script exists 0, \
+        "slowlog len, role, wait 0 0, pubsub numpat, eval return 0, config get *, script load return, script exists 0, \
          script kill, client id, client getname, client setname n, client info, client list, acl whoami, \
          command count, command docs get, command info get, command list, command getkeys get k",
     ),
@@ -56,7 +56,8 @@ const TABLE: &[(Rank, &str)] = &[
     ),
     (
         Administrator,
-        "move a/1 1, copy a/1 a/2 db 1, select 1; get a/1; select 0, select 1; keys a/*; select 0, \
+        "client kill id 1, slowlog get 0, slowlog reset, config set slowlog-max-len 9, monitor; reset, \
+         move a/1 1, copy a/1 a/2 db 1, select 1; get a/1; select 0, select 1; keys a/*; select 0, \
          sunionstore a/t b/s, lmove a/l b/l left left, psubscribe a*; punsubscribe, pubsub channels, \
          multi; flushall; exec, multi; set a/1 1; dbsize; exec, eval \"redis.call('get','c/1')\" 0, \
          eval \"redis.call('keys','*')\" 0, config set notify-keyspace-events E$, \

@@ -130,6 +130,9 @@ impl Connection<'_> {
                 Err(error) => self.close_with_reply(Reply::error(error.to_string())),
             }
         }
+        if let Some(name) = self.last_command.take() {
+            self.client.on_command(name);
+        }
     }
 
     fn on_command(&mut self, words: &[Bytes]) {
@@ -153,7 +156,14 @@ impl Connection<'_> {
         if is_among(&words[0], &["script"]) {
             self.session.script_removal = access::script_removal(&self.caller);
         }
+        if is_among(&words[0], &["client", "monitor"]) {
+            self.session.is_administrator = access::is_administrator(&self.caller);
+            self.client.on_command(plan::name(words));
+        }
+        self.executor
+            .show(words, self.client, self.session.database);
         let (name, action) = plan::plan(words, &mut self.session);
+        self.last_command = Some(name);
         self.executor.metrics.on_command(name);
         self.execute_action(name, action, words);
     }
@@ -190,6 +200,9 @@ impl Connection<'_> {
                     self.pipeline.push_answer(reply, None);
                 }
                 Ok(()) => {
+                    if matches!(call, Call::Clients(_)) {
+                        self.update_client_info();
+                    }
                     let size = match &call {
                         Call::Job(job) => job.bytes(),
                         _ => words_memory_bytes(words),
@@ -209,7 +222,9 @@ impl Connection<'_> {
             true => CONNECTION_BYTES_MAX,
             false => CONNECTION_BYTES_MIN,
         };
-        if self.pending_bytes() >= bytes_max || !self.pipeline.is_free(keys) {
+        // Only calls are timed.
+        let is_logged = self.executor.shared.clients.slow_log.threshold_us() == 0;
+        if is_logged || self.pending_bytes() >= bytes_max || !self.pipeline.is_free(keys) {
             return None;
         }
         local::answer(self.executor.local.as_ref(), call).ok()

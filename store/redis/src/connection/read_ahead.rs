@@ -67,7 +67,10 @@ impl Connection<'_> {
             return (Some(InputMode::Commands), None);
         }
         // Only reading shows that a blocked client has left.
-        if !(self.has_output() || self.is_blocked) || self.ahead.is_ended || self.login.is_some() {
+        if !(self.has_output() || self.client.is_blocked())
+            || self.ahead.is_ended
+            || self.login.is_some()
+        {
             self.ahead.blocked_since = None;
             return (None, None);
         }

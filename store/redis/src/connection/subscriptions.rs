@@ -44,7 +44,7 @@ impl Connection<'_> {
     pub(super) fn update_client_info(&mut self) {
         self.subscriber.update_listener(&self.caller);
         self.session.subscriptions = KINDS.map(|kind| self.subscriber.count(kind));
-        self.executor.shared.clients.update(&self.session);
+        self.session.publish();
     }
 
     /// Moves pushes to the output. A closing connection only completes those that precede a reply.

@@ -5,12 +5,13 @@
 use bytes::Bytes;
 use tinykv_access::Family::Raw;
 use tinykv_access::Level::{Read, Write};
-use tinykv_access::{Level, Login};
+use tinykv_access::{Grant, Level, Login};
 use tinykv_process::security::{Denial, Session};
 use tinykv_types::commands;
 use tinykv_types::reply::Reply;
 use tinykv_types::unit::Grants;
 
+use crate::clients::Verb;
 use crate::cluster::keyspace::Keyspace;
 use crate::cluster::scripts::{Removal, ScriptCall};
 use crate::notifications::ConfigCall;
@@ -69,6 +70,8 @@ pub(crate) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
             all_like(Read, Keyspace::All, pattern.as_ref())
         }
         Call::Channels(ChannelQuery::Subscribers(_, names)) => caller.check_keys(Read, Raw, names),
+        Call::Clients(query) if matches!(query.verb, Verb::List | Verb::SlowLogLength) => Ok(()),
+        Call::Clients(_) => caller.check_grant(&Grant::EVERYTHING),
         Call::Legacy(call) => {
             let [read, written] = call.granted_keys();
             caller.check_keys(Read, Raw, read)?;
@@ -81,6 +84,10 @@ pub(crate) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
             Access::Everything => all_like(Write, Keyspace::All, None),
         },
     }
+}
+
+pub(crate) fn is_administrator(caller: &Session) -> bool {
+    caller.check_grant(&Grant::EVERYTHING).is_ok()
 }
 
 /// Returns whether the caller may remove scripts, which all users share.

@@ -119,6 +119,7 @@ async fn dispatch_rare(executor: &Executor, call: Call) -> Outcome {
         Call::Channels(query) => channels(&executor.hub, query)
             .await
             .map_err(|it| Reply::error(it.to_string())),
+        Call::Clients(query) => Ok(executor.query(&query).await),
         Call::Legacy(call) => legacy::perform(executor, call).await,
         other => unreachable!("{other:?} is executed elsewhere"),
     }

@@ -48,7 +48,7 @@ pub(crate) struct Runner<'a> {
 impl Runner<'_> {
     /// Executes the leading jobs of a [batch](Job::batch) and returns their replies. The others have not
     /// run. There is no reply only if the connection is closing while a command is blocked.
-    pub(crate) async fn run(mut self, jobs: Vec<Arc<Job>>) -> Vec<Reply> {
+    pub(crate) async fn run(mut self, jobs: &[Arc<Job>]) -> Vec<Reply> {
         let (executor, first) = (self.executor, &*jobs[0]);
         if let Job::Blocking(command) = first {
             return Vec::from_iter(self.block(command).boxed().await.unwrap_or_else(Some));
@@ -63,7 +63,7 @@ impl Runner<'_> {
             Job::Transaction(it) if !first.is_batchable() => self.exec_unbatched(it).boxed().await,
             job => match self.split_removal(job).await {
                 Some(units) => self.remove(units).boxed().await,
-                None => return self.run_batch(&jobs).await,
+                None => return self.run_batch(jobs).await,
             },
         };
         vec![outcome.unwrap_or_else(|error| error)]

@@ -7,6 +7,7 @@ use tinykv_client::PutOptions;
 
 use super::legacy::LegacyCall;
 use super::{ChannelQuery, Job};
+use crate::clients::Query;
 use crate::cluster::keyspace::Keyspace;
 use crate::cluster::scripts::ScriptCall;
 use crate::notifications::ConfigCall;
@@ -73,6 +74,8 @@ pub(crate) enum Call {
     Config(ConfigCall),
     /// Asks all stores about their subscriptions.
     Channels(ChannelQuery),
+    /// Asks all stores about their connections.
+    Clients(Query),
     /// Executes a job.
     Job(Arc<Job>),
     /// Executes a command of a cluster version below 6.
@@ -170,6 +173,7 @@ impl Call {
             | Call::Script(_)
             | Call::Config(_)
             | Call::Channels(_)
+            | Call::Clients(_)
             | Call::Job(_)
             | Call::RandomKey(_)
             | Call::Flush(_) => Access::Everything,

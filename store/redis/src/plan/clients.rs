@@ -1,85 +1,142 @@
-//! The list of this store's connections, for `CLIENT LIST`.
+//! `CLIENT`, `SLOWLOG` and `MONITOR`.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use bytes::Bytes;
 
-use parking_lot::Mutex;
-use tokio::time::Instant;
+use super::connection::{checked_name, plan_reply};
+use super::{Action, Arguments, Call, Plan, Reply, Session, help, is_among, syntax_error};
+use crate::clients::{Filter, Query, Verb};
 
-use crate::plan::Session;
+/// The number of entries that `SLOWLOG GET` returns by default.
+const SLOW_LOG_ENTRIES: i64 = 10;
 
-/// The open connections, by id.
-#[derive(Debug, Default)]
-pub(crate) struct Clients {
-    open: Mutex<BTreeMap<u64, Client>>,
-    last_id: AtomicU64,
+impl From<Query> for Action {
+    fn from(query: Query) -> Action {
+        Action::Call(Call::Clients(query))
+    }
 }
 
-/// The description of a connection.
-#[derive(Debug)]
-pub(crate) struct Client {
-    address: SocketAddr,
-    opened: Instant,
-    user: Option<String>,
-    pub(crate) is_subscribed: bool,
-    /// The formatted fields that commands can change.
-    fields: String,
-}
-
-impl Clients {
-    pub(crate) fn next_id(&self) -> u64 {
-        1 + self.last_id.fetch_add(1, Ordering::Relaxed)
-    }
-
-    pub(crate) fn add(&self, session: &Session, address: SocketAddr) {
-        let client = Client {
-            address,
-            opened: Instant::now(),
-            user: None,
-            is_subscribed: false,
-            fields: String::new(),
-        };
-        self.open.lock().insert(session.id, client);
-        self.update(session);
-    }
-
-    /// Records the current state of a connection.
-    pub(crate) fn update(&self, session: &Session) {
-        let [channels, patterns, shards] = session.subscriptions;
-        let is_subscribed = session.subscriptions != [0; 3];
-        let fields = format!(
-            "name={} flags={} db={} sub={channels} psub={patterns} ssub={shards} multi=-1 user={} resp={}",
-            String::from_utf8_lossy(&session.name),
-            if is_subscribed { 'P' } else { 'N' },
-            session.database,
-            session.user.as_deref().unwrap_or("default"),
-            session.protocol.version(),
-        );
-        if let Some(client) = self.open.lock().get_mut(&session.id) {
-            client.user.clone_from(&session.user);
-            (client.is_subscribed, client.fields) = (is_subscribed, fields);
+pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    match (arguments.subcommand().as_str(), &arguments.words[1..]) {
+        ("id", []) => plan_reply(Reply::count(session.id)),
+        ("getname", []) if session.name.is_empty() => plan_reply(Reply::Null),
+        ("getname", []) => plan_reply(Reply::Bulk(session.name.clone())),
+        ("setname", [name]) => {
+            session.name = checked_name(name)?;
+            plan_reply(Reply::OK)
         }
-    }
+        ("setinfo", [field, value]) => {
+            let at = ["lib-name", "lib-ver"]
+                .iter()
+                .position(|it| is_among(field, &[it]));
+            // Other fields and values are accepted, but not shown.
+            if let (Some(at), Ok(value)) = (at, checked_name(value)) {
+                session.library[at] = value;
+            }
+            plan_reply(Reply::OK)
+        }
+        // Nothing is evicted, and clients are never paused.
+        ("no-evict" | "no-touch", [_]) | ("unpause", []) => plan_reply(Reply::OK),
+        ("info", []) => {
+            let own = session.shared.clients.get(session.id);
+            plan_reply(Reply::verbatim(own.map(|it| it.line()).unwrap_or_default()))
+        }
+        ("list", options) => select(Verb::List, options, session),
+        ("kill", [address]) => select(
+            Verb::KillAddress,
+            &["addr".into(), address.clone()],
+            session,
+        ),
+        ("kill", options @ [_, ..]) => select(Verb::Kill, options, session),
+        ("getredir", []) => plan_reply(Reply::Integer(-1)),
+        ("trackinginfo", []) => plan_reply(Reply::record(vec![
+            ("flags", Reply::names(["off"])),
+            ("redirect", Reply::Integer(-1)),
+            ("prefixes", Reply::Array(Vec::new())),
+        ])),
+        ("tracking", [how]) if how.eq_ignore_ascii_case(b"off") => plan_reply(Reply::OK),
+        ("tracking" | "caching", [_, ..]) => Err(Reply::error(
+            "keys are not tracked for clients: switch the client's own cache off",
+        )),
+        ("reply", [how]) => match &how.to_ascii_lowercase()[..] {
+            b"on" => plan_reply(Reply::OK),
+            b"off" | b"skip" => Err(Reply::error("replies cannot be turned off")),
+            _ => Err(syntax_error()),
+        },
+        ("pause" | "unblock", [_, ..]) => Err(Reply::error(
+            "pausing and unblocking other connections is not supported",
+        )),
+        ("help", []) => plan_reply(help(&[
+            "CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+            "GETNAME",
+            "    Return the name of the connection.",
+            "ID",
+            "    Return the ID of the connection.",
+            "INFO",
+            "    Describe this connection.",
+            "KILL <filter> [<filter> ...]",
+            "    Close the matching connections of all stores.",
+            "LIST [<filter> ...]",
+            "    Describe them. Filters: ID, TYPE, USER, ADDR, LADDR, MAXAGE and SKIPME.",
+            "SETNAME <name>",
+            "    Set the name of the connection.",
+        ])),
+        (
+            "id" | "getname" | "setname" | "setinfo" | "no-evict" | "no-touch" | "info" | "unpause"
+            | "getredir" | "trackinginfo" | "tracking" | "caching" | "reply" | "kill" | "pause"
+            | "unblock" | "help",
+            _,
+        ) => Err(arguments.wrong_subcommand_arity()),
 
-    pub(crate) fn remove(&self, id: u64) {
-        self.open.lock().remove(&id);
+        _ => Err(arguments.unknown_subcommand()),
     }
+}
 
-    /// Returns a line for each wanted connection of the session's own user.
-    pub(crate) fn list(
-        &self,
-        session: &Session,
-        is_wanted: impl Fn(u64, &Client) -> bool,
-    ) -> String {
-        let all = self.open.lock();
-        let wanted = all
-            .iter()
-            .filter(|(id, it)| it.user == session.user && is_wanted(**id, it));
-        let lines = wanted.map(|(id, it)| {
-            let age = it.opened.elapsed().as_secs();
-            format!("id={id} addr={} age={age} {}\n", it.address, it.fields)
-        });
-        lines.collect()
+/// Plans a query of the connections that match `options`. Only an administrator sees those of other users.
+fn select(verb: Verb, options: &[Bytes], session: &Session) -> Plan {
+    let mut arguments = options.to_vec();
+    if Filter::parse(options)?
+        .skips_caller
+        .unwrap_or(verb == Verb::Kill)
+    {
+        arguments.extend(["not-id".into(), session.id.to_string().into()]);
     }
+    if !session.is_administrator {
+        arguments.extend(["user".into(), session.user_name().to_owned().into()]);
+    }
+    Filter::parse(&arguments)?;
+    Ok(Query { verb, arguments }.into())
+}
+
+pub(super) fn slowlog(arguments: &Arguments<'_>, _: &mut Session) -> Plan {
+    let (verb, count) = match (arguments.subcommand().as_str(), arguments.words.len()) {
+        ("get", 1) => (Verb::SlowLogGet, SLOW_LOG_ENTRIES),
+        ("get", 2) => match arguments.number(1) {
+            Ok(count @ -1..) => (Verb::SlowLogGet, count),
+            _ => return Err(Reply::error("count should be greater than or equal to -1")),
+        },
+        ("len", 1) => (Verb::SlowLogLength, 0),
+        ("reset", 1) => (Verb::SlowLogReset, 0),
+        ("help", 1) => {
+            return plan_reply(help(&[
+                "SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+                "GET [<count>]",
+                "    Return the latest slow commands of all stores: 10 by default, or all for -1.",
+                "LEN",
+                "    Return their number.",
+                "RESET",
+                "    Forget them.",
+            ]));
+        }
+        ("get" | "len" | "reset" | "help", _) => return Err(arguments.wrong_subcommand_arity()),
+        _ => return Err(arguments.unknown_subcommand()),
+    };
+    Ok(Query::with_number(verb, count).into())
+}
+
+pub(super) fn monitor(_: &Arguments<'_>, session: &mut Session) -> Plan {
+    if session.is_queueing() {
+        return Err(Reply::error("MONITOR is not allowed inside a transaction"));
+    }
+    session.is_monitor = session.is_administrator;
+    Ok(Query::with_number(Verb::StartMonitor, session.id).into())
 }

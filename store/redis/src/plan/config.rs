@@ -1,18 +1,22 @@
-//! `CONFIG`. Only `notify-keyspace-events` can be changed.
+//! `CONFIG`. Only the settings of notifications and of the slow log can be changed.
 
 use bytes::Bytes;
 use tinykv_keys::Database;
 use tinykv_types::glob;
 
 use super::{Action, Arguments, Call, Mode, Plan, Reply, Session, is_among, legacy};
+use crate::clients::{Query, Verb};
 use crate::limits::CONNECTIONS_MAX;
 use crate::notifications::{ConfigCall, Flags, SETTING};
 use crate::protocol::parser::ARGUMENT_BYTES_MAX;
 
+const SLOW_LOG_THRESHOLD: &str = "slowlog-log-slower-than";
+const SLOW_LOG_CAPACITY: &str = "slowlog-max-len";
+
 pub(super) fn config(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     match (arguments.subcommand().as_str(), &arguments.words[1..]) {
         ("get", []) => Err(arguments.wrong_subcommand_arity()),
-        ("get", patterns) => Ok(get(patterns, session.mode)),
+        ("get", patterns) => Ok(get(patterns, session)),
         ("set", [name]) if is_among(name, &[SETTING]) => Err(arguments.wrong_subcommand_arity()),
         ("set", [name, value]) if is_among(name, &[SETTING]) => match session.mode {
             Mode::Legacy => Err(Reply::error(format!(
@@ -23,6 +27,15 @@ pub(super) fn config(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
                 value,
             )?)))),
         },
+        ("set", [name, _]) if is_among(name, &[SLOW_LOG_THRESHOLD]) => {
+            Ok(Query::with_number(Verb::SetSlowLogThreshold, arguments.number(2)?).into())
+        }
+        ("set", [name, _]) if is_among(name, &[SLOW_LOG_CAPACITY]) => match arguments.number(2)? {
+            count @ 0.. => Ok(Query::with_number(Verb::SetSlowLogCapacity, count).into()),
+            _ => Err(Reply::error(format!(
+                "{SLOW_LOG_CAPACITY} cannot be negative"
+            ))),
+        },
         ("set" | "rewrite" | "resetstat", _) => Err(Reply::error(
             "settings cannot be changed here; they are flags of the process: tinykv-store --help",
         )),
@@ -30,13 +43,19 @@ pub(super) fn config(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     }
 }
 
-fn get(patterns: &[Bytes], mode: Mode) -> Action {
+fn get(patterns: &[Bytes], session: &Session) -> Action {
+    let (mode, log) = (session.mode, &session.shared.clients.slow_log);
+    let of_log = [
+        (SLOW_LOG_THRESHOLD, log.threshold_us().to_string()),
+        (SLOW_LOG_CAPACITY, log.capacity().to_string()),
+    ];
     let is_wanted = |name: &str| {
         let mut patterns = patterns.iter();
         patterns.any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
     };
     let settings = settings(mode)
         .into_iter()
+        .chain(of_log)
         .filter(|(name, _)| is_wanted(name));
     let settings = settings
         .map(|(name, value)| (name, Reply::text(value)))

@@ -1,6 +1,5 @@
 //! Connection management commands.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,9 +7,7 @@ use tinykv_keys::Database;
 use tinykv_types::number;
 
 use super::server::{REDIS_VERSION, SERVER};
-use super::{
-    Action, Arguments, Plan, Protocol, Reply, Session, excerpt, help, is_among, syntax_error,
-};
+use super::{Action, Arguments, Plan, Protocol, Reply, Session, excerpt, syntax_error};
 
 /// Maximum length of a connection's name in bytes.
 const NAME_BYTES_MAX: usize = 1_024;
@@ -141,94 +138,8 @@ pub(super) fn hello(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     Ok(Action::SwitchProtocol(protocol, about))
 }
 
-pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    match (arguments.subcommand().as_str(), &arguments.words[1..]) {
-        ("id", []) => plan_reply(Reply::count(session.id)),
-        ("getname", []) if session.name.is_empty() => plan_reply(Reply::Null),
-        ("getname", []) => plan_reply(Reply::Bulk(session.name.clone())),
-        ("setname", [name]) => {
-            session.name = checked_name(name)?;
-            plan_reply(Reply::OK)
-        }
-        // The client's library and its eviction settings have no effect here, and clients are never
-        // paused.
-        ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) | ("unpause", []) => {
-            plan_reply(Reply::OK)
-        }
-        ("info", []) => plan_reply(Reply::verbatim(
-            session
-                .shared
-                .clients
-                .list(session, |id, _| id == session.id),
-        )),
-        ("list", filter) => plan_reply(Reply::verbatim(list(filter, session)?)),
-        ("getredir", []) => plan_reply(Reply::Integer(-1)),
-        ("trackinginfo", []) => plan_reply(Reply::record(vec![
-            ("flags", Reply::names(["off"])),
-            ("redirect", Reply::Integer(-1)),
-            ("prefixes", Reply::Array(Vec::new())),
-        ])),
-        ("tracking", [how]) if how.eq_ignore_ascii_case(b"off") => plan_reply(Reply::OK),
-        ("tracking" | "caching", [_, ..]) => Err(Reply::error(
-            "keys are not tracked for clients: switch the client's own cache off",
-        )),
-        ("reply", [how]) => match &how.to_ascii_lowercase()[..] {
-            b"on" => plan_reply(Reply::OK),
-            b"off" | b"skip" => Err(Reply::error("replies cannot be turned off")),
-            _ => Err(syntax_error()),
-        },
-        ("kill" | "pause" | "unblock", [_, ..]) => {
-            Err(Reply::error("managing other connections is not supported"))
-        }
-        ("help", []) => plan_reply(help(&[
-            "CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-            "GETNAME",
-            "    Return the name of the connection.",
-            "ID",
-            "    Return the ID of the connection.",
-            "INFO",
-            "    Describe this connection.",
-            "LIST [TYPE <type> | ID <id> [<id> ...]]",
-            "    Describe the user's connections to this store.",
-            "SETNAME <name>",
-            "    Set the name of the connection.",
-        ])),
-        (
-            "id" | "getname" | "setname" | "setinfo" | "no-evict" | "no-touch" | "info" | "unpause"
-            | "getredir" | "trackinginfo" | "tracking" | "caching" | "reply" | "kill" | "pause"
-            | "unblock" | "help",
-            _,
-        ) => Err(arguments.wrong_subcommand_arity()),
-
-        _ => Err(arguments.unknown_subcommand()),
-    }
-}
-
-/// Returns the reply to `CLIENT LIST`.
-fn list(filter: &[Bytes], session: &Session) -> Result<String, Reply> {
-    let clients = &session.shared.clients;
-    match filter {
-        [] => Ok(clients.list(session, |_, _| true)),
-        [by, kind] if is_among(by, &["type"]) => match &kind.to_ascii_lowercase()[..] {
-            b"normal" => Ok(clients.list(session, |_, it| !it.is_subscribed)),
-            b"pubsub" => Ok(clients.list(session, |_, it| it.is_subscribed)),
-            b"master" | b"replica" | b"slave" => Ok(String::new()),
-            _ => Err(Reply::error(format!(
-                "Unknown client type '{}'",
-                excerpt(kind)
-            ))),
-        },
-        [by, ids @ ..] if is_among(by, &["id"]) && !ids.is_empty() => {
-            let ids: Option<BTreeSet<_>> = ids.iter().map(|id| number::parse(id)).collect();
-            let ids = ids.ok_or_else(|| Reply::error("Invalid client ID"))?;
-            Ok(clients.list(session, |id, _| ids.contains(&id.cast_signed())))
-        }
-        _ => Err(syntax_error()),
-    }
-}
-
 /// Validates a connection name, which must be short and free of spaces and special characters.
-fn checked_name(name: &Bytes) -> Result<Bytes, Reply> {
+pub(super) fn checked_name(name: &Bytes) -> Result<Bytes, Reply> {
     if !name.iter().all(u8::is_ascii_graphic) {
         return Err(Reply::error(
             "Client names cannot contain spaces, newlines or special characters.",
@@ -243,6 +154,6 @@ fn checked_name(name: &Bytes) -> Result<Bytes, Reply> {
     Ok(name.clone())
 }
 
-fn plan_reply(reply: Reply) -> Plan {
+pub(super) fn plan_reply(reply: Reply) -> Plan {
     Ok(Action::Answer(reply))
 }

@@ -21,10 +21,7 @@ pub(super) const UNSUPPORTED_FEATURES: [(&str, &str); 9] = [
         "Redis's persistence commands",
         "bgrewriteaof bgsave lastsave save shutdown",
     ),
-    (
-        "Redis's diagnostics",
-        "debug latency lolwut monitor slowlog",
-    ),
+    ("Redis's diagnostics", "debug latency lolwut"),
 ];
 
 /// Returns the unsupported feature that a command needs, or `None` if the command is not listed.

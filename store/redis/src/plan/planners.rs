@@ -2,8 +2,8 @@
 //! specified in [`tinykv_types::commands`].
 
 use super::{
-    Arguments, Plan, Session, channels, commands, config, connection, keys, scripting, server,
-    transaction,
+    Arguments, Plan, Session, channels, clients, commands, config, connection, keys, scripting,
+    server, transaction,
 };
 
 /// Validates a command's arguments, and returns the action to take.
@@ -21,6 +21,8 @@ pub(super) fn find(name: &str) -> Option<Planner> {
         "subscribe" | "psubscribe" | "ssubscribe" => channels::subscribe,
         "unsubscribe" | "punsubscribe" | "sunsubscribe" => channels::unsubscribe,
         "pubsub" => channels::pubsub,
+        "slowlog" => clients::slowlog,
+        "monitor" => clients::monitor,
         "role" => server::role,
         "wait" => server::wait,
         _ => return find_common(name),
@@ -39,7 +41,7 @@ pub(super) fn find_common(name: &str) -> Option<Planner> {
         "select" => connection::select,
         "auth" => connection::auth,
         "acl" => connection::acl,
-        "client" => connection::client,
+        "client" => clients::client,
         "reset" => connection::reset,
         "quit" => connection::quit,
         "discard" => transaction::discard,

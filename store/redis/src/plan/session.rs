@@ -7,15 +7,15 @@ use tinykv_keys::Database;
 
 use super::transaction::{MultiQueue, WatchedKeys};
 use super::{Protocol, legacy};
+use crate::clients::{Clients, Description};
 use crate::cluster::clock::Clock;
 use crate::cluster::keyspace::Keyspace;
 use crate::cluster::scripts::Removal;
-use crate::plan::clients::Clients;
 
 /// The state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Session {
-    /// The connection id, unique within this process.
+    /// The connection id, unique in the cluster.
     pub(crate) id: u64,
     /// The connection's name; empty until the client sets one.
     pub(crate) name: Bytes,
@@ -23,6 +23,11 @@ pub(crate) struct Session {
     pub(crate) user: Option<String>,
     /// The user's right to remove scripts, as of the latest `SCRIPT` command.
     pub(crate) script_removal: Removal,
+    /// Whether the user has all grants, as of the latest `CLIENT` or `MONITOR` command.
+    pub(crate) is_administrator: bool,
+    pub(crate) is_monitor: bool,
+    /// The name and the version of the client's library.
+    pub(crate) library: [Bytes; 2],
     /// The most recently requested protocol version.
     pub(crate) protocol: Protocol,
     /// The selected database. Like the name, it changes when the command is queued.
@@ -106,8 +111,38 @@ impl Session {
             if undo.has_run.get().is_none() {
                 (self.database, self.name) = (undo.database, undo.name);
             }
-            self.shared.clients.update(self);
+            self.publish();
         }
+    }
+
+    pub(crate) fn user_name(&self) -> &str {
+        self.user.as_deref().unwrap_or("default")
+    }
+
+    /// Updates the connection's entry in `CLIENT LIST`.
+    pub(crate) fn publish(&self) {
+        let Some(client) = self.shared.clients.get(self.id) else {
+            return;
+        };
+        let [channels, patterns, shards] = self.subscriptions;
+        let [library, version] = self
+            .library
+            .each_ref()
+            .map(|it| String::from_utf8_lossy(it));
+        let flags = [(self.is_monitor, 'O'), (self.subscriptions != [0; 3], 'P')];
+        *client.description.lock() = Description {
+            name: self.name.clone(),
+            user: self.user_name().to_owned(),
+            flags: flags
+                .iter()
+                .filter_map(|(is, flag)| is.then_some(flag))
+                .collect(),
+            fields: format!(
+                "db={} sub={channels} psub={patterns} ssub={shards} multi=-1 resp={} lib-name={library} lib-ver={version}",
+                self.database,
+                self.protocol.version(),
+            ),
+        };
     }
 
     /// Returns whether pushes look like replies, so that most commands are refused.

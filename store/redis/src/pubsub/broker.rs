@@ -223,6 +223,7 @@ impl Broker {
             Request::CountRecipients(channels) => {
                 Answer::Counts(subscriptions.recipient_counts(channels))
             }
+            Request::Clients(_) => Answer::Names(Vec::new()),
             Request::Count(kind, names) => {
                 let count = |name: &bytes::Bytes| subscriptions.subscriber_count(*kind, name);
                 Answer::Counts(names.iter().map(count).collect())

@@ -80,6 +80,7 @@ impl Field for Request {
             Request::Reload => out.put_u8(7),
             Request::CountOutdated => out.put_u8(8),
             Request::CountRecipients(channels) => write_tagged(9, channels, out),
+            Request::Clients(words) => write_tagged(10, words, out),
         }
     }
 
@@ -98,6 +99,7 @@ impl Field for Request {
             7 => Request::Reload,
             8 => Request::CountOutdated,
             9 => Request::CountRecipients(Vec::read(input)?),
+            10 => Request::Clients(Vec::read(input)?),
             _ => return None,
         })
     }

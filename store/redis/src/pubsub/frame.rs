@@ -76,6 +76,8 @@ pub(super) enum Request {
     Reload,
     /// Counts the stores that have yet to apply that change.
     CountOutdated,
+    /// An encoded [query](crate::clients::Query), which the hub answers instead of the broker.
+    Clients(Vec<Bytes>),
 }
 
 /// The answer of one store to a request, or the sum of several.
@@ -109,7 +111,9 @@ impl Request {
             Request::Greet | Request::FlushScripts | Request::Reload | Request::CountOutdated => 0,
             Request::Publish(message) => message.channel.len() + message.payload.len(),
             Request::List(_, pattern) => pattern.as_ref().map_or(0, Bytes::len),
-            Request::Count(_, names) => names.iter().map(listed_bytes).sum(),
+            Request::Count(_, names) | Request::Clients(names) => {
+                names.iter().map(listed_bytes).sum()
+            }
             Request::CountRecipients(channels) => {
                 channels.iter().map(|it| listed_bytes(&it.name)).sum()
             }

@@ -36,7 +36,11 @@ struct Shared {
     /// Whether the other stores have been greeted.
     is_ready: AtomicBool,
     flush_scripts: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    answer_query: OnceLock<QueryHandler>,
 }
+
+/// Answers an encoded query about this store's connections.
+type QueryHandler = Box<dyn Fn(&[Bytes]) -> Vec<Bytes> + Send + Sync>;
 
 /// The broker and the tasks that wait for it.
 pub(super) struct State {
@@ -59,6 +63,7 @@ impl Hub {
             reload: Notify::new(),
             is_ready: AtomicBool::new(false),
             flush_scripts: OnceLock::new(),
+            answer_query: OnceLock::new(),
         }))
     }
 
@@ -151,13 +156,32 @@ impl Hub {
         self.submit(&Request::FlushScripts, drop)
     }
 
+    /// Sets the function that answers other stores' queries.
+    pub(crate) fn on_query(&self, handler: QueryHandler) {
+        let is_first = self.0.answer_query.set(handler).is_ok();
+        assert!(is_first, "a store has one list of connections");
+    }
+
+    /// Returns the answers of the other stores to an encoded query.
+    pub(crate) fn query_others(&self, query: Vec<Bytes>) -> BoxFuture<'static, Vec<Bytes>> {
+        self.submit(&Request::Clients(query), |answer| match answer {
+            Answer::Names(answers) => answers,
+            _ => Vec::new(),
+        })
+    }
+
     /// Executes a frame from a link that another store has opened, and returns the response.
     ///
     /// # Errors
     /// The reason to close the link.
     pub fn answer(&self, frame: Bytes) -> Result<Bytes, BadFrame> {
         let batch = Frame::decode(frame)?;
-        let response = self.with_state(|state| state.broker.on_batch(&batch))?;
+        let mut response = self.with_state(|state| state.broker.on_batch(&batch))?;
+        for (request, answer) in batch.items.iter().zip(&mut response.items) {
+            if let (Request::Clients(query), Some(handler)) = (request, self.0.answer_query.get()) {
+                *answer = Answer::Names(handler(query));
+            }
+        }
         if batch.items.contains(&Request::FlushScripts) {
             self.flush_own_scripts();
         }

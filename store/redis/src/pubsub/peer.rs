@@ -152,7 +152,7 @@ impl Peer {
             requests.push(request.clone());
             bytes += request.bytes();
             // A response has room for only one listing.
-            if bytes >= BATCH_BYTES || matches!(request, Request::List(..)) {
+            if bytes >= BATCH_BYTES || matches!(request, Request::List(..) | Request::Clients(_)) {
                 break;
             }
         }

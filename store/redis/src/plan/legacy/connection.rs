@@ -1,7 +1,7 @@
 //! A connection's legacy state, `SELECT` and `CLIENT`.
 
 use super::{Action, Arguments, Plan, Queue, Reply, Session, syntax_error};
-use crate::plan::connection;
+use crate::plan::{clients, connection};
 
 /// The part of a session that only legacy commands set. It outlasts a raise of the cluster version.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     match (arguments.subcommand().as_str(), arguments.words.len()) {
         ("info" | "list", 1) => Ok(Action::Answer(Reply::verbatim(description(session)))),
         ("list", _) => Err(syntax_error()),
-        _ => connection::client(arguments, session),
+        _ => clients::client(arguments, session),
     }
 }
 

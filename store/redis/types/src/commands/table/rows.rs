@@ -489,7 +489,11 @@ pub(super) static ROWS: &[Command] = rows! {
         "command" -1 [fast loading stale] NO_KEY server::refuse()
             "Returns information about the supported commands";
         "config" -2 [fast loading stale] NO_KEY server::refuse()
-            "Returns the supported Redis settings, and sets notify-keyspace-events";
+            "Returns the supported Redis settings, and sets those of notifications and the slow log";
+        "slowlog" -2 [admin loading stale] NO_KEY server::refuse()
+            "Returns or resets the slow commands of all stores";
+        "monitor" 1 [admin noscript loading stale] NO_KEY server::refuse()
+            "Streams the commands that all stores receive";
     }
     "connection" for Port {
         "hello" -1 [fast loading stale] NO_KEY server::refuse()
@@ -499,7 +503,7 @@ pub(super) static ROWS: &[Command] = rows! {
         "acl" -2 [fast loading stale] NO_KEY server::refuse()
             "Returns the connection's user (WHOAMI only)";
         "client" -2 [fast loading stale] NO_KEY server::refuse()
-            "Sets the connection's name, or lists this store's connections";
+            "Sets the connection's name, or lists or closes the connections of all stores";
         "reset" 1 [fast loading stale] NO_KEY server::refuse()
             "Resets the connection to its initial state";
         "quit" -1 [fast loading stale] NO_KEY server::refuse()

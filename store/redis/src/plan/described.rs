@@ -1,0 +1,75 @@
+//! Describes planned calls, whose words are not kept.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tinykv_keys::Database;
+
+use super::{Call, Command, Item, Job, command_of};
+use crate::cluster::keyspace::Keyspace;
+
+impl Call {
+    /// Returns a command with the effect of a call on keys, for the slow log. Jobs have [`Job::words`].
+    pub(crate) fn words(&self) -> Option<Vec<Bytes>> {
+        let (name, arguments) = match self {
+            Call::SetMany(pairs) => {
+                let name = |key: &Bytes| key.slice_ref(Database::of(key).map_or(key, |it| it.1));
+                (
+                    "MSET",
+                    pairs
+                        .iter()
+                        .flat_map(|(key, value)| [name(key), value.clone()])
+                        .collect(),
+                )
+            }
+            Call::Scan(page) => {
+                let mut words = vec![
+                    page.cursor.to_string().into(),
+                    "COUNT".into(),
+                    page.count.to_string().into(),
+                ];
+                words.extend(
+                    page.pattern
+                        .iter()
+                        .flat_map(|it| ["MATCH".into(), it.clone()]),
+                );
+                ("SCAN", words)
+            }
+            Call::Keys(_, pattern) => ("KEYS", vec![pattern.clone()]),
+            Call::Count(_) => ("DBSIZE", vec![]),
+            Call::RandomKey(_) => ("RANDOMKEY", vec![]),
+            Call::Flush(Keyspace::All) => ("FLUSHALL", vec![]),
+            Call::Flush(_) => ("FLUSHDB", vec![]),
+            _ => {
+                let mut words = command_of(self)?.words;
+                words[0] = words[0].to_ascii_uppercase().into();
+                return Some(words);
+            }
+        };
+        Some([vec![name.into()], arguments].concat())
+    }
+}
+
+impl Job {
+    /// Returns the commands that a leader executes for the job.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = &Command> {
+        let (single, items) = match self {
+            Job::Command(command) | Job::Blocking(command) => (Some(command), &[][..]),
+            Job::Transaction(transaction) => (None, &transaction.items[..]),
+            Job::Watch { .. } | Job::Publish(_) => (None, &[][..]),
+        };
+        single
+            .into_iter()
+            .chain(items.iter().filter_map(Item::command))
+    }
+
+    /// Returns the words of jobs that ran together, with a semicolon between two commands. A blocking
+    /// command has none, because it is meant to take long.
+    pub(crate) fn words(jobs: &[Arc<Job>]) -> Option<Vec<Bytes>> {
+        let timed = jobs
+            .iter()
+            .filter(|job| !matches!(***job, Job::Blocking(_)));
+        let commands = Vec::from_iter(timed.flat_map(|job| job.commands()).map(|it| &it.words[..]));
+        (!commands.is_empty()).then(|| commands.join(&Bytes::from(";")))
+    }
+}
