@@ -4,12 +4,15 @@
 //! * `filter`: the options of `CLIENT LIST` and `CLIENT KILL`.
 //! * `query`: the questions that all stores answer together.
 //! * `slow_log`, `monitors`: the commands that were slow, and those that `MONITOR` has yet to show.
+//! * `tracking`, `invalidation`: the keys that clients have cached, and the news that they have changed.
 
 mod client;
 mod filter;
+mod invalidation;
 mod monitors;
 mod query;
 mod slow_log;
+mod tracking;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -19,8 +22,10 @@ use parking_lot::Mutex;
 
 pub(crate) use client::{Client, Description, Endpoints};
 pub(crate) use filter::Filter;
+pub(crate) use invalidation::{Inbox, Invalidation};
 pub(crate) use monitors::MONITOR_INTERVAL;
 pub(crate) use query::{Query, Verb};
+pub(crate) use tracking::Tracking;
 
 /// A connection's id is its store's id times this number, plus a counter.
 const IDS_PER_STORE: u64 = 1_000_000_000;
@@ -32,6 +37,7 @@ pub(crate) struct Clients {
     open: Mutex<Open>,
     pub(crate) slow_log: slow_log::SlowLog,
     pub(crate) monitors: monitors::Monitors,
+    pub(crate) tracking: Tracking,
 }
 
 #[derive(Debug, Default)]
@@ -41,9 +47,11 @@ struct Open {
 }
 
 impl Clients {
-    pub(crate) fn new(store: u64) -> Clients {
+    /// Creates the list. Tracked keys may take `tracked_bytes_max`.
+    pub(crate) fn new(store: u64, tracked_bytes_max: usize) -> Clients {
         Clients {
             store,
+            tracking: Tracking::new(tracked_bytes_max),
             ..Clients::default()
         }
     }
@@ -66,6 +74,7 @@ impl Clients {
 
     pub(crate) fn remove(&self, id: u64) {
         self.open.lock().by_id.remove(&id);
+        self.tracking.remove(id);
     }
 
     fn matching(&self, filter: &Filter) -> Vec<Arc<Client>> {

@@ -15,6 +15,7 @@ mod pipeline;
 mod read_ahead;
 mod signals;
 mod subscriptions;
+mod tracking;
 
 use std::future::poll_fn;
 use std::io;
@@ -206,6 +207,7 @@ struct Connection<'a> {
     last_command: Option<&'static str>,
     /// The next lines of `MONITOR`.
     monitored: Option<BoxFuture<'a, Reply>>,
+    invalidations: tracking::Unsent,
     subscriber: Subscriber,
     /// The grants against which the subscriptions were last checked.
     checked_grants: Option<Grants>,
@@ -260,6 +262,7 @@ impl<'a> Connection<'a> {
             client,
             last_command: None,
             monitored: None,
+            invalidations: tracking::Unsent::default(),
             subscriber: executor.hub.subscriber(),
             checked_grants: None,
             is_revoked: false,
@@ -308,6 +311,7 @@ impl<'a> Connection<'a> {
             self.protocol = answer.new_protocol.unwrap_or(self.protocol);
             answer.reply.encode(self.protocol, &mut self.out);
         }
+        self.encode_invalidations();
         self.release_sent_replies();
         self.update_memory_usage();
     }

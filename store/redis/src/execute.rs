@@ -128,7 +128,7 @@ impl Executor {
         );
         let shared = Arc::new(Shared {
             clock: parts.clock,
-            clients: Clients::new(parts.store),
+            clients: Clients::new(parts.store, parts.bytes_max),
             refuses_scripts: !parts.allows_scripts,
             transaction_bytes_max: sender
                 .message_bytes_max()

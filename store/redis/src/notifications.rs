@@ -12,12 +12,14 @@
 //! * `timers`: the keys that expire next. No I/O.
 //! * `expiries`: the scans and reads that fill the timers and check them.
 //! * `events`: turns changes and expiries into messages.
+//! * `invalidations`: reports them to the clients that cache keys, from a watch of its own.
 
 mod flags;
 mod timers;
 
 mod events;
 mod expiries;
+mod invalidations;
 
 use std::time::Duration;
 
@@ -32,6 +34,7 @@ use tinykv_types::reply::Reply;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::clients::Tracking;
 use crate::cluster::clock::Clock;
 use crate::cluster::refusal::Outcome;
 use crate::cluster::{internal, refusal};
@@ -102,10 +105,11 @@ impl ConfigCall {
 }
 
 impl Notifier {
-    /// Serves the listeners until `stop` is requested.
-    pub(crate) async fn run(self, stop: Stop) {
+    /// Serves the listeners and the tracking connections until `stop` is requested.
+    pub(crate) async fn run(self, tracking: &Tracking, stop: Stop) {
         tokio::select! {
             () = self.serve() => {}
+            () = self.serve_tracking(tracking).boxed() => {}
             () = stop.requested() => {}
         }
     }
@@ -182,7 +186,7 @@ fn error_reply(error: WatchError) -> Reply {
     match error {
         WatchError::Failed(error) => refusal::from_error(&error),
         other => Reply::error(format!(
-            "keyspace notifications need a change feed: {other}"
+            "keyspace notifications and tracking need a change feed: {other}"
         )),
     }
 }

@@ -23,6 +23,7 @@ mod connection;
 mod keys;
 mod scripting;
 mod server;
+mod tracking;
 mod transaction;
 
 pub(super) mod legacy;

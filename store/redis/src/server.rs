@@ -123,7 +123,9 @@ impl RespServer {
             bytes_max: self.memory.bytes_max,
             timer_count: self.executor.metrics.expiry_timers.clone(),
         };
-        tasks.spawn("keyspace notifications", notifier.run(stop.clone()).boxed());
+        let (shared, stopped) = (Arc::clone(&self.executor.shared), stop.clone());
+        let notify = async move { notifier.run(&shared.clients.tracking, stopped).await };
+        tasks.spawn("keyspace notifications", notify.boxed());
         let mut handshakes = FuturesUnordered::new();
         loop {
             tokio::select! {

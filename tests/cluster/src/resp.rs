@@ -113,7 +113,7 @@ impl Connection {
                     Ok(Answer::Bulk(bytes))
                 }
             },
-            Some(b'*') => self.read_array(number()?),
+            Some(b'*' | b'>' | b'~') => self.read_array(number()?),
             Some(b'%') => self.read_array(2 * number()?),
             _ => Err(io::Error::other(format!("no answer: {line:?}"))),
         }

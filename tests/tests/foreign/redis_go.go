@@ -86,8 +86,6 @@ func main() {
 	option := rueidis.ClientOption{
 		InitAddress:      []string{os.Args[1]},
 		ConnWriteTimeout: patience,
-		// It would need CLIENT TRACKING.
-		DisableCache: true,
 	}
 	client, err := rueidis.NewClient(option)
 	check(nil, nil, err, "a connection")

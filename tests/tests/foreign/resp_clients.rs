@@ -1,5 +1,7 @@
 //! Tests that the Redis clients of different stores see each other as those of one Redis do.
 
+use std::thread;
+
 use tinykv_cluster::Cluster;
 
 use super::cluster;
@@ -12,6 +14,8 @@ fn clients_of_different_stores_see_each_other() {
     connections_are_listed_and_killed(&cluster);
     commands_are_monitored_and_logged(&cluster);
     blocked_clients_get_what_is_then_deleted(&cluster);
+    caches_follow_writes_through_any_store(&cluster);
+    tracking_modes_select_keys(&cluster);
 }
 
 fn scripts_count_subscribers(cluster: &Cluster) {
@@ -121,5 +125,63 @@ fn commands_are_monitored_and_logged(cluster: &Cluster) {
     operator.check(
         "SLOWLOG LEN; CONFIG SET slowlog-log-slower-than -1; SLOWLOG RESET; GET none; SLOWLOG GET",
         "2; OK; OK; nil; []",
+    );
+}
+
+/// A client caches a counter and reads it again only after an invalidation. It must end with the last value.
+fn caches_follow_writes_through_any_store(cluster: &Cluster) {
+    let mut reader = Client::open(cluster, 0);
+    reader.ask("HELLO 3");
+    reader.check("CLIENT TRACKING ON", "OK");
+    let mut follow_until = |wanted: &str| {
+        reader.send("GET counter");
+        loop {
+            match reader.read() {
+                push if push.starts_with("[invalidate ") => reader.send("GET counter"),
+                value if value == wanted => return,
+                _ => {}
+            }
+        }
+    };
+    thread::scope(|scope| {
+        for store in 0..3 {
+            let mut writer = Client::open(cluster, store);
+            scope.spawn(move || (0..30).for_each(|_| drop(writer.ask("INCR counter"))));
+        }
+        follow_until("90");
+    });
+    Client::open(cluster, 1).check("PEXPIRE counter 500", "1");
+    follow_until("nil");
+}
+
+/// All keys are in one region, so their invalidations keep their order.
+fn tracking_modes_select_keys(cluster: &Cluster) {
+    let [mut target, mut reader, mut writer] = [0, 0, 1].map(|it| Client::open(cluster, it));
+    let on = format!("CLIENT TRACKING ON REDIRECT {}", target.ask("CLIENT ID"));
+    target.ask("SUBSCRIBE __redis__:invalidate");
+    writer.check(&on, "ERR");
+    let cases = [
+        (
+            "OPTIN; GET a1; CLIENT CACHING YES; MULTI; HLEN a2; EXEC",
+            "a",
+        ),
+        ("OPTOUT; CLIENT CACHING NO; GET b1; MGET b2", "b"),
+        ("BCAST PREFIX c2; GET c1", "c"),
+    ];
+    for (commands, prefix) in cases {
+        assert!(
+            !reader
+                .ask(&format!("RESET; {on} {commands}"))
+                .contains("ERR")
+        );
+        writer.ask(&format!("INCR {prefix}1; HSET {prefix}2 f v"));
+        assert_eq!(
+            target.read(),
+            format!("[message __redis__:invalidate [{prefix}2]]")
+        );
+    }
+    reader.check(
+        "CLIENT TRACKING ON; CLIENT TRACKING ON BCAST PREFIX c; CLIENT CACHING YES",
+        "ERR; ERR; ERR",
     );
 }

@@ -9,6 +9,8 @@ use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::{Inbox, Invalidation};
+
 /// The addresses of a connection's socket.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Endpoints {
@@ -27,6 +29,8 @@ pub(crate) struct Client {
     last_command: Mutex<(Instant, &'static str)>,
     is_blocked: AtomicBool,
     is_killed: AtomicBool,
+    /// The unsent invalidations, by [`Inbox`].
+    inboxes: Mutex<[Invalidation; 2]>,
     is_signalled: AtomicBool,
     waker: AtomicWaker,
 }
@@ -53,6 +57,7 @@ impl Client {
             last_command: Mutex::new((opened, "NULL")),
             is_blocked: AtomicBool::new(false),
             is_killed: AtomicBool::new(false),
+            inboxes: Mutex::default(),
             is_signalled: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         }
@@ -101,6 +106,15 @@ impl Client {
 
     pub(crate) fn is_killed(&self) -> bool {
         self.is_killed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn invalidate(&self, inbox: Inbox, keys: Invalidation) {
+        self.inboxes.lock()[inbox as usize].add(keys);
+        self.signal();
+    }
+
+    pub(crate) fn take_invalidation(&self, inbox: Inbox) -> Invalidation {
+        std::mem::take(&mut self.inboxes.lock()[inbox as usize])
     }
 
     /// Sets the task that the next signal wakes.

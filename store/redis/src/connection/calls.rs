@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
+use tinykv_types::reply::Reply;
 use tokio::time::Instant;
 
 use super::pipeline::SequenceNumber;
@@ -42,6 +43,7 @@ impl<'a> Connection<'a> {
     ) -> BoxFuture<'a, FinishedCall> {
         let (executor, protocol) = (self.executor, self.session.protocol);
         let (client, started) = (self.client, Instant::now());
+        let tracking = &executor.shared.clients.tracking;
         let finish = move |completion, read| FinishedCall {
             number,
             completion,
@@ -54,6 +56,10 @@ impl<'a> Connection<'a> {
             return async move {
                 let reply = executor.perform(call.clone(), protocol).await;
                 executor.log_if_slow(client, started, || call.words());
+                tracking.on_local_write(|| call.written_keys());
+                if matches!((&call, &reply), (Call::Track, Reply::Error(_))) {
+                    tracking.remove(client.id);
+                }
                 finish(Completion::Call(reply), is_read.then_some(call))
             }
             .boxed();
@@ -75,6 +81,7 @@ impl<'a> Connection<'a> {
             let replies = runner.run(&jobs).await;
             let finished = &jobs[..replies.len()];
             executor.log_if_slow(client, started, || Job::words(finished));
+            tracking.on_local_write(|| Job::written_keys(finished));
             finish(Completion::Jobs(replies), read)
         })
     }

@@ -164,6 +164,7 @@ impl Connection<'_> {
             .show(words, self.client, self.session.database);
         let (name, action) = plan::plan(words, &mut self.session);
         self.last_command = Some(name);
+        self.track_reads(name, &action);
         self.executor.metrics.on_command(name);
         self.execute_action(name, action, words);
     }

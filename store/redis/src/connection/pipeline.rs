@@ -101,6 +101,16 @@ impl Pipeline {
         self.entries.len()
     }
 
+    /// Returns the number that the next command will have.
+    pub(super) fn next_number(&self) -> SequenceNumber {
+        SequenceNumber(self.first + self.entries.len() as u64)
+    }
+
+    /// Returns the number of commands before `number` whose replies have not been sent.
+    pub(super) fn unsent_before(&self, number: SequenceNumber) -> u64 {
+        number.0.saturating_sub(self.first)
+    }
+
     /// Returns the number of calls in flight.
     pub(super) fn running_count(&self) -> usize {
         self.running
@@ -272,7 +282,7 @@ impl Pipeline {
     }
 
     fn push(&mut self, state: State, size: usize) -> SequenceNumber {
-        let number = SequenceNumber(self.first + self.entries.len() as u64);
+        let number = self.next_number();
         self.bytes += size;
         self.entries.push_back(Entry {
             state,

@@ -31,6 +31,7 @@ impl Connection<'_> {
         if !self.client.take_signal() {
             return false;
         }
+        self.invalidations.are_possible = true;
         if self.client.is_killed() {
             // A client that kills itself gets its reply, but one that reads nothing is not waited for.
             self.is_revoked |= self.has_output();

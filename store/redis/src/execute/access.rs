@@ -64,6 +64,7 @@ pub(crate) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
             all_like(Write, Keyspace::All, None)
         }
         Call::Config(ConfigCall::Get(_))
+        | Call::Track
         | Call::Script(ScriptCall::Load(..) | ScriptCall::Exists(_))
         | Call::Channels(ChannelQuery::Patterns) => Ok(()),
         Call::Channels(ChannelQuery::Names(_, pattern)) => {

@@ -120,6 +120,13 @@ async fn dispatch_rare(executor: &Executor, call: Call) -> Outcome {
             .await
             .map_err(|it| Reply::error(it.to_string())),
         Call::Clients(query) => Ok(executor.query(&query).await),
+        Call::Track => executor
+            .shared
+            .clients
+            .tracking
+            .until_ready()
+            .await
+            .map(|()| Reply::OK),
         Call::Legacy(call) => legacy::perform(executor, call).await,
         other => unreachable!("{other:?} is executed elsewhere"),
     }

@@ -108,7 +108,7 @@ fn events_of(change: &Change) -> impl Iterator<Item = &str> {
 }
 
 /// Passes a change to the timers. Returns whether it replaced a value that had expired.
-fn update_timers(timers: &mut Timers, change: &Change) -> bool {
+pub(super) fn update_timers(timers: &mut Timers, change: &Change) -> bool {
     let convert = |time: SystemTime| {
         add_duration(
             PlacementTime(0),

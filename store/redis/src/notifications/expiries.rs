@@ -34,6 +34,10 @@ type Page = Option<(Vec<(Bytes, PlacementTime)>, Box<ExpiryScan>)>;
 pub(super) struct Expiries<'a> {
     notifier: &'a Notifier,
     pub(super) timers: Timers,
+    /// Whether a listing has ended, so that the expiries of older keys are known.
+    pub(super) has_listed: bool,
+    /// The number of timers that the gauge includes.
+    reported: i64,
     page: Option<BoxFuture<'a, Page>>,
     /// The reads of due keys, which yield `None` if they fail.
     reads: FuturesUnordered<BoxFuture<'a, (DueTimer, Option<Expiry>)>>,
@@ -47,6 +51,8 @@ impl<'a> Expiries<'a> {
             notifier,
             timers: Timers::new(notifier.bytes_max),
             page: None,
+            has_listed: false,
+            reported: 0,
             reads: FuturesUnordered::new(),
             missing: Vec::new(),
         }
@@ -84,7 +90,8 @@ impl<'a> Expiries<'a> {
             };
             self.request_page(Box::new(client.scan_with_expiry(all)));
         }
-        self.notifier.timer_count.set(self.timers.len() as i64);
+        let before = std::mem::replace(&mut self.reported, self.timers.len() as i64);
+        self.notifier.timer_count.inc_by(self.reported - before);
         Ok(expired)
     }
 
@@ -123,6 +130,7 @@ impl<'a> Expiries<'a> {
     fn on_page(&mut self, page: Page) {
         self.page = None;
         let Some((expiries, scan)) = page else {
+            self.has_listed = true;
             return self.timers.end_listing(self.notifier.now());
         };
         self.timers.on_page(expiries);
@@ -148,7 +156,7 @@ impl<'a> Expiries<'a> {
 
 impl Drop for Expiries<'_> {
     fn drop(&mut self) {
-        self.notifier.timer_count.set(0);
+        self.notifier.timer_count.dec_by(self.reported);
     }
 }
 

@@ -76,6 +76,8 @@ pub(crate) enum Call {
     Channels(ChannelQuery),
     /// Asks all stores about their connections.
     Clients(Query),
+    /// Waits until the changes of tracked keys are reported.
+    Track,
     /// Executes a job.
     Job(Arc<Job>),
     /// Executes a command of a cluster version below 6.
@@ -174,6 +176,7 @@ impl Call {
             | Call::Config(_)
             | Call::Channels(_)
             | Call::Clients(_)
+            | Call::Track
             | Call::Job(_)
             | Call::RandomKey(_)
             | Call::Flush(_) => Access::Everything,

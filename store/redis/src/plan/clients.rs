@@ -3,7 +3,9 @@
 use bytes::Bytes;
 
 use super::connection::{checked_name, plan_reply};
-use super::{Action, Arguments, Call, Plan, Reply, Session, help, is_among, syntax_error};
+use super::{
+    Action, Arguments, Call, Plan, Reply, Session, help, is_among, syntax_error, tracking,
+};
 use crate::clients::{Filter, Query, Verb};
 
 /// The number of entries that `SLOWLOG GET` returns by default.
@@ -47,16 +49,10 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
             session,
         ),
         ("kill", options @ [_, ..]) => select(Verb::Kill, options, session),
-        ("getredir", []) => plan_reply(Reply::Integer(-1)),
-        ("trackinginfo", []) => plan_reply(Reply::record(vec![
-            ("flags", Reply::names(["off"])),
-            ("redirect", Reply::Integer(-1)),
-            ("prefixes", Reply::Array(Vec::new())),
-        ])),
-        ("tracking", [how]) if how.eq_ignore_ascii_case(b"off") => plan_reply(Reply::OK),
-        ("tracking" | "caching", [_, ..]) => Err(Reply::error(
-            "keys are not tracked for clients: switch the client's own cache off",
-        )),
+        ("getredir", []) => plan_reply(tracking::redirect(session)),
+        ("trackinginfo", []) => plan_reply(tracking::info(session)),
+        ("tracking", [how, options @ ..]) => tracking::switch(how, options, session),
+        ("caching", [choice]) => tracking::caching(choice, session),
         ("reply", [how]) => match &how.to_ascii_lowercase()[..] {
             b"on" => plan_reply(Reply::OK),
             b"off" | b"skip" => Err(Reply::error("replies cannot be turned off")),
@@ -79,6 +75,8 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
             "    Describe them. Filters: ID, TYPE, USER, ADDR, LADDR, MAXAGE and SKIPME.",
             "SETNAME <name>",
             "    Set the name of the connection.",
+            "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> ...] [OPTIN] [OPTOUT] [NOLOOP]",
+            "    Report changes of the keys that the client caches. See also CACHING and TRACKINGINFO.",
         ])),
         (
             "id" | "getname" | "setname" | "setinfo" | "no-evict" | "no-touch" | "info" | "unpause"

@@ -75,6 +75,7 @@ pub(super) fn quit(_: &Arguments<'_>, _: &mut Session) -> Plan {
 }
 
 pub(super) fn reset(_: &Arguments<'_>, session: &mut Session) -> Plan {
+    session.stop_tracking();
     *session = Session {
         id: session.id,
         mode: session.mode,

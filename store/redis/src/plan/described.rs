@@ -4,11 +4,36 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_keys::Database;
+use tinykv_types::commands;
 
-use super::{Call, Command, Item, Job, command_of};
+use super::{Access, Call, Command, Item, Job, command_of};
 use crate::cluster::keyspace::Keyspace;
 
 impl Call {
+    /// Returns the raw keys whose values a client may cache after the call. A script counts as reading
+    /// the keys that it declares.
+    pub(crate) fn cacheable_keys(&self) -> Vec<Bytes> {
+        let Call::Job(job) = self else {
+            return self.point_reads().unwrap_or_default().to_vec();
+        };
+        let writes = |it: &Command| {
+            commands::find(&it.words[0]).is_some_and(|it| it.flags.contains(&"write"))
+        };
+        let reads = job.commands().filter(|it| !writes(it));
+        reads
+            .flat_map(|it| commands::declared_keys(&it.words, it.database))
+            .map(|(key, _)| key)
+            .collect()
+    }
+
+    /// Returns the raw keys of a plain write.
+    pub(crate) fn written_keys(&self) -> Vec<Bytes> {
+        match self.access() {
+            Access::Write(keys) => keys,
+            Access::Read(_) | Access::Everything => Vec::new(),
+        }
+    }
+
     /// Returns a command with the effect of a call on keys, for the slow log. Jobs have [`Job::words`].
     pub(crate) fn words(&self) -> Option<Vec<Bytes>> {
         let (name, arguments) = match self {
@@ -61,6 +86,16 @@ impl Job {
         single
             .into_iter()
             .chain(items.iter().filter_map(Item::command))
+    }
+
+    /// Returns the raw keys that jobs may write, except in scripts.
+    pub(crate) fn written_keys(jobs: &[Arc<Job>]) -> Vec<Bytes> {
+        let keys = jobs
+            .iter()
+            .flat_map(|job| job.commands())
+            .flat_map(|it| commands::declared_keys(&it.words, it.database));
+        keys.filter_map(|(key, is_written)| is_written.then_some(key))
+            .collect()
     }
 
     /// Returns the words of jobs that ran together, with a semicolon between two commands. A blocking

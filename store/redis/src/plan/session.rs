@@ -5,9 +5,10 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use tinykv_keys::Database;
 
+use super::tracking::TrackingOptions;
 use super::transaction::{MultiQueue, WatchedKeys};
 use super::{Protocol, legacy};
-use crate::clients::{Clients, Description};
+use crate::clients::{Client, Clients, Description};
 use crate::cluster::clock::Clock;
 use crate::cluster::keyspace::Keyspace;
 use crate::cluster::scripts::Removal;
@@ -26,6 +27,7 @@ pub(crate) struct Session {
     /// Whether the user has all grants, as of the latest `CLIENT` or `MONITOR` command.
     pub(crate) is_administrator: bool,
     pub(crate) is_monitor: bool,
+    pub(crate) tracking: Option<Box<TrackingOptions>>,
     /// The name and the version of the client's library.
     pub(crate) library: [Bytes; 2],
     /// The most recently requested protocol version.
@@ -119,6 +121,19 @@ impl Session {
         self.user.as_deref().unwrap_or("default")
     }
 
+    /// Returns another connection to this store, if it has the same user.
+    pub(crate) fn own_connection(&self, id: u64) -> Option<Arc<Client>> {
+        self.shared
+            .clients
+            .get(id)
+            .filter(|it| it.description.lock().user == self.user_name())
+    }
+
+    pub(crate) fn stop_tracking(&mut self) {
+        self.tracking = None;
+        self.shared.clients.tracking.remove(self.id);
+    }
+
     /// Updates the connection's entry in `CLIENT LIST`.
     pub(crate) fn publish(&self) {
         let Some(client) = self.shared.clients.get(self.id) else {
@@ -129,7 +144,11 @@ impl Session {
             .library
             .each_ref()
             .map(|it| String::from_utf8_lossy(it));
-        let flags = [(self.is_monitor, 'O'), (self.subscriptions != [0; 3], 'P')];
+        let flags = [
+            (self.is_monitor, 'O'),
+            (self.subscriptions != [0; 3], 'P'),
+            (self.tracking.is_some(), 't'),
+        ];
         *client.description.lock() = Description {
             name: self.name.clone(),
             user: self.user_name().to_owned(),
