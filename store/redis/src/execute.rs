@@ -84,6 +84,8 @@ pub struct ServerParts {
     pub settings: Arc<dyn ClusterSettings>,
     /// The execution mode of `EXEC`.
     pub multi: MultiMode,
+    /// Whether commands with several keys are atomic across regions.
+    pub is_atomic: bool,
 }
 
 /// Executes the calls of all connections. Fields without a comment are those of [`ServerParts`].
@@ -130,6 +132,7 @@ impl Executor {
             clock: parts.clock,
             clients: Clients::new(parts.store, parts.bytes_max),
             refuses_scripts: !parts.allows_scripts,
+            is_atomic: parts.is_atomic,
             transaction_bytes_max: sender
                 .message_bytes_max()
                 .saturating_sub(MESSAGE_SLACK_BYTES),

@@ -32,7 +32,7 @@
 //!   written. Any other error means that nothing was changed. The connection stays usable after
 //!   each of them. The server resends only units, which still run once.
 //! * Single commands are linearizable. Unlike in Redis, `MSET`, `MGET`, `DEL` and `EXISTS` are
-//!   atomic only within each region, and their error reports how much was applied. `EXEC`,
+//!   by default atomic only within each region, and their error reports how much was applied. `EXEC`,
 //!   scripts and other units are atomic: they use one log entry, or locks if the keys span
 //!   several regions. Each `SCAN` reply is a snapshot, and every key that exists throughout the
 //!   scan is returned exactly once.

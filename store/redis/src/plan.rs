@@ -114,7 +114,10 @@ pub(super) fn plan(words: &[Bytes], session: &mut Session) -> (&'static str, Act
         || session.legacy.has_invalid_database
         || session.backlog.is_some()
         || session.is_in_subscriber_mode());
-    if is_ordinary && let Some((name, call)) = direct::plan(words, session.database) {
+    if is_ordinary
+        && let Some((name, call)) = direct::plan(words, session.database)
+        && !(session.shared.is_atomic && call.has_several_keys())
+    {
         return (name, Action::Call(call));
     }
     let planned = find(name).and_then(|spec| match session.mode {

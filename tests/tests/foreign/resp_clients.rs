@@ -2,20 +2,43 @@
 
 use std::thread;
 
-use tinykv_cluster::Cluster;
+use tinykv_cluster::operator::split;
+use tinykv_cluster::{Cluster, scenario};
 
-use super::cluster;
+use super::SPLIT_LIMIT;
 use super::resp_units::Client;
+use crate::{binary, within_limit};
 
 #[test]
 fn clients_of_different_stores_see_each_other() {
-    let cluster = cluster();
+    let planned = Cluster::new(binary(), 1, 3).expect("a plan");
+    let cluster = within_limit(scenario::start(
+        planned.with_store_arguments(&["--resp-atomic=on"]),
+    ));
+    within_limit(split(&cluster.placements(), &["j"], SPLIT_LIMIT));
+    several_keys_change_at_once(&cluster);
     scripts_count_subscribers(&cluster);
     connections_are_listed_and_killed(&cluster);
     commands_are_monitored_and_logged(&cluster);
     blocked_clients_get_what_is_then_deleted(&cluster);
     caches_follow_writes_through_any_store(&cluster);
     tracking_modes_select_keys(&cluster);
+}
+
+fn several_keys_change_at_once(cluster: &Cluster) {
+    let [mut writer, mut reader] = [0, 1].map(|it| Client::open(cluster, it));
+    thread::scope(|scope| {
+        let writes = scope.spawn(move || {
+            for _ in 0..10 {
+                writer.check("MSET a 1 z 1", "OK");
+                writer.check("DEL a z", "2");
+            }
+        });
+        while !writes.is_finished() {
+            let seen = reader.ask("MGET a z");
+            assert!(["[1 1]", "[nil nil]"].contains(&seen.as_str()), "{seen}");
+        }
+    });
 }
 
 fn scripts_count_subscribers(cluster: &Cluster) {

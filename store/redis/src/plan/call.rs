@@ -153,6 +153,10 @@ impl Call {
         }
     }
 
+    pub(super) fn has_several_keys(&self) -> bool {
+        matches!(self.access(), Access::Read(keys) | Access::Write(keys) if keys.len() > 1)
+    }
+
     /// Returns the keys that the call accesses.
     pub(crate) fn access(&self) -> Access {
         match self {

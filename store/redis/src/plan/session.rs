@@ -57,6 +57,8 @@ pub(crate) struct Shared {
     /// The clock used to convert Unix times.
     pub(crate) clock: Clock,
     pub(crate) refuses_scripts: bool,
+    /// Whether commands with several keys are single units, instead of going region by region.
+    pub(crate) is_atomic: bool,
     /// Maximum encoded size of a transaction's commands.
     pub(crate) transaction_bytes_max: usize,
 }

@@ -24,6 +24,7 @@ impl Runner<'_> {
     /// Returns the units of a valid `DEL` or `UNLINK` that needs more than one.
     pub(super) async fn split_removal(&self, job: &Job) -> Option<Vec<Unit>> {
         let command = match job {
+            _ if self.executor.shared.is_atomic => return None,
             Job::Command(it) if it.words.len() > 2 && it.is_any_of(&["del", "unlink"]) => it,
             _ => return None,
         };
