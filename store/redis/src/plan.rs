@@ -29,6 +29,7 @@ mod transaction;
 pub(super) mod legacy;
 
 use bytes::Bytes;
+use tinykv_keys::cluster_version::UNITS_FROM;
 use tinykv_types::commands::{Spec, find};
 use tinykv_types::number;
 use tinykv_types::reply::{Protocol, Reply};
@@ -122,6 +123,8 @@ pub(super) fn plan(words: &[Bytes], session: &mut Session) -> (&'static str, Act
     }
     let planned = find(name).and_then(|spec| match session.mode {
         Mode::Legacy => Some((spec.name, legacy::plan(spec, words, session)?)),
+        // An older leader would fail this command, but run the rest of its transaction.
+        Mode::Units if session.cluster_version.max(UNITS_FROM) < spec.cluster_version() => None,
         Mode::Units => Some((spec.name, plan_known(spec, words, session))),
     });
     let (name, planned) = planned.unwrap_or_else(|| {
@@ -284,11 +287,11 @@ fn unknown_command(name: &[u8], arguments: &[Bytes]) -> Reply {
             "unknown command '{name}': TinyKV does not support {what}"
         ));
     }
-    if find(name).is_some() {
+    if let Some(spec) = find(name) {
         return Reply::error(format!(
             "unknown command '{}': this needs {}",
             excerpt(name),
-            legacy::UPGRADE_HINT
+            upgrade_hint(spec.cluster_version())
         ));
     }
     let mut beginning = String::new();
@@ -302,6 +305,14 @@ fn unknown_command(name: &[u8], arguments: &[Bytes]) -> Reply {
         "unknown command '{}', with args beginning with: {beginning}",
         excerpt(name)
     ))
+}
+
+/// Returns the end of the error for a command that needs a higher cluster version.
+fn upgrade_hint(version: u32) -> String {
+    format!(
+        "cluster version {version}: once all processes have the new release, run \
+         `tinykv-ctl config set cluster_version {version}`"
+    )
 }
 
 /// Returns a printable prefix of a word, for use in error messages.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tinykv_keys::cluster_version::ALL_DATA_COMMANDS_FROM;
 use tinykv_process::security::{Denial, Session, UNAUTHENTICATED_BYTES_MAX};
 use tinykv_types::reply::Reply;
 
@@ -91,6 +92,9 @@ impl Connection<'_> {
     fn on_words(&mut self, words: Vec<Bytes>, rest: &[u8]) {
         if self.session.mode != Mode::Units && self.session.legacy.queue.is_none() {
             self.session.mode = self.executor.mode();
+        }
+        if self.session.cluster_version < ALL_DATA_COMMANDS_FROM {
+            self.session.cluster_version = self.executor.settings.version().unwrap_or(0);
         }
         let defer = |words| {
             Some(DeferredCommand {

@@ -50,7 +50,8 @@ impl Flags {
     pub(super) fn selects(self, event: &str) -> bool {
         self.has(match event.as_bytes() {
             b"expired" => b'x',
-            b"set" | b"setrange" | b"setbit" | b"append" | b"incrby" | b"incrbyfloat" => b'$',
+            b"set" | b"setrange" | b"setbit" | b"append" | b"incrby" | b"incrbyfloat"
+            | b"pfadd" => b'$',
             b"rpush" | b"rpop" | b"sortstore" => b'l',
             [class @ (b'l' | b's' | b'h' | b'z'), ..] => *class,
             [b'x', ..] => b't',

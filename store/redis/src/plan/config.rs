@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use tinykv_keys::Database;
+use tinykv_keys::cluster_version::UNITS_FROM;
 use tinykv_types::glob;
 
-use super::{Action, Arguments, Call, Mode, Plan, Reply, Session, is_among, legacy};
+use super::{Action, Arguments, Call, Mode, Plan, Reply, Session, is_among};
 use crate::clients::{Query, Verb};
 use crate::limits::CONNECTIONS_MAX;
 use crate::notifications::{ConfigCall, Flags, SETTING};
@@ -21,7 +22,7 @@ pub(super) fn config(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         ("set", [name, value]) if is_among(name, &[SETTING]) => match session.mode {
             Mode::Legacy => Err(Reply::error(format!(
                 "keyspace notifications need {}",
-                legacy::UPGRADE_HINT
+                super::upgrade_hint(UNITS_FROM)
             ))),
             _ => Ok(Action::Call(Call::Config(ConfigCall::Set(Flags::parse(
                 value,

@@ -31,10 +31,6 @@ pub use multi_mode::MultiMode;
 pub(crate) use steps::ReplyFormat;
 pub(crate) use transaction::{Queue, QueuedCommand};
 
-/// The end of the error for a command that needs units.
-pub(super) const UPGRADE_HINT: &str = "cluster version 6: once all processes have the new release, run \
-                                  `tinykv-ctl config set cluster_version 6`";
-
 /// Plans a command, or returns `None` if it needs units.
 pub(super) fn plan(spec: &Spec, words: &[Bytes], session: &mut Session) -> Option<Plan> {
     let (planner, arguments) = (planner(spec.name)?, Arguments::new(spec, words));

@@ -3,7 +3,7 @@
 
 /// Each unsupported feature, with its commands in Redis 7.0.
 pub(super) const UNSUPPORTED_FEATURES: [(&str, &str); 9] = [
-    ("HyperLogLogs", "pfadd pfcount pfdebug pfmerge pfselftest"),
+    ("debugging HyperLogLogs", "pfdebug pfselftest"),
     (
         "geospatial indexes",
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \

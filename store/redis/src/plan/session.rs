@@ -44,6 +44,8 @@ pub(crate) struct Session {
     pub(crate) pending_undo: Option<Undo>,
     /// The way in which commands are executed. It does not change while a legacy transaction is open.
     pub(crate) mode: Mode,
+    /// The cluster version in force, until it allows all commands.
+    pub(crate) cluster_version: u32,
     pub(crate) legacy: legacy::State,
     pub(crate) shared: Arc<Shared>,
 }

@@ -12,6 +12,7 @@ mod events;
 mod expiry;
 mod field_expiry;
 mod hashes;
+mod hyperloglogs;
 mod keys;
 mod listing;
 mod lists;
@@ -29,6 +30,7 @@ pub(crate) mod table;
 
 use bytes::Bytes;
 use tinykv_keys::Database;
+use tinykv_keys::cluster_version::{ALL_DATA_COMMANDS_FROM, UNITS_FROM};
 
 use crate::context::Context;
 use crate::context::session::{Access, Session, raw_key};
@@ -123,6 +125,14 @@ impl Spec {
         self.flags.contains(&"write") || self.group == "pubsub" || self.name == "evalsha"
     }
 
+    /// Returns the cluster version from which every leader knows the command.
+    pub fn cluster_version(&self) -> u32 {
+        match (self.group, self.name) {
+            ("hyperloglog", _) => ALL_DATA_COMMANDS_FROM,
+            _ => UNITS_FROM,
+        }
+    }
+
     /// Returns whether the command's writes can add data, so that a full disk refuses them (D8).
     fn may_add_data(&self, words: &[Bytes]) -> bool {
         match self.name {
@@ -140,6 +150,7 @@ impl Spec {
         let is_written = match self.name {
             "copy" | "bitop" => at == 2,
             "sort" => at != 1,
+            "pfmerge" => at == 1,
             name if name.ends_with("store") => at == 1,
             _ => self.flags.contains(&"write"),
         };

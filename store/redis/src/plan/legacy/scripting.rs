@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use tinykv_command::limits::TTL_MS_MAX;
 use tinykv_command::steps::{Change, ExpiryCondition, NextExpiry, Step, When};
+use tinykv_keys::cluster_version::UNITS_FROM;
 
 use super::lock_scripts::Script;
 use super::steps::{self, ReplyFormat};
@@ -79,7 +80,7 @@ pub(super) fn script(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
 fn unsupported_script() -> Reply {
     Reply::error(format!(
         "{UNSUPPORTED_SCRIPT}. Others need {}",
-        super::UPGRADE_HINT
+        crate::plan::upgrade_hint(UNITS_FROM)
     ))
 }
 

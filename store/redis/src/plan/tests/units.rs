@@ -14,6 +14,7 @@ fn session() -> Session {
     };
     Session {
         mode: Mode::Units,
+        cluster_version: 7,
         shared: Arc::new(shared),
         ..Session::default()
     }
@@ -95,9 +96,9 @@ fn refusals_name_their_reason() {
     assert_last_error(&format!("{long}; exec"), session(), "EXECABORT");
     assert_last_error("multi; subscribe c; exec", session(), "EXECABORT");
     assert_last_error(
-        "pfadd a b",
+        "swapdb 0 1",
         session(),
-        "ERR unknown command 'pfadd': TinyKV does not support Hyper",
+        "ERR unknown command 'swapdb': TinyKV does not support swapping",
     );
     let subscribed = Session {
         subscriptions: [0, 1, 0],
@@ -118,6 +119,21 @@ fn refusals_name_their_reason() {
             "ERR scripts are not allowed",
         );
     }
+}
+
+#[test]
+fn commands_that_older_leaders_lack_need_their_cluster_version() {
+    let old = || Session {
+        cluster_version: 6,
+        ..session()
+    };
+    assert_last_error(
+        "pfadd a b",
+        old(),
+        "ERR unknown command 'pfadd': this needs cluster version 7",
+    );
+    assert_last_error("multi; incr a; pfadd b c; exec", old(), "EXECABORT");
+    assert!(matches!(actions("sadd a b", old())[0], Action::Call(_)));
 }
 
 #[test]

@@ -79,6 +79,7 @@ fn element_events(name: &'static str, words: &[Bytes], index: usize) -> &'static
     };
     match name {
         "bitfield" => "setbit",
+        "pfmerge" => "pfadd",
         "hmset" | "hsetnx" => "hset",
         "hpexpire" | "hexpireat" | "hpexpireat" => "hexpire",
         "lpushx" => "lpush",

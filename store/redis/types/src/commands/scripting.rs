@@ -70,7 +70,8 @@ impl ScriptHost<'_, '_> {
             })
         } else if spec.flags.contains(&"noscript") {
             Err(NOT_ALLOWED)
-        } else if !self.may_write && spec.may_write() {
+        } else if !self.may_write && (spec.may_write() || spec.name == "pfcount") {
+            // Redis counts `PFCOUNT` as a write, and a script should run on both servers.
             Err("ERR Write commands are not allowed from read-only scripts.")
         } else {
             Ok(())

@@ -91,6 +91,8 @@ impl Generator {
                 format!("{name}{}", self.below(3))
             }
             "k" | "h" | "l" | "s" | "z" | "x" | "any" => self.one_of("%k %h %l %s %z %x"),
+            // These keys are kept from other commands, which would see a HyperLogLog's cached count.
+            "p" => format!("{name}{}", self.below(3)),
             "g" => self.one_of("g0 g0 g0 a-group-whose-name-is-long"),
             "c" => self.one_of("c0 c1 a-consumer-whose-name-is-long"),
             "m" => self.one_of("a b  %n m%n m%n members-with-a-long-prefix-%n"),

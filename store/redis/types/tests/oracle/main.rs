@@ -4,6 +4,7 @@
 //! `TINYKV_ORACLE_SEED` the seed.
 
 mod events;
+mod exchange;
 mod frame;
 mod generate;
 mod server;

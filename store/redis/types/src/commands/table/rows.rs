@@ -7,8 +7,9 @@ use crate::commands::combine::Output::{Count, Return, Store};
 use crate::commands::expiry::TimeFormat::{Millis, Seconds, UnixMillis, UnixSeconds};
 use crate::commands::sorted_ranges::RangeKind::{Lex, Rank, Score};
 use crate::commands::{
-    Spec, bitfield, bitmaps, combine, expiry, field_expiry, hashes, keys, listing, lists, sampling,
-    scan, scripting, server, sets, sorted_ranges, sorted_sets, sorting, streams, strings,
+    Spec, bitfield, bitmaps, combine, expiry, field_expiry, hashes, hyperloglogs, keys, listing,
+    lists, sampling, scan, scripting, server, sets, sorted_ranges, sorted_sets, sorting, streams,
+    strings,
 };
 use crate::portable::request;
 use crate::tree::Direction::{Backward, Forward};
@@ -106,6 +107,14 @@ pub(super) static ROWS: &[Command] = rows! {
             "Reads and changes integers packed into a value";
         "bitfield_ro" -2 [readonly fast] ONE_KEY bitfield::bitfield()
             "Reads integers packed into a value";
+    }
+    "hyperloglog" for Clients {
+        "pfadd" -2 [write denyoom fast] ONE_KEY hyperloglogs::pfadd()
+            "Adds elements, and returns whether the estimate may have changed";
+        "pfcount" -2 [readonly] ALL_KEYS hyperloglogs::pfcount()
+            "Estimates the number of distinct elements in the union of keys";
+        "pfmerge" -2 [write denyoom] ALL_KEYS hyperloglogs::pfmerge()
+            "Adds the elements of other keys to the first";
     }
     "generic" for Clients {
         "del" -2 [write] ALL_KEYS keys::del()

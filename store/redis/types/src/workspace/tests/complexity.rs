@@ -127,6 +127,12 @@ fn records(size: u64) -> Memory {
         ("MSET", " key:# v"),
         ("RPUSH list", " m#"),
         ("SADD set", " m#"),
+        (
+            &(0..2_000).fold("PFADD counter".to_owned(), |text, it| {
+                format!("{text} {it}")
+            }),
+            " m#",
+        ),
         ("HSET hash", " m# #"),
         ("ZADD zset", " # m#"),
         ("ZADD names", " 0 m#"),
