@@ -42,7 +42,8 @@ const READS: &str = "get @v, mget @v far, strlen @v, getrange @v 0 1, substr @v 
     zrangebylex @z - +, zrevrangebylex @z + -, zcount @z 0 1, zlexcount @z - +, zintercard 2 @z far, \
     zunion 2 @z far, zinter 2 @z far, zdiff 2 @z far, xlen @x, xrange @x - +, xrevrange @x + -, \
     xread streams @x far 0 0, xpending @x g, xinfo stream @x, publish c m, spublish c m, \
-    pfcount @n far, \
+    pfcount @n far, geodist @z a b, geohash @z a, geopos @z c, georadius @z 0 0 1 m, \
+    georadius_ro @z 0 0 1 m, georadiusbymember_ro @z a 1 m, geosearch @z frommember a bybox 1 1 m, \
     eval_ro RELAY 0 sunion @s far, evalsha_ro DIGEST 0 get @v, eval RELAY 0 mget @v far";
 
 /// Commands that change a key without adding data.
@@ -67,7 +68,8 @@ const ADDITIONS: &str = "set @n 1, mset @n 1, incr @v, decr @v, incrby @v 1, dec
     lpushx @l 4, rpushx @l 4, lset @l 0 44, linsert @l before 1 4, sadd @s c, sunionstore @n @s, \
     sinterstore @n @s, sdiffstore @n @s, zadd @z 3 c, zincrby @z 3 c, zrangestore @n @z 0 1, \
     zunionstore @n 1 @z, zinterstore @n 1 @z, zdiffstore @n 1 @z, xadd @x 3 f v, xsetid @x 9, \
-    pfadd @n a, pfmerge @n far, \
+    pfadd @n a, pfmerge @n far, geoadd @z 0 0 c, georadius @z -180 -85 99 km store @n, \
+    georadiusbymember @z a 1 m store @n, geosearchstore @n @z frommember a byradius 1 m, \
     xgroup create @x other 0, xgroup createconsumer @x g d, eval RELAY 0 rpush @l 4";
 
 /// Served commands that run last, and only outside a transaction.

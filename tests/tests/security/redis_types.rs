@@ -26,7 +26,8 @@ const TABLE: &[(Rank, &str)] = &[
          zrevrange a/z 0 1, zrangebyscore a/z 0 1, zrevrangebyscore a/z 1 0, zrangebylex a/z - +, \
          zrevrangebylex a/z + -, zdiff 1 a/z, zinter 1 a/z, zunion 1 a/z, zintercard 1 a/z, xlen a/x, \
          xrange a/x - +, xrevrange a/x + -, xread streams a/x 0, xpending a/x g, xinfo stream a/x, \
-         pfcount a/p a/1, \
+         pfcount a/p a/1, geodist a/g x y, geohash a/g x, geopos a/g x, georadius a/g 0 0 1 m, \
+         georadius_ro a/g 0 0 1 m, georadiusbymember_ro a/g x 1 m, geosearch a/g frommember x bybox 1 1 m, \
          eval_ro return 1 a/1, evalsha_ro 0000000000000000000000000000000000000000 1 a/1, \
          eval \"redis.call('get','a/1')\" 0, eval \"redis.call('keys','a/*')\" 0, \
          subscribe a/c; unsubscribe, psubscribe a/*; punsubscribe, ssubscribe a/c; sunsubscribe, \
@@ -51,7 +52,8 @@ const TABLE: &[(Rank, &str)] = &[
          xsetid a/x 1, xgroup create a/x g 0, xreadgroup group g c streams a/x >, xack a/x g 1, \
          xclaim a/x g c 0 1, xautoclaim a/x g c 0 0, publish a/c m, spublish a/c m, \
          xgroup createconsumer a/x g c, xgroup delconsumer a/x g c, xgroup setid a/x g 0, xgroup destroy a/x g, \
-         pfadd a/p x, pfmerge a/p a/1, \
+         pfadd a/p x, pfmerge a/p a/1, geoadd a/g 0 0 x, georadius a/g 0 0 1 m store a/t, \
+         georadiusbymember a/g x 1 m storedist a/t, geosearchstore a/t a/g frommember x bybox 1 1 m, \
          setbit a/b 0 1, bitfield a/b set u8 0 1, bitop not a/t a/b, sort a/l store a/t, \
          multi; publish a/c m; exec, eval \"redis.call('set','a/1',1)\" 0, \
          eval \"redis.call('publish','a/c',1)\" 0",

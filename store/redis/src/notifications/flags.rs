@@ -53,6 +53,7 @@ impl Flags {
             b"set" | b"setrange" | b"setbit" | b"append" | b"incrby" | b"incrbyfloat"
             | b"pfadd" => b'$',
             b"rpush" | b"rpop" | b"sortstore" => b'l',
+            b"georadiusstore" | b"geosearchstore" => b'z',
             [class @ (b'l' | b's' | b'h' | b'z'), ..] => *class,
             [b'x', ..] => b't',
             _ => b'g',

@@ -2,13 +2,8 @@
 //! feature.
 
 /// Each unsupported feature, with its commands in Redis 7.0.
-pub(super) const UNSUPPORTED_FEATURES: [(&str, &str); 9] = [
+pub(super) const UNSUPPORTED_FEATURES: [(&str, &str); 8] = [
     ("debugging HyperLogLogs", "pfdebug pfselftest"),
-    (
-        "geospatial indexes",
-        "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
-         georadiusbymember_ro geosearch geosearchstore",
-    ),
     ("functions and modules", "fcall fcall_ro function module"),
     ("serialized values", "dump migrate restore restore-asking"),
     ("swapping databases", "swapdb"),

@@ -11,6 +11,7 @@ mod combine;
 mod events;
 mod expiry;
 mod field_expiry;
+mod geo;
 mod hashes;
 mod hyperloglogs;
 mod keys;
@@ -79,6 +80,9 @@ impl Spec {
             | "evalsha_ro" => counted(2),
             "xread" | "xreadgroup" => streams::read::key_positions(words),
             "sort" => sorting::destination(words).map_or(0..0, |at| at..at + 1),
+            "georadius" | "georadiusbymember" => {
+                geo::search::destination(words).map_or(0..0, |at| at..at + 1)
+            }
             "spublish" => return Vec::new(),
             _ => 0..0,
         };
@@ -128,7 +132,7 @@ impl Spec {
     /// Returns the cluster version from which every leader knows the command.
     pub fn cluster_version(&self) -> u32 {
         match (self.group, self.name) {
-            ("hyperloglog", _) => ALL_DATA_COMMANDS_FROM,
+            ("hyperloglog" | "geo", _) => ALL_DATA_COMMANDS_FROM,
             _ => UNITS_FROM,
         }
     }
@@ -149,7 +153,7 @@ impl Spec {
     fn access(&self, at: usize) -> Access {
         let is_written = match self.name {
             "copy" | "bitop" => at == 2,
-            "sort" => at != 1,
+            "sort" | "georadius" | "georadiusbymember" => at != 1,
             "pfmerge" => at == 1,
             name if name.ends_with("store") => at == 1,
             _ => self.flags.contains(&"write"),

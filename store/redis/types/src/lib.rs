@@ -23,6 +23,7 @@ pub mod workspace;
 mod collections;
 mod context;
 mod failure;
+mod geo;
 mod hyperloglog;
 mod meter;
 mod random;

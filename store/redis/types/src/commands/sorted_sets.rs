@@ -12,7 +12,7 @@ use crate::reply::{Protocol, Reply};
 use crate::tree::Direction;
 
 /// The work of printing a score that is not an integer.
-const FRACTION_WORK: u64 = 400;
+pub(super) const FRACTION_WORK: u64 = 400;
 
 /// The options of `ZADD`.
 pub(super) const ADD_FLAGS: [&[u8]; 6] = [b"nx", b"xx", b"gt", b"lt", b"ch", b"incr"];

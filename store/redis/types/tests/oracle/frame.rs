@@ -61,6 +61,7 @@ impl Frame {
             (b"XPENDING", rows @ [Frame::Items(..), ..]) => rows
                 .iter_mut()
                 .for_each(|row| row.items()[2].round_ms(now_ms)),
+            ([b'G', b'E', b'O', ..], _) => self.reprint_doubles(),
             (b"XINFO", _) => self.normalize_info(now_ms),
             _ => {}
         }
@@ -77,6 +78,14 @@ impl Frame {
                 Frame::Bulk(bytes) => label = bytes.clone(),
                 _ => item.normalize_info(now_ms),
             }
+        }
+    }
+
+    /// Prints each double in its shortest form. Redis gives coordinates more digits than they have.
+    fn reprint_doubles(&mut self) {
+        match self {
+            Frame::Line(',', text) => *text = text.parse::<f64>().expect("a number").to_string(),
+            _ => self.items().iter_mut().for_each(Frame::reprint_doubles),
         }
     }
 

@@ -106,6 +106,13 @@ impl Generator {
             "lex" => self.one_of("[%m (%m [%m (%m - +"),
             "glob" => self.one_of("* m* ?1 *[1-3] [^m]* *-*-?"),
             "type" => self.one_of("u1 u4 i5 u8 i16 u63 i64 u64"),
+            "lon" => {
+                self.one_of("13.%digits 13.%digits -0.%digits 95.%digits 179.%digits -179.%digits")
+            }
+            "lat" => self.one_of("52.%digits 52.%digits -0.%digits 70.%digits -84.%digits"),
+            "digits" => self.below(1_000_000).to_string(),
+            "far" => (self.below(40_000) >> self.below(12)).to_string(),
+            "unit" => self.one_of("km km KM mi m ft"),
             "ttl" => ((1 + self.below(4)) * 1_000_000).to_string(),
             "pttl" => self.word("%ttl") + "000",
             "at" => (self.now_ms / 1000 + (1 + self.below(4)) * 1_000_000).to_string(),

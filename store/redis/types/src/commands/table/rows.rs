@@ -5,11 +5,12 @@ use crate::collections::hash::Columns::{Both, Names, Values};
 use crate::commands::combine::Operation::{Diff, Inter, Union};
 use crate::commands::combine::Output::{Count, Return, Store};
 use crate::commands::expiry::TimeFormat::{Millis, Seconds, UnixMillis, UnixSeconds};
+use crate::commands::geo::search::Syntax::{Radius, RadiusByMember, Search, SearchStore};
 use crate::commands::sorted_ranges::RangeKind::{Lex, Rank, Score};
 use crate::commands::{
-    Spec, bitfield, bitmaps, combine, expiry, field_expiry, hashes, hyperloglogs, keys, listing,
-    lists, sampling, scan, scripting, server, sets, sorted_ranges, sorted_sets, sorting, streams,
-    strings,
+    Spec, bitfield, bitmaps, combine, expiry, field_expiry, geo, hashes, hyperloglogs, keys,
+    listing, lists, sampling, scan, scripting, server, sets, sorted_ranges, sorted_sets, sorting,
+    streams, strings,
 };
 use crate::portable::request;
 use crate::tree::Direction::{Backward, Forward};
@@ -371,6 +372,28 @@ pub(super) static ROWS: &[Command] = rows! {
             "Returns the difference of sorted sets";
         "zdiffstore" -4 [write denyoom movablekeys] ONE_KEY combine::sorted(Diff, Store)
             "Stores the difference of sorted sets";
+    }
+    "geo" for Clients {
+        "geoadd" -5 [write denyoom] ONE_KEY geo::geoadd()
+            "Adds members to a sorted set, with positions as their scores [NX|XX] [CH]";
+        "geodist" -4 [readonly] ONE_KEY geo::geodist()
+            "Returns the distance between two members [M|KM|FT|MI]";
+        "geohash" -2 [readonly] ONE_KEY geo::geohash()
+            "Returns the positions of members as geohashes";
+        "geopos" -2 [readonly] ONE_KEY geo::geopos()
+            "Returns the longitudes and latitudes of members";
+        "geosearch" -7 [readonly] ONE_KEY geo::search::search(Search)
+            "Finds the members in a circle or box [ASC|DESC] [COUNT n [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]";
+        "geosearchstore" -8 [write denyoom] TWO_KEYS geo::search::search(SearchStore)
+            "Stores the members in a circle or box [ASC|DESC] [COUNT n [ANY]] [STOREDIST]";
+        "georadius" -6 [write denyoom movablekeys] ONE_KEY geo::search::search(Radius)
+            "Finds members, like GEOSEARCH FROMLONLAT BYRADIUS [STORE key|STOREDIST key]";
+        "georadius_ro" -6 [readonly] ONE_KEY geo::search::search(Radius)
+            "Finds members, like GEORADIUS without STORE";
+        "georadiusbymember" -5 [write denyoom movablekeys] ONE_KEY geo::search::search(RadiusByMember)
+            "Finds members, like GEOSEARCH FROMMEMBER BYRADIUS [STORE key|STOREDIST key]";
+        "georadiusbymember_ro" -5 [readonly] ONE_KEY geo::search::search(RadiusByMember)
+            "Finds members, like GEORADIUSBYMEMBER without STORE";
     }
     "stream" for Clients {
         "xadd" -5 [write denyoom fast] ONE_KEY streams::xadd()

@@ -136,6 +136,7 @@ fn records(size: u64) -> Memory {
         ("HSET hash", " m# #"),
         ("ZADD zset", " # m#"),
         ("ZADD names", " 0 m#"),
+        ("GEOADD places", " #e-2 1 m#"),
         (
             "COPY hash expiring; COPY hash expired; HSET expired kept 1",
             "",

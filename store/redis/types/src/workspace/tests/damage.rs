@@ -27,6 +27,8 @@ const TYPES: [(&str, &str); 5] = [
         "ZADD k # # 1 a-member-that-is-long-enough-#",
         "ZRANGE k 0 -1 REV; ZADD k 5 3; ZREVRANK k 7; ZPOPMAX k 3; ZREMRANGEBYSCORE k 1 5; \
          ZLEXCOUNT k [3 +; ZUNION 2 k k; ZREM k 2; ZRANGEBYSCORE k 1 9 LIMIT 1 2; \
+         GEOADD k 1 1 3; GEOHASH k 3; GEORADIUSBYMEMBER k 3 9 km COUNT 3 STOREDIST k; \
+         GEOSEARCH k FROMLONLAT -180 -85 BYBOX 99 99 km WITHCOORD; \
          ZREMRANGEBYRANK k 1 -2",
     ),
     (

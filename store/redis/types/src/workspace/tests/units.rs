@@ -120,6 +120,7 @@ fn every_key_and_channel_needs_a_grant() {
         "SORT w GET secret*",
         "SORT w STORE r",
         "MOVE w 1",
+        "GEORADIUS r2 0 0 1 m STORE w STOREDIST r2",
         "PFMERGE w2 secret1",
         "COPY w w DB 1",
         "PUBLISH r v",
@@ -143,6 +144,7 @@ fn every_key_and_channel_needs_a_grant() {
     assert_eq!(store.memory.writes, writes);
     assert_eq!(store.say("SUNIONSTORE w r; COPY r w2"), ":1 :1");
     assert_eq!(store.say("PFMERGE w3 r3"), "+OK");
+    assert_eq!(store.say("GEORADIUS r2 0 0 1 m STORE w4"), ":0");
     let messages = store
         .run(&unit("PUBLISH w a; SPUBLISH w b"))
         .expect("it runs")
