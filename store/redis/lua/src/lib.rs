@@ -1,6 +1,6 @@
-//! Redis's Lua scripts, in a sandbox.
+//! Redis's Lua scripts and functions, in a sandbox.
 //!
-//! Each compiled script has a Lua 5.1 state of its own. After a run the state's memory is restored byte
+//! Each script or library has a Lua 5.1 state of its own. After a run the state's memory is restored byte
 //! for byte. So a run leaves nothing behind, and its counted work does not depend on earlier runs.
 //!
 //! Instructions, allocations and library functions are charged to [`Host::spend`]. The cost of a few
@@ -24,6 +24,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use tinykv_types::functions::Function;
 use tinykv_types::reply::{Protocol, Reply};
 use tinykv_types::script::{Host, Interpreter, Invocation, ScriptId};
 use tinykv_types::unit::{Limit, Stop};
@@ -33,6 +34,7 @@ use crate::clock::Clock;
 pub use crate::clock::thread_time;
 use crate::meter::{GRACE_NS, Meter};
 use crate::program::Program;
+use crate::source::Form;
 
 /// Maximum length of a script's text in bytes.
 pub const SCRIPT_BYTES_MAX: usize = 1 << 20;
@@ -57,13 +59,22 @@ pub fn script_id(text: &[u8]) -> ScriptId {
 /// An ordinary script takes up to 50 ns per byte. One that needs over a second of
 /// [processor time](thread_time) is refused.
 pub fn check(text: &[u8]) -> Result<(), String> {
+    let too_costly = "ERR compiling the script takes more than 1 s or 32 MiB";
+    compile_once(text, Form::Script, too_costly).map(drop)
+}
+
+/// Runs a library's code, within the time of [`check`]. This is a [`tinykv_types::functions::Loader`].
+pub fn load_library(code: &[u8]) -> Result<(ScriptId, Vec<Function>), String> {
+    let too_costly = "ERR FUNCTION LOAD timeout: the library takes more than 1 s or 16 MiB";
+    compile_once(code, Form::Library, too_costly).map(|functions| (script_id(code), functions))
+}
+
+fn compile_once(text: &[u8], form: Form, too_costly: &str) -> Result<Vec<Function>, String> {
     let mut host = CheckHost { work: 0 };
     let meter = Meter::new(&mut host, Some(&thread_time), GRACE_NS);
-    let compiled = Program::compile(text, &meter);
-    match meter.finish() {
-        Ok(()) => compiled.map(drop),
-        Err(_) => Err("ERR compiling the script takes more than 1 s or 32 MiB".to_owned()),
-    }
+    let compiled = Program::compile(text, form, &meter);
+    meter.finish().map_err(|_| too_costly)?;
+    compiled.map(|(_, functions)| functions)
 }
 
 /// A store's bounded cache of script texts and of idle interpreters. Threads share it.
@@ -75,8 +86,8 @@ pub struct Scripts {
     clock: Option<Clock>,
 }
 
-/// A script and a user.
-type IdleKey = (ScriptId, Arc<str>);
+/// A text, its use, and a user.
+type IdleKey = (ScriptId, Form, Arc<str>);
 
 /// Runs the scripts of one call.
 #[derive(Debug)]
@@ -172,7 +183,8 @@ impl Interpreter for Runner<'_> {
         let text = self
             .text(invocation.id)
             .ok_or(Stop::NeedsScript(invocation.id))?;
-        let key = (invocation.id, Arc::from(self.user));
+        let form = Form::of(invocation);
+        let key = (invocation.id, form, Arc::from(self.user));
         let idle = self.scripts.idle.lock().take(&key);
         let grace_ns = self.grace_ns.load(Ordering::Relaxed);
         let clock = self.scripts.clock.as_ref().map(Clock::reader);
@@ -182,7 +194,7 @@ impl Interpreter for Runner<'_> {
                 meter.add(program.compile_work());
                 Ok(program)
             }
-            None => Program::compile(&text, &meter).map(Box::new),
+            None => Program::compile(&text, form, &meter).map(|(program, _)| Box::new(program)),
         };
         let reply = match compiled {
             Ok(mut program) => {

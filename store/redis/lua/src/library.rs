@@ -12,6 +12,7 @@ mod msgpack;
 mod pattern;
 mod read_only;
 mod redis;
+pub(crate) mod registration;
 mod search;
 mod string;
 mod structs;
@@ -64,9 +65,7 @@ pub(crate) fn install(frame: &mut Frame<'_>) -> Result<()> {
     frame.truncate(globals);
 
     frame.push_copy(globals)?;
-    frame.push_function(undefined_global)?;
-    read_only::set_fallback(frame)?;
-    read_only::protect(frame)?;
+    protect_strictly(frame)?;
     frame.push_copy(-1)?;
     frame.set_field(globals, "_G")?;
     frame.set_globals();
@@ -91,6 +90,13 @@ fn replace_library(frame: &mut Frame<'_>, members: Members) -> Result<()> {
     }
     frame.replace(original);
     Ok(())
+}
+
+/// Replaces the table on top by a read-only one, in which reading a missing name is an error.
+fn protect_strictly(frame: &mut Frame<'_>) -> Result<()> {
+    frame.push_function(undefined_global)?;
+    read_only::set_fallback(frame)?;
+    read_only::protect(frame)
 }
 
 fn undefined_global(frame: &mut Frame<'_>) -> Result<usize> {

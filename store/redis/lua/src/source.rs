@@ -1,5 +1,9 @@
 //! Checks a script's text before Lua compiles it, and reads its `#!lua` line.
 
+use std::ffi::CStr;
+
+use tinykv_types::script::Invocation;
+
 use crate::SCRIPT_BYTES_MAX;
 
 /// Maximum number of [`JUMP_WORDS`]. Lua's compiler takes quadratic time for a chain of them.
@@ -14,6 +18,15 @@ const ORDINARY_BYTES_MAX: u64 = 64 << 10;
 /// The number of [`JUMP_WORDS`] that are free for the same reason.
 const ORDINARY_JUMPS_MAX: u64 = 1_000;
 
+/// The purpose of a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Form {
+    /// Each run executes the whole text.
+    Script,
+    /// The text is executed once, and registers functions. Its first line is checked by `FUNCTION`.
+    Library,
+}
+
 /// A text that may be compiled.
 pub(crate) struct Source<'a> {
     /// The Lua code, with its original line numbers.
@@ -24,9 +37,23 @@ pub(crate) struct Source<'a> {
     pub(crate) work: u64,
 }
 
+impl Form {
+    pub(crate) fn of(invocation: Invocation<'_>) -> Form {
+        invocation.function.map_or(Form::Script, |_| Form::Library)
+    }
+
+    /// Returns the text's name in errors.
+    pub(crate) fn chunk_name(self) -> &'static CStr {
+        match self {
+            Form::Script => c"@user_script",
+            Form::Library => c"@user_function",
+        }
+    }
+}
+
 impl Source<'_> {
     /// Returns the source, or an error with its code.
-    pub(crate) fn parse(text: &[u8]) -> Result<Source<'_>, String> {
+    pub(crate) fn parse(text: &[u8], form: Form) -> Result<Source<'_>, String> {
         if text.len() > SCRIPT_BYTES_MAX {
             return Err(format!(
                 "ERR a script may have at most {SCRIPT_BYTES_MAX} bytes"
@@ -35,7 +62,10 @@ impl Source<'_> {
         let (code, is_read_only) = if text.starts_with(b"#!") {
             let end = text.iter().position(|&byte| byte == b'\n');
             let (line, code) = text.split_at(end.ok_or("ERR Invalid script shebang")?);
-            (code, forbids_writes(&String::from_utf8_lossy(line))?)
+            (
+                code,
+                form == Form::Script && forbids_writes(&String::from_utf8_lossy(line))?,
+            )
         } else {
             (text, false)
         };

@@ -1,6 +1,7 @@
 //! A mock host, and the tests that use it.
 
 mod corpus;
+mod functions;
 mod fuzz;
 mod limits;
 mod pool;
@@ -19,6 +20,7 @@ struct Mock {
     work_max: u64,
     memory_bytes_max: usize,
     seed: u64,
+    function: Option<&'static [u8]>,
     calls: usize,
     is_read_only: bool,
 }
@@ -30,6 +32,7 @@ impl Mock {
             work_max,
             memory_bytes_max: 8 << 20,
             seed: 1,
+            function: None,
             calls: 0,
             is_read_only: false,
         }
@@ -38,6 +41,7 @@ impl Mock {
     fn run(&mut self, scripts: &Scripts, text: &str) -> Result<Reply, Stop> {
         let invocation = Invocation {
             id: script_id(text.as_bytes()),
+            function: self.function,
             keys: &["k1".into(), "k2".into()],
             arguments: &["a1".into(), "42".into()],
             seed: self.seed,

@@ -18,7 +18,7 @@ mod functions;
 mod heap;
 mod tables;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use mlua_sys as ffi;
 use tinykv_types::reply::Protocol;
@@ -80,6 +80,10 @@ pub(crate) struct Session {
     pub(crate) random: Cell<u64>,
     /// The line that raised the current error. Catching the error clears it.
     pub(crate) error_line: Cell<Option<i32>>,
+    /// The functions that a library has registered so far.
+    pub(crate) registered: RefCell<Vec<tinykv_types::functions::Function>>,
+    /// The bytes that further functions may take, or `None` unless a library is being loaded.
+    pub(crate) registration_room: Cell<Option<usize>>,
 }
 
 /// A Lua state that starts every run with the same memory. It owns nothing outside its heap, so it is

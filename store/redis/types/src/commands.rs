@@ -3,7 +3,7 @@
 //! A command is a function of its words, whose number has been checked. It validates its arguments and
 //! keys in the same order as Redis 7.0. It may fail at any point, because its writes are then undone.
 
-mod arguments;
+pub(crate) mod arguments;
 mod bitfield;
 mod bitmaps;
 mod blocking;
@@ -19,7 +19,7 @@ mod listing;
 mod lists;
 mod sampling;
 mod scan;
-mod scripting;
+pub(crate) mod scripting;
 mod server;
 mod sets;
 mod sorted_ranges;
@@ -77,7 +77,7 @@ impl Spec {
                 counted(1)
             }
             "blmpop" | "bzmpop" | "zunionstore" | "zinterstore" | "zdiffstore" | "evalsha"
-            | "evalsha_ro" => counted(2),
+            | "evalsha_ro" | "fcall" | "fcall_ro" => counted(2),
             "xread" | "xreadgroup" => streams::read::key_positions(words),
             "sort" => sorting::destination(words).map_or(0..0, |at| at..at + 1),
             "georadius" | "georadiusbymember" => {
@@ -126,13 +126,17 @@ impl Spec {
 
     /// Returns whether the command could write or publish.
     pub fn may_write(&self) -> bool {
-        self.flags.contains(&"write") || self.group == "pubsub" || self.name == "evalsha"
+        self.flags.contains(&"write")
+            || self.group == "pubsub"
+            || matches!(self.name, "evalsha" | "fcall")
     }
 
     /// Returns the cluster version from which every leader knows the command.
     pub fn cluster_version(&self) -> u32 {
         match (self.group, self.name) {
-            ("hyperloglog" | "geo", _) => ALL_DATA_COMMANDS_FROM,
+            ("hyperloglog" | "geo", _) | (_, "function" | "fcall" | "fcall_ro") => {
+                ALL_DATA_COMMANDS_FROM
+            }
             _ => UNITS_FROM,
         }
     }

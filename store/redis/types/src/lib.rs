@@ -6,6 +6,7 @@
 
 pub mod call;
 pub mod commands;
+pub mod functions;
 pub mod glob;
 pub mod lcs;
 pub mod memory;

@@ -31,8 +31,10 @@ impl std::fmt::Display for ScriptId {
 /// One run of a script.
 #[derive(Clone, Copy, Debug)]
 pub struct Invocation<'a> {
-    /// The script.
+    /// The script, or the library of `function`.
     pub id: ScriptId,
+    /// The name of the function to call, which gets the keys and the arguments as its parameters.
+    pub function: Option<&'a [u8]>,
     /// The contents of `KEYS`.
     pub keys: &'a [Bytes],
     /// The contents of `ARGV`.

@@ -13,7 +13,8 @@ use crate::time::Times;
 /// Commands that are executed atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unit {
-    /// The words of each command. Scripts appear as `EVALSHA` or `EVALSHA_RO`.
+    /// The words of each command. Scripts appear as `EVALSHA` or `EVALSHA_RO`, and calls of functions
+    /// are [resolved](crate::functions::Libraries::resolve).
     pub commands: Vec<Vec<Bytes>>,
     /// Whether the commands come from `EXEC`, where blocking commands do not block.
     pub is_transaction: bool,

@@ -199,7 +199,7 @@ fn numeric_argument(frame: &Frame<'_>) -> Result<Option<i64>> {
 }
 
 /// Pushes an error table, and returns the error that raises it.
-fn throw(frame: &mut Frame<'_>, message: &str) -> Error {
+pub(super) fn throw(frame: &mut Frame<'_>, message: &str) -> Error {
     push_tagged(frame, "err", format!("ERR {message}").as_bytes())
         .err()
         .unwrap_or(Error::Thrown)

@@ -7,11 +7,13 @@ use tinykv_types::unit::Stop;
 
 use super::Mock;
 use crate::cache::Cache;
+use crate::source::Form;
 use crate::{Runner, Scripts, script_id};
 
 fn run_cached(runner: &Runner<'_>, text: &[u8]) -> Result<Reply, Stop> {
     let invocation = Invocation {
         id: script_id(text),
+        function: None,
         keys: &[],
         arguments: &[],
         seed: 0,
@@ -52,7 +54,7 @@ fn each_user_keeps_one_small_interpreter() {
             scripts
                 .idle
                 .lock()
-                .take(&(script_id(&texts[0]), user.into()))
+                .take(&(script_id(&texts[0]), Form::Script, user.into()))
         };
         let bytes = take().expect("the interpreter is idle").bytes();
         assert!((64 << 10..256 << 10).contains(&bytes), "{bytes} bytes");

@@ -1,6 +1,6 @@
 //! Compiles, creates and calls functions.
 
-use std::ffi::c_void;
+use std::ffi::{CStr, c_void};
 
 use mlua_sys as ffi;
 use tinykv_types::unit::{Limit, Stop};
@@ -81,8 +81,8 @@ pub(super) unsafe fn disable_weak_tables(state: *mut ffi::lua_State) {
 }
 
 impl Frame<'_> {
-    /// Compiles source code and pushes its function.
-    pub(crate) fn load(&mut self, code: &[u8]) -> Result<()> {
+    /// Compiles source code and pushes its function. Errors refer to the code by `name`.
+    pub(crate) fn load(&mut self, code: &[u8], name: &CStr) -> Result<()> {
         self.reserve()?;
         // Lua recognises bytecode by the first byte, so a leading space rules it out.
         let mut reader = Reader {
@@ -90,7 +90,7 @@ impl Frame<'_> {
             rest: code,
             meter: self.context.meter,
         };
-        let (data, name) = ((&raw mut reader).cast(), c"@user_script".as_ptr());
+        let (data, name) = ((&raw mut reader).cast(), name.as_ptr());
         self.context.may_fail.set(true);
         // SAFETY: The stack has room, the call is protected, and the reader outlives it.
         let status = unsafe { ffi::lua_load(self.state, callbacks::read, data, name) };

@@ -16,7 +16,7 @@ pub(super) const NOT_A_FLOAT: &str = "value is not a valid float";
 const EXCERPT_BYTES_MAX: usize = 128;
 
 /// The words of a command that have not been parsed yet.
-pub(super) struct Options<'a>(pub(super) &'a [Bytes]);
+pub(crate) struct Options<'a>(pub(crate) &'a [Bytes]);
 
 impl<'a> Options<'a> {
     /// Takes the name of an option, in lowercase.
@@ -25,20 +25,20 @@ impl<'a> Options<'a> {
     }
 
     /// Takes an argument of an option.
-    pub(super) fn value(&mut self) -> Outcome<&'a Bytes> {
+    pub(crate) fn value(&mut self) -> Outcome<&'a Bytes> {
         self.0.split_off_first().ok_or_else(syntax_error)
     }
 }
 
 /// Returns a word in lowercase, for comparison with keywords.
-pub(super) fn keyword(word: &[u8]) -> String {
+pub(crate) fn keyword(word: &[u8]) -> String {
     let mut keyword = excerpt(word);
     keyword.make_ascii_lowercase();
     keyword
 }
 
 /// Returns the beginning of a word, for an error.
-pub(super) fn excerpt(word: &[u8]) -> String {
+pub(crate) fn excerpt(word: &[u8]) -> String {
     String::from_utf8_lossy(&word[..word.len().min(EXCERPT_BYTES_MAX)]).into_owned()
 }
 
@@ -46,7 +46,7 @@ pub(super) fn parse_integer(word: &[u8]) -> Outcome<i64> {
     parse_integer_or(word, NOT_AN_INTEGER)
 }
 
-pub(super) fn parse_integer_or(word: &[u8], message: &str) -> Outcome<i64> {
+pub(crate) fn parse_integer_or(word: &[u8], message: &str) -> Outcome<i64> {
     number::parse(word).ok_or_else(|| error(message))
 }
 
@@ -110,7 +110,7 @@ pub(super) fn wrong_arity(words: &[Bytes]) -> Box<Failure> {
 }
 
 /// Builds the reply to a `HELP` subcommand.
-pub(super) fn help(words: &[Bytes], lines: &[&'static str]) -> Reply {
+pub(crate) fn help(words: &[Bytes], lines: &[&'static str]) -> Reply {
     let name = excerpt(&words[0]).to_ascii_uppercase();
     let mut replies = vec![Reply::Simple(
         format!("{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:").into(),

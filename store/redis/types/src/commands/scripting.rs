@@ -13,7 +13,7 @@ use crate::unit::Stop;
 
 /// Redis's commands that scripts may not call, and that units do not have.
 const FORBIDDEN: &str = "acl auth bgrewriteaof bgsave client config debug discard eval eval_ro exec failover \
-    fcall fcall_ro function hello latency module monitor multi psubscribe psync punsubscribe quit replconf \
+    function hello latency module monitor multi psubscribe psync punsubscribe quit replconf \
     replicaof reset role save script shutdown slaveof ssubscribe subscribe sunsubscribe sync unsubscribe \
     wait watch";
 
@@ -27,16 +27,34 @@ struct ScriptHost<'a, 'b> {
 }
 
 pub(super) fn evalsha(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
-    let unknown = || error_with_code("NOSCRIPT No matching script. Please use EVAL.");
-    let id = ScriptId::parse(&words[1]).ok_or_else(unknown)?;
+    run(cx, words, &words[1], None)
+}
+
+/// Executes a [resolved](crate::functions::Libraries::resolve) call of a function.
+pub(super) fn fcall(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
+    let (digest, name) = words[1]
+        .split_at_checked(2 * size_of::<ScriptId>())
+        .unwrap_or_default();
+    run(cx, words, digest, Some(name))
+}
+
+/// Returns the keys and the other arguments of a command that runs a script or a function.
+pub(crate) fn split_keys(words: &[Bytes]) -> Outcome<(&[Bytes], &[Bytes])> {
     let count = usize::try_from(parse_integer(&words[2])?)
         .map_err(|_| error("Number of keys can't be negative"))?;
-    let (keys, arguments) = words[3..]
+    words[3..]
         .split_at_checked(count)
-        .ok_or_else(|| error("Number of keys can't be greater than number of args"))?;
+        .ok_or_else(|| error("Number of keys can't be greater than number of args"))
+}
+
+fn run(cx: &mut Context<'_>, words: &[Bytes], digest: &[u8], function: Option<&[u8]>) -> Outcome {
+    let unknown = || error_with_code("NOSCRIPT No matching script. Please use EVAL.");
+    let id = ScriptId::parse(digest).ok_or_else(unknown)?;
+    let (keys, arguments) = split_keys(words)?;
     let interpreter = cx.session.interpreter.ok_or_else(unknown)?;
     let invocation = Invocation {
         id,
+        function,
         keys,
         arguments,
         seed: cx.state.random.bits(),
@@ -45,7 +63,7 @@ pub(super) fn evalsha(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let outer = (cx.session.database, cx.session.protocol);
     cx.session.script_keys = Some(keys.to_vec());
     cx.session.may_block = false;
-    let may_write = words[0].eq_ignore_ascii_case(b"evalsha");
+    let may_write = !keyword(&words[0]).ends_with("_ro");
     let reply = interpreter.run(invocation, &mut ScriptHost { cx, may_write })?;
     cx.meter.set_heap(0)?;
     (cx.session.database, cx.session.protocol) = outer;

@@ -68,6 +68,15 @@ pub(crate) fn subcommands(name: &str) -> &'static [(&'static str, i64)] {
         ],
         "memory" => &[("usage", -3), ("help", 2)],
         "xinfo" => &[("consumers", 4), ("groups", 3), ("stream", -3), ("help", 2)],
+        "function" => &[
+            ("delete", 3),
+            ("flush", -2),
+            ("kill", 2),
+            ("list", -2),
+            ("load", -3),
+            ("stats", 2),
+            ("help", 2),
+        ],
         "xgroup" => &[
             ("create", -5),
             ("createconsumer", 5),

@@ -438,6 +438,10 @@ pub(super) static ROWS: &[Command] = rows! {
             "Runs a Lua script by its SHA-1 digest";
         "evalsha_ro" -3 [readonly noscript stale movablekeys] NO_KEY scripting::evalsha()
             "Runs a read-only Lua script by its SHA-1 digest";
+        "fcall" -3 [noscript stale movablekeys] NO_KEY scripting::fcall()
+            "Runs a function of a Lua library";
+        "fcall_ro" -3 [readonly noscript stale movablekeys] NO_KEY scripting::fcall()
+            "Runs a function that has the flag no-writes";
     }
     "connection" for Clients {
         "ping" -1 [fast] NO_KEY server::ping()
@@ -496,6 +500,8 @@ pub(super) static ROWS: &[Command] = rows! {
             "Runs a read-only Lua script";
         "script" -2 [noscript movablekeys] NO_KEY server::refuse()
             "Loads, checks for or flushes scripts";
+        "function" -2 [noscript] NO_KEY server::refuse()
+            "Manages the cluster's libraries of Lua functions";
     }
     "pubsub" for Port {
         "subscribe" -2 [pubsub loading stale] NO_KEY server::refuse()
