@@ -44,7 +44,8 @@ const READS: &str = "get @v, mget @v far, strlen @v, getrange @v 0 1, substr @v 
     xread streams @x far 0 0, xpending @x g, xinfo stream @x, publish c m, spublish c m, \
     pfcount @n far, geodist @z a b, geohash @z a, geopos @z c, georadius @z 0 0 1 m, \
     georadius_ro @z 0 0 1 m, georadiusbymember_ro @z a 1 m, geosearch @z frommember a bybox 1 1 m, \
-    eval_ro RELAY 0 sunion @s far, evalsha_ro DIGEST 0 get @v, eval RELAY 0 mget @v far";
+    eval_ro RELAY 0 sunion @s far, evalsha_ro DIGEST 0 get @v, eval RELAY 0 mget @v far, \
+    fcall_ro read 0 get @v, function list";
 
 /// Commands that change a key without adding data.
 const REMOVALS: &str = "del @l, unlink @v, getdel @v, getex @v ex 99, expire @l 99, pexpire @v 99, \
@@ -57,7 +58,8 @@ const REMOVALS: &str = "del @l, unlink @v, getdel @v, getex @v ex 99, expire @l 
     bzpopmax @z 0, zmpop 1 @z min, bzmpop 0 1 @z min, zremrangebyrank @z 0 0, \
     zremrangebyscore @z 1 1, zremrangebylex @z - [a, xtrim @x maxlen 0, xdel @x 1, xack @x g 1, \
     xreadgroup group g c streams @x >, xclaim @x g d 0 1, xautoclaim @x g d 0 0, \
-    xgroup setid @x g 2, xgroup delconsumer @x g c, xgroup destroy @x g, evalsha DIGEST 0 lpop @l";
+    xgroup setid @x g 2, xgroup delconsumer @x g c, xgroup destroy @x g, evalsha DIGEST 0 lpop @l, \
+    fcall relay 0 lpop @l";
 
 /// Commands that are refused.
 const ADDITIONS: &str = "set @n 1, mset @n 1, incr @v, decr @v, incrby @v 1, decrby @v 1, \
@@ -70,17 +72,24 @@ const ADDITIONS: &str = "set @n 1, mset @n 1, incr @v, decr @v, incrby @v 1, dec
     zunionstore @n 1 @z, zinterstore @n 1 @z, zdiffstore @n 1 @z, xadd @x 3 f v, xsetid @x 9, \
     pfadd @n a, pfmerge @n far, geoadd @z 0 0 c, georadius @z -180 -85 99 km store @n, \
     georadiusbymember @z a 1 m store @n, geosearchstore @n @z frommember a byradius 1 m, \
-    xgroup create @x other 0, xgroup createconsumer @x g d, eval RELAY 0 rpush @l 4";
+    xgroup create @x other 0, xgroup createconsumer @x g d, eval RELAY 0 rpush @l 4, \
+    fcall relay 0 rpush @l 4, function load replace \"LIBRARY --changed\"";
 
 /// Served commands that run last, and only outside a transaction.
 const OTHERS: &str = "ping, echo x, select 0, time, info, role, wait 0 0, command count, \
     config get *, hello 2, auth default x, acl whoami, client id, reset, quit, \
     watch k far; multi; exec, unwatch, multi; discard, subscribe c; unsubscribe, \
     psubscribe c; punsubscribe, ssubscribe c; sunsubscribe, pubsub numpat, script exists DIGEST, \
+    function load replace \"LIBRARY\", function flush, \
     slowlog len, monitor; reset, script flush, flushdb, flushall";
 
 /// A script that calls the command in its arguments.
 const RELAY: &str = "return redis.call(unpack(ARGV))";
+
+/// A library whose functions do the same.
+const LIBRARY: &str = "#!lua name=l\\n local function relay(_, words) return redis.call(unpack(words)) end \
+    redis.register_function('relay', relay) \
+    redis.register_function{function_name='read', callback=relay, flags={'no-writes'}}";
 
 const DISK_BYTES: u64 = 1 << 30;
 
@@ -120,7 +129,7 @@ fn a_full_disk_refuses_only_what_adds_data() {
     within_limit(split(&cluster.placements(), &["g"], TIME_LIMIT));
     assert_served(
         &cluster,
-        "script load RELAY; rpush queue first second; mset a 1 x 1 y 1",
+        "script load RELAY; function load \"LIBRARY\"; rpush queue first second; mset a 1 x 1 y 1",
     );
     cluster.json("txn put a 1 x 1");
     let [reads, removals, additions] = [("kr", READS), ("kd", REMOVALS), ("ka", ADDITIONS)]
@@ -240,6 +249,7 @@ fn connect(cluster: &Cluster) -> TcpStream {
 fn send(stream: &mut TcpStream, row: &str) {
     let lines = format!("{row}; ")
         .replace("; ", "\r\n")
+        .replace("LIBRARY", LIBRARY)
         .replace("RELAY", &format!("'{RELAY}'"))
         .replace(
             "DIGEST",

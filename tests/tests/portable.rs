@@ -3,6 +3,7 @@
 mod backups;
 mod files;
 mod from_redis;
+mod functions;
 mod strings;
 
 use tinykv_cluster::Cluster;

@@ -17,6 +17,10 @@ impl Database {
     /// The prefix of the raw keys of all databases but 0. It is not valid UTF-8, so no text key has it.
     pub const RESERVED: &'static [u8] = b"\xff\xffredis-db/";
 
+    /// The prefix of the raw keys that hold the libraries of Lua functions, which belong to no database.
+    /// Its tag keeps them in one region.
+    pub const FUNCTIONS: &'static [u8] = b"\xff\xffredis-db/{functions}";
+
     /// Returns the database with this number, or `None` if there is none.
     pub fn new(number: i64) -> Option<Database> {
         let number = u8::try_from(number).ok()?;

@@ -31,6 +31,7 @@ use tokio::time::Instant;
 
 use crate::clients::{Clients, Query};
 use crate::cluster::clock::Clock;
+use crate::cluster::functions::FunctionStore;
 use crate::cluster::scripts::ScriptStore;
 use crate::cluster::units::Sender;
 use crate::limits::{CALLS_MAX, MESSAGE_SLACK_BYTES, WAITS_MAX};
@@ -106,6 +107,8 @@ pub(crate) struct Executor {
     sender: Sender,
     /// The texts of scripts.
     scripts: ScriptStore,
+    /// The libraries of functions.
+    functions: FunctionStore,
     /// The cursors of unfinished scans.
     cursors: Mutex<Cursors>,
     /// The blocked consumers of stream groups.
@@ -150,6 +153,7 @@ impl Executor {
         }));
         Executor {
             cursors: Mutex::new(Cursors::new(parts.env.random_u64())),
+            functions: FunctionStore::new(parts.client.clone()),
             client: parts.client,
             local: parts.local,
             hub: parts.hub,

@@ -62,6 +62,7 @@ mod connection;
 mod server;
 
 pub use cluster::clock::Clock;
+pub use cluster::functions;
 pub use cluster::units;
 pub use execute::local::{LocalReads, WouldWait};
 pub use execute::{ClusterSettings, ServerParts};

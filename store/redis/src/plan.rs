@@ -144,9 +144,10 @@ fn plan_known(spec: &Spec, words: &[Bytes], session: &mut Session) -> Plan {
         let command = Command::new(words.to_vec(), session.database);
         return submit(Ok(command), words, session);
     };
-    // Scripts are queued by `submit`.
-    let is_queued =
-        !transaction::UNQUEUED_COMMANDS.contains(&spec.name) && !spec.name.starts_with("eval");
+    // Scripts and functions are queued by `submit`.
+    let is_queued = !transaction::UNQUEUED_COMMANDS.contains(&spec.name)
+        && !spec.name.starts_with("eval")
+        && !spec.name.starts_with("fcall");
     if session.backlog.is_some() && is_queued {
         transaction::queue_local(spec, planner, words, session)
     } else {

@@ -121,8 +121,14 @@ impl Keyspace {
         Ok(count)
     }
 
+    /// Removes the keys. As in Redis, the libraries of functions stay.
     pub(crate) async fn flush(self, client: &RawClient) -> Result<(), Error> {
-        for part in self.parts(self.range(b"*")) {
+        let Scan { lower, upper, .. } = Scan::prefix(Database::FUNCTIONS);
+        let parts = match self {
+            Keyspace::All => vec![Bytes::new()..lower, upper..Bytes::new()],
+            Keyspace::Database(_) => self.parts(self.range(b"*")),
+        };
+        for part in parts {
             client
                 .delete_range(part.start, part.end)
                 .await

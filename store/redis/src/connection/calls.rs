@@ -76,6 +76,7 @@ impl<'a> Connection<'a> {
             caller: self.caller.clone(),
             protocol,
             attachments: Attachments::default(),
+            libraries: None,
         };
         Box::pin(async move {
             let replies = runner.run(&jobs).await;

@@ -8,10 +8,12 @@ use tinykv_access::Level::{Read, Write};
 use tinykv_access::{Grant, Level, Login};
 use tinykv_process::security::{Denial, Session};
 use tinykv_types::commands;
+use tinykv_types::functions::{Usage, usage};
 use tinykv_types::reply::Reply;
 use tinykv_types::unit::Grants;
 
 use crate::clients::Verb;
+use crate::cluster::functions;
 use crate::cluster::keyspace::Keyspace;
 use crate::cluster::scripts::{Removal, ScriptCall};
 use crate::notifications::ConfigCall;
@@ -73,6 +75,13 @@ pub(crate) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
         Call::Channels(ChannelQuery::Subscribers(_, names)) => caller.check_keys(Read, Raw, names),
         Call::Clients(query) if matches!(query.verb, Verb::List | Verb::SlowLogLength) => Ok(()),
         Call::Clients(_) => caller.check_grant(&Grant::EVERYTHING),
+        Call::Function(words) => match usage(words) {
+            Usage::Describe => Ok(()),
+            Usage::ReadCode => caller.check_keys(Read, Raw, functions::keys()),
+            Usage::Load | Usage::Delete | Usage::Flush => {
+                caller.check_keys(Write, Raw, functions::keys())
+            }
+        },
         Call::Legacy(call) => {
             let [read, written] = call.granted_keys();
             caller.check_keys(Read, Raw, read)?;
@@ -128,7 +137,7 @@ pub(crate) fn check_command(command: &Command, caller: &Session) -> Result<(), D
         return check_pattern(Read, Keyspace::Database(database), words.get(1), caller);
     }
     commands::declared_keys(words, database).try_for_each(|(key, is_written)| {
-        let level = if is_written || command.is_any_of(&["evalsha"]) {
+        let level = if is_written || command.is_any_of(&["evalsha", "fcall"]) {
             Write
         } else {
             Read

@@ -114,6 +114,7 @@ async fn dispatch_rare(executor: &Executor, call: Call) -> Outcome {
             .await
             .map(|()| Reply::OK)
             .map_err(error_reply),
+        Call::Function(words) => executor.functions.execute(words).boxed().await,
         Call::Script(call) => executor.scripts.perform(call, &executor.hub).await,
         Call::Config(call) => call.perform(client, &executor.hub).await,
         Call::Channels(query) => channels(&executor.hub, query)

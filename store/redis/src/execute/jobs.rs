@@ -17,6 +17,7 @@ use futures::future::{BoxFuture, join_all, ready};
 use tinykv_keys::Database;
 use tinykv_process::process::Stop;
 use tinykv_process::security::Session;
+use tinykv_types::functions::Libraries;
 use tinykv_types::reply::{Protocol, Reply};
 use tinykv_types::unit::{Unit, UnitResult};
 
@@ -43,6 +44,8 @@ pub(crate) struct Runner<'a> {
     pub(crate) caller: Session,
     pub(crate) protocol: Protocol,
     pub(crate) attachments: Attachments,
+    /// The libraries, once a job has called a function. The jobs of a batch share one read.
+    pub(crate) libraries: Option<Result<Arc<Libraries>, Reply>>,
 }
 
 impl Runner<'_> {

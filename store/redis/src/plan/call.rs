@@ -68,6 +68,8 @@ pub(crate) enum Call {
         /// The property to report.
         about: ValueProperty,
     },
+    /// Executes the words of a `FUNCTION` command.
+    Function(Vec<Bytes>),
     /// Manages the stored scripts.
     Script(ScriptCall),
     /// Reads or changes the setting of keyspace notifications.
@@ -176,6 +178,7 @@ impl Call {
             | Call::Count(_)
             | Call::InfoKeyspace(_)
             | Call::Keys(..)
+            | Call::Function(_)
             | Call::Script(_)
             | Call::Config(_)
             | Call::Channels(_)

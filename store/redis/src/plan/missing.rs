@@ -4,7 +4,7 @@
 /// Each unsupported feature, with its commands in Redis 7.0.
 pub(super) const UNSUPPORTED_FEATURES: [(&str, &str); 8] = [
     ("debugging HyperLogLogs", "pfdebug pfselftest"),
-    ("functions and modules", "fcall fcall_ro function module"),
+    ("modules", "module"),
     ("serialized values", "dump migrate restore restore-asking"),
     ("swapping databases", "swapdb"),
     ("the cluster protocol", "asking cluster readonly readwrite"),

@@ -17,6 +17,8 @@ pub(super) fn find(name: &str) -> Option<Planner> {
         "watch" => transaction::watch,
         "evalsha" | "eval" | "evalsha_ro" | "eval_ro" => scripting::eval,
         "script" => scripting::script,
+        "fcall" | "fcall_ro" => scripting::fcall,
+        "function" => scripting::function,
         "publish" | "spublish" => channels::publish,
         "subscribe" | "psubscribe" | "ssubscribe" => channels::subscribe,
         "unsubscribe" | "punsubscribe" | "sunsubscribe" => channels::unsubscribe,

@@ -1,6 +1,7 @@
-//! `EVAL`, `EVALSHA`, their read-only forms, and `SCRIPT`.
+//! `EVAL`, `EVALSHA`, `FCALL`, their read-only forms, `SCRIPT` and `FUNCTION`.
 
 use bytes::Bytes;
+use tinykv_types::functions::{Usage, usage};
 use tinykv_types::script::ScriptId;
 
 use super::{
@@ -10,9 +11,27 @@ use crate::cluster::scripts::{ScriptCall, no_script};
 
 /// Plans any of the four commands that run a script. Leaders receive only the script's digest.
 pub(super) fn eval(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    let name = Bytes::from(arguments.name);
-    let words = [std::slice::from_ref(&name), arguments.words].concat();
+    let words = all_words(arguments);
     super::submit(invocation(arguments, session), &words, session)
+}
+
+/// Plans `FCALL` or `FCALL_RO`. The function is looked up when the command's turn comes.
+pub(super) fn fcall(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    let words = all_words(arguments);
+    let command = check_allowed(session).map(|()| Command::new(words.clone(), session.database));
+    super::submit(command, &words, session)
+}
+
+pub(super) fn function(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
+    let words = all_words(arguments);
+    if usage(&words) == Usage::Load {
+        check_allowed(session)?;
+    }
+    Ok(Action::Call(Call::Function(words)))
+}
+
+fn all_words(arguments: &Arguments<'_>) -> Vec<Bytes> {
+    [&[Bytes::from(arguments.name)], arguments.words].concat()
 }
 
 fn invocation(arguments: &Arguments<'_>, session: &Session) -> Result<Command, Reply> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_backup::file;
 use tinykv_keys::Database;
-use tinykv_proto::backup::{Cursor, File, Pair, RestoreFileRequest};
+use tinykv_proto::backup::{Cursor, Family, File, Pair, RestoreFileRequest};
 
 use super::pairs::is_internal;
 
@@ -83,8 +83,9 @@ fn select_pairs(request: &RestoreFileRequest, start: &Cursor, mut pairs: Vec<Pai
         }
         if request.prefix != request.new_prefix {
             // Backups from older releases contain internal keys, which cannot be moved to another
-            // prefix.
-            if is_internal(family, &pair.key) {
+            // prefix. Nor can the libraries of functions.
+            let is_library = family == Family::Raw && pair.key.starts_with(Database::FUNCTIONS);
+            if is_library || is_internal(family, &pair.key) {
                 return false;
             }
             pair.key = [&request.new_prefix, rest].concat().into();

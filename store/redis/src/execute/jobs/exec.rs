@@ -1,12 +1,13 @@
 //! Executes the commands of a transaction that are not part of its unit.
 //!
-//! They run after the commit. A flush cuts the transaction: the commands before it and those after it are
-//! separate units.
+//! They run after the commit. A flush or a change of libraries cuts the transaction: the commands before it
+//! and those after it are separate units.
 
 use std::mem::take;
 
 use futures::FutureExt;
 use tinykv_command::effects::Check;
+use tinykv_types::functions::usage;
 use tinykv_types::reply::Reply;
 use tinykv_types::unit::UnitResult;
 
@@ -23,12 +24,15 @@ impl Runner<'_> {
     pub(super) async fn exec_unbatched(&mut self, transaction: &Transaction) -> Outcome {
         let executor = self.executor;
         let (mut checks, mut replies) = (checks(transaction)?, Vec::new());
-        let cuts =
-            |item: &Item| executor.allows_flush && matches!(item.call(), Some(Call::Flush(_)));
+        let cuts = |item: &Item| {
+            executor.allows_flush && matches!(item.call(), Some(Call::Flush(_)))
+                || changes_libraries(item)
+        };
         let mut parts: Vec<_> = transaction.items.split_inclusive(cuts).collect();
         // An empty transaction still checks the watched keys.
         parts.resize(parts.len().max(1), &[]);
         for items in parts {
+            self.libraries = None;
             for item in items {
                 if let Some(Call::Script(ScriptCall::Load(text, _))) = item.call() {
                     // The unit may run the script. An error is reported when the call itself runs.
@@ -48,7 +52,7 @@ impl Runner<'_> {
                 Err(error) if replies.is_empty() => return Err(error),
                 Err(error) => {
                     return Err(refusal::partial_failure_reply(
-                        "the commands up to a flush were executed",
+                        "the commands up to a flush or FUNCTION were executed",
                         error,
                     ));
                 }
@@ -57,7 +61,7 @@ impl Runner<'_> {
                 && replies.len() < transaction.items.len()
             {
                 return Err(refusal::partial_failure_reply(
-                    "the commands up to a flush were executed",
+                    "the commands up to a flush or FUNCTION were executed",
                     too_long_error(),
                 ));
             }
@@ -94,6 +98,10 @@ pub(super) fn checks(transaction: &Transaction) -> Result<Vec<Check>, Reply> {
         .watched
         .as_ref()
         .map_or(Ok(Vec::new()), WatchedKeys::checks)
+}
+
+fn changes_libraries(item: &Item) -> bool {
+    matches!(item.call(), Some(Call::Function(words)) if usage(words).writes())
 }
 
 fn too_long_error() -> Reply {

@@ -19,7 +19,7 @@ use crate::pubsub::Hub;
 pub(super) struct PreparedUnit<'a> {
     /// The unit, unless there is nothing to execute or check.
     pub(super) unit: Option<Unit>,
-    /// Each command, or its reply if its script is unknown or invalid.
+    /// Each command, or its reply if its script or function is unknown or invalid.
     commands: Vec<Result<&'a Command, Reply>>,
 }
 
@@ -32,20 +32,23 @@ impl Runner<'_> {
     ) -> PreparedUnit<'a> {
         let database = commands.first().map(|it| it.database).unwrap_or_default();
         let mut checked = Vec::with_capacity(commands.len());
+        let mut runnable = Vec::with_capacity(commands.len());
         for command in commands {
-            checked.push(match command.script.as_deref() {
-                Some((id, text)) => self
-                    .attach_script(*id, text.as_ref())
-                    .await
-                    .map(|()| command),
-                None => Ok(command),
-            });
+            let mut words = command.words.clone();
+            let attached = match command.script.as_deref() {
+                Some((id, text)) => self.attach_script(*id, text.as_ref()).await,
+                None if command.is_any_of(&["fcall", "fcall_ro"]) => {
+                    self.attach_library(&mut words).await
+                }
+                None => Ok(()),
+            };
+            runnable.extend(attached.is_ok().then_some(words));
+            checked.push(attached.map(|()| command));
         }
-        let words = checked.iter().flatten().map(|it| it.words.clone());
         let unit = Unit {
             is_transaction: watched.is_some(),
             watched: watched.unwrap_or_default(),
-            ..self.unit(words.collect(), database)
+            ..self.unit(runnable, database)
         };
         if unit.has_script() && self.executor.shares_clients() {
             self.attachments.hub = Some(self.executor.hub.clone());
@@ -55,6 +58,19 @@ impl Runner<'_> {
             unit: is_needed.then_some(unit),
             commands: checked,
         }
+    }
+
+    /// Resolves the call of a function, and keeps its library's code ready for the leader.
+    async fn attach_library(&mut self, words: &mut [Bytes]) -> Result<(), Reply> {
+        let libraries = match &mut self.libraries {
+            Some(known) => known,
+            unread => unread.insert(Box::pin(self.executor.functions.libraries()).await),
+        };
+        let library = libraries.as_ref().map_err(Reply::clone)?.resolve(words)?;
+        self.attachments
+            .scripts
+            .insert(library.id, library.code.clone());
+        Ok(())
     }
 
     /// Keeps a script's text ready for the leader. This store decides whether a digest is known, since

@@ -105,7 +105,13 @@ fn refusals_name_their_reason() {
         ..session()
     };
     assert_last_error("get a", subscribed, "ERR Can't execute 'get'");
-    for line in ["eval return 0", "evalsha_ro x 0", "script load return"] {
+    for line in [
+        "eval return 0",
+        "evalsha_ro x 0",
+        "script load return",
+        "fcall f 0",
+        "function load x",
+    ] {
         let shared = Arc::new(Shared {
             refuses_scripts: true,
             ..Shared::default()
