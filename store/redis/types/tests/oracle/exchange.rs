@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use tinykv_types::unit::Unit;
-use tinykv_types::workspace::{PAGE_BYTES, Workspace};
 
 use crate::frame::Frame;
 use crate::server::Server;
@@ -48,13 +47,7 @@ impl Oracle {
             ..Unit::default()
         });
         self.compared += 1;
-        let mut workspace = Workspace::new(self.memory.now, self.compared, PAGE_BYTES);
-        let reply = self.evaluate(&mut workspace, ours).remove(0);
-        self.commit(workspace);
-        [
-            Frame::read(&mut &reply[..]),
-            self.server.run(&theirs).remove(0),
-        ]
+        [self.serve(ours), self.server.run(&theirs).remove(0)]
     }
 
     #[track_caller]

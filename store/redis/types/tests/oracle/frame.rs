@@ -62,6 +62,11 @@ impl Frame {
                 .iter_mut()
                 .for_each(|row| row.items()[2].round_ms(now_ms)),
             ([b'G', b'E', b'O', ..], _) => self.reprint_doubles(),
+            (b"FUNCTION", libraries @ [Frame::Items(..), ..]) => {
+                libraries.iter_mut().for_each(|it| it.items()[5].sort(1));
+                self.sort(1);
+            }
+            (b"FUNCTION", []) => self.blank_conflict(),
             (b"XINFO", _) => self.normalize_info(now_ms),
             _ => {}
         }
@@ -86,6 +91,16 @@ impl Frame {
         match self {
             Frame::Line(',', text) => *text = text.parse::<f64>().expect("a number").to_string(),
             _ => self.items().iter_mut().for_each(Frame::reprint_doubles),
+        }
+    }
+
+    /// Removes the name of a function that exists already. Redis reports a random one of several.
+    fn blank_conflict(&mut self) {
+        if let Frame::Line('-', text) = self
+            && text.starts_with("ERR Function ")
+            && text.ends_with(" already exists")
+        {
+            *text = "ERR Function already exists".to_owned();
         }
     }
 

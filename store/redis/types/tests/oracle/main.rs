@@ -6,6 +6,7 @@
 mod events;
 mod exchange;
 mod frame;
+mod functions;
 mod generate;
 mod server;
 
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use tinykv_command::value::PlacementTime;
 use tinykv_lua::Scripts;
 use tinykv_types::commands;
+use tinykv_types::functions::Libraries;
 use tinykv_types::memory::Memory;
 use tinykv_types::reply::Protocol;
 use tinykv_types::unit::{Budget, Stop, Unit};
@@ -25,6 +27,7 @@ use server::Server;
 
 const COMMANDS: &str = include_str!("commands.txt");
 const FIELD_EXPIRY: &str = include_str!("field_expiry.txt");
+const FUNCTIONS: &str = include_str!("functions.txt");
 
 /// Scripts that reply with the result of the command in their arguments.
 const SCRIPTS: [&str; 3] = [
@@ -50,6 +53,7 @@ struct Oracle {
     generator: Generator,
     memory: Memory,
     scripts: Scripts,
+    libraries: Libraries,
     /// The number of commands so far.
     compared: u64,
 }
@@ -70,7 +74,7 @@ fn field_expiry_agrees_with_valkey() {
 
 #[test]
 fn the_templates_name_every_comparable_command() {
-    let templates = [COMMANDS, FIELD_EXPIRY].concat().to_lowercase();
+    let templates = [COMMANDS, FIELD_EXPIRY, FUNCTIONS].concat().to_lowercase();
     let words: Vec<&str> = templates.split([' ', '\n', '|', ',']).collect();
     let missing: Vec<&str> = commands::of_units()
         .map(|spec| spec.name)
@@ -101,6 +105,7 @@ impl Oracle {
                 ..Memory::default()
             },
             scripts: Scripts::default(),
+            libraries: Libraries::default(),
             compared: 0,
         }
     }
