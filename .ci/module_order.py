@@ -29,7 +29,7 @@ STORE_LAYERS = [
 REDIS_LAYERS = [
     {"limits", "protocol"},
     {"pubsub"},
-    {"cluster", "clients"},
+    {"cluster", "clients", "discovery"},
     {"notifications"},
     {"plan"},
     {"execute"},

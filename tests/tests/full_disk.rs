@@ -78,6 +78,7 @@ const ADDITIONS: &str = "set @n 1, mset @n 1, incr @v, decr @v, incrby @v 1, dec
 /// Served commands that run last, and only outside a transaction.
 const OTHERS: &str = "ping, echo x, select 0, time, info, role, wait 0 0, command count, \
     config get *, hello 2, auth default x, acl whoami, client id, reset, quit, \
+    sentinel masters, cluster slots, asking, readonly, readwrite, \
     watch k far; multi; exec, unwatch, multi; discard, subscribe c; unsubscribe, \
     psubscribe c; punsubscribe, ssubscribe c; sunsubscribe, pubsub numpat, script exists DIGEST, \
     function load replace \"LIBRARY\", function flush, \
@@ -119,7 +120,7 @@ fn every_command_has_a_row_that_fits_its_flags() {
 #[test]
 fn a_full_disk_refuses_only_what_adds_data() {
     let planned = Cluster::new(binary(), 1, 1).expect("a plan");
-    let mut cluster = planned.with_store_arguments(&["--resp-flush=on"]);
+    let mut cluster = planned.with_store_arguments(&["--resp-flush=on", "--resp-cluster=on"]);
     let disk = Tmpfs(cluster.data_dir(Node::Store(0)).to_owned());
     std::fs::create_dir(&disk.0).expect("a directory");
     if !disk.mount(&format!("size={DISK_BYTES},mode=700")) {

@@ -67,6 +67,9 @@ pub const LARGE_TRANSACTIONS_FROM: u32 = 7;
 /// The file in which a store keeps the progress of its searches for damage.
 pub const VERIFICATION_FROM: u32 = 7;
 
+/// Stores probe each other to choose a primary for Redis clients.
+pub const DISCOVERY_FROM: u32 = 7;
+
 /// The setting `move_kib_per_s`.
 pub const BANDWIDTH_FROM: u32 = 7;
 

@@ -370,6 +370,32 @@ pub struct KeyChange {
     #[prost(string, tag = "4")]
     pub collection: ::prost::alloc::string::String,
 }
+/// Asks for a store's view of the Redis ports.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProbeRequest {}
+/// A store's view of the Redis ports.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProbeResponse {
+    /// The number of the latest choice of a primary; 0 if there is none.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// The store that was chosen then.
+    #[prost(uint64, tag = "2")]
+    pub primary_store_id: u64,
+    /// The store itself if it is ready, and those that have told it that they are.
+    #[prost(message, repeated, tag = "3")]
+    pub ready: ::prost::alloc::vec::Vec<RedisPort>,
+}
+/// The Redis port of a store.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisPort {
+    /// Id of the store.
+    #[prost(uint64, tag = "1")]
+    pub store_id: u64,
+    /// The address for clients, as `HOST:PORT`.
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+}
 /// A frame on a link between stores.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BusFrame {
@@ -2038,6 +2064,25 @@ pub mod bus_client {
             req.extensions_mut().insert(GrpcMethod::new("tinykv.store.Bus", "Link"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Asks a store which stores it would name to Redis clients. From cluster version 7.
+        pub async fn probe(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ProbeRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProbeResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Codec;
+            let path = http::uri::PathAndQuery::from_static("/tinykv.store.Bus/Probe");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("tinykv.store.Bus", "Probe"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2061,6 +2106,13 @@ pub mod bus_server {
             tonic::Response<BoxStream<super::BusFrame>>,
             tonic::Status,
         > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Asks a store which stores it would name to Redis clients. From cluster version 7.
+        async fn probe(
+            &self,
+            request: tonic::Request<super::ProbeRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProbeResponse>, tonic::Status> {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
     }
@@ -2181,6 +2233,49 @@ pub mod bus_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tinykv.store.Bus/Probe" => {
+                    #[allow(non_camel_case_types)]
+                    struct ProbeSvc<T: Bus>(pub Arc<T>);
+                    impl<T: Bus> tonic::server::UnaryService<super::ProbeRequest>
+                    for ProbeSvc<T> {
+                        type Response = super::ProbeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ProbeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Bus>::probe(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ProbeSvc(inner);
+                        let codec = crate::unary::Codec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)

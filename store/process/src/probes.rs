@@ -116,7 +116,8 @@ impl Probes {
         }
     }
 
-    fn readiness(&self) -> Health {
+    /// Returns the result of `/readyz`.
+    pub fn readiness(&self) -> Health {
         match self.liveness() {
             _ if self.stop.is_announced() => Health::unhealthy("stopping"),
             liveness if !liveness.healthy => liveness,

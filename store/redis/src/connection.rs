@@ -43,7 +43,7 @@ use crate::execute::Executor;
 use crate::execute::jobs::ConnectionState;
 use crate::limits::{
     COMMANDS_PER_CONNECTION_MAX, CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN, DRAIN_BYTES_MAX,
-    DRAIN_TIME_MAX, MEMORY_POLL_INTERVAL, MEMORY_WAIT_MAX, READ_AHEAD_BYTES_MAX,
+    DRAIN_TIME_MAX, GRACE_PERIOD, MEMORY_POLL_INTERVAL, MEMORY_WAIT_MAX, READ_AHEAD_BYTES_MAX,
 };
 use crate::plan::{Call, Session};
 use crate::protocol::parser::RequestParser;
@@ -117,7 +117,7 @@ async fn exchange<'a>(
     let stream = &mut accepted.stream;
     let mut patience = pin!(sleep(AUTH_TIMEOUT));
     let (mut verdict, mut greeting) = (None, None);
-    let mut stopped = pin!(stop.requested());
+    let mut stopped = pin!(drain(connection.executor, connection.link, &stop));
     let mut stopping = false;
     loop {
         connection.parse_buffered();
@@ -172,6 +172,14 @@ async fn exchange<'a>(
         };
     drop(connection);
     close(stream, bytes_max, time_max).await;
+}
+
+/// Waits until the connection must stop reading. Its blocking commands end a [`GRACE_PERIOD`] earlier.
+async fn drain(executor: &Executor, link: &ConnectionState, stop: &Stop) {
+    executor.discovery.drain_signal().requested().await;
+    link.closing.request();
+    // A store that is only unready does not stop.
+    let _ = timeout(GRACE_PERIOD, stop.requested()).await;
 }
 
 /// Shuts down the write side and drains the client's remaining input. Closing a socket with unread

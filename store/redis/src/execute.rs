@@ -34,6 +34,7 @@ use crate::cluster::clock::Clock;
 use crate::cluster::functions::FunctionStore;
 use crate::cluster::scripts::ScriptStore;
 use crate::cluster::units::Sender;
+use crate::discovery::Discovery;
 use crate::limits::{CALLS_MAX, MESSAGE_SLACK_BYTES, WAITS_MAX};
 use crate::plan::legacy::MultiMode;
 use crate::plan::{Mode, Shared};
@@ -62,6 +63,10 @@ pub struct ServerParts {
     pub local: Arc<dyn LocalReads>,
     /// The access to the subscribers of all stores.
     pub hub: Hub,
+    /// The source of the primary for Sentinel and cluster-mode clients.
+    pub discovery: Arc<Discovery>,
+    /// Whether the store presents itself as a node of a Redis cluster.
+    pub is_cluster_mode: bool,
     /// Id of the store.
     pub store: u64,
     /// Id of the store's cluster.
@@ -95,6 +100,7 @@ pub(crate) struct Executor {
     pub(crate) client: RawClient,
     pub(crate) local: Arc<dyn LocalReads>,
     pub(crate) hub: Hub,
+    pub(crate) discovery: Arc<Discovery>,
     pub(crate) settings: Arc<dyn ClusterSettings>,
     /// The state that all sessions plan with.
     pub(crate) shared: Arc<Shared>,
@@ -134,6 +140,7 @@ impl Executor {
         let shared = Arc::new(Shared {
             clock: parts.clock,
             clients: Clients::new(parts.store, parts.bytes_max),
+            is_cluster_mode: parts.is_cluster_mode,
             refuses_scripts: !parts.allows_scripts,
             is_atomic: parts.is_atomic,
             transaction_bytes_max: sender
@@ -157,6 +164,7 @@ impl Executor {
             client: parts.client,
             local: parts.local,
             hub: parts.hub,
+            discovery: parts.discovery,
             settings: parts.settings,
             shared,
             metrics: Metrics::default(),

@@ -16,6 +16,7 @@
 //! 1. `limits`, and `protocol`, which parses bytes into commands.
 //! 2. [`pubsub`] delivers messages to the subscribers of all stores.
 //! 3. `cluster` sends units, and reads databases and stored scripts. `clients` knows this store's connections.
+//!    [`discovery`] names a ready store to Sentinel and cluster-mode clients.
 //! 4. `notifications` reports the changes and expiries of keys to this store's subscribers.
 //! 5. `plan` turns a command's words into a reply or a call, without I/O.
 //! 6. `execute` authorizes and executes calls.
@@ -50,6 +51,7 @@ pub mod pubsub;
 
 mod clients;
 mod cluster;
+pub mod discovery;
 
 mod notifications;
 

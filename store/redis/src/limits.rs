@@ -59,6 +59,10 @@ pub(super) const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
 /// Maximum number of bytes to drain; see [`DRAIN_TIME_MAX`].
 pub(super) const DRAIN_BYTES_MAX: usize = 1 << 20;
 
+/// Time for which a draining connection still serves commands that do not block. A worker needs it to
+/// record a job that it has just popped.
+pub(super) const GRACE_PERIOD: Duration = Duration::from_millis(500);
+
 /// Timeout for counting the keys in `INFO`. On a timeout, the keyspace section is omitted.
 pub(super) const COUNT_TIME_MAX: Duration = Duration::from_millis(500);
 

@@ -20,6 +20,7 @@ mod clients;
 mod commands;
 mod config;
 mod connection;
+mod discovery;
 mod keys;
 mod scripting;
 mod server;

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use crate::clients::Endpoints;
 use crate::connection::{self, MemoryBudget};
 use crate::execute::{Executor, ServerParts};
-use crate::limits::{CONNECTIONS_MAX, MEMORY_POLL_INTERVAL, VERSION_WAIT_MAX};
+use crate::limits::{CONNECTIONS_MAX, GRACE_PERIOD, MEMORY_POLL_INTERVAL, VERSION_WAIT_MAX};
 use crate::notifications::Notifier;
 
 /// The TCP keepalive time for idle client connections.
@@ -144,8 +144,17 @@ impl RespServer {
                         drop(permit);
                     });
                 }
-                () = stop.requested() => return,
+                () = stop.requested() => return self.executor.discovery.drain_signal().request(),
             }
+        }
+    }
+
+    /// Moves clients to other stores. Call it once the store is unready, and before the server stops.
+    pub async fn drain(&self) {
+        self.executor.discovery.withdraw().await;
+        self.executor.discovery.drain_signal().request();
+        if self.executor.metrics.has_connections() {
+            sleep(GRACE_PERIOD).await;
         }
     }
 

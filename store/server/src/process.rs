@@ -4,6 +4,7 @@ pub(crate) mod batch;
 pub(crate) mod bootstrap;
 mod bus;
 pub mod config;
+mod discovery;
 mod hooks;
 mod join;
 mod local_reads;
@@ -21,6 +22,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use prometheus_client::registry::Registry;
 use tinykv_client::LeaderCalls;
 use tinykv_engine::EngineOptions;
@@ -47,6 +49,7 @@ use tinykv_process::server::{Listener, Server};
 use tinykv_process::spawn::{FatalHandler, Tasks};
 use tinykv_proto::explain::process_server::ProcessServer;
 use tinykv_proto::metapb;
+use tinykv_redis::RespServer;
 use tinykv_replica::{ShardConfig, StoreId};
 use tinykv_tls::Recipient;
 use tokio::runtime::Handle;
@@ -176,6 +179,7 @@ struct Store {
     placement: Arc<Placement>,
     context: RegionsContext,
     services: Services,
+    resp: Option<Arc<RespServer>>,
     /// The compaction filter for expired values.
     expiry: Arc<Expiry>,
     checker: Checker,
@@ -251,14 +255,11 @@ impl Store {
             .add_service(node.peer_service().into_server())
             .add_service(probes.service());
         let load_splits = load_split::Metrics::default();
-        let mut registry = Registry::default();
-        scrape::register(&mut registry, &node.handle());
-        listeners.grpc.register(&mut registry);
-        memory.register(&mut registry);
+        let mut registry = process_metrics(&node.handle(), &listeners.grpc, &memory);
         services.register(&mut registry);
         checker.register(&mut registry);
         load_splits.register(&mut registry);
-        if let Some(listener) = listeners.resp {
+        let resp = listeners.resp.map(|listener| {
             let host = RespHost {
                 settings: &settings,
                 listening_on,
@@ -266,11 +267,14 @@ impl Store {
                 services: &services,
                 context: &context,
                 stores,
+                probes: &probes,
                 env: &env,
                 memory: (&shares, &memory),
             };
-            routes = routes.add_service(host.serve(listener, &mut registry, (&servers, &serving)));
-        }
+            let (server, bus) = host.serve(listener, &mut registry, (&servers, &serving));
+            routes = std::mem::take(&mut routes).add_service(bus);
+            server
+        });
         let pages = pages::router(Arc::new(registry)).merge(probes.router());
         let grpc = listeners
             .grpc
@@ -290,6 +294,7 @@ impl Store {
             placement,
             context,
             services,
+            resp,
             expiry,
             checker,
             load_splits,
@@ -345,12 +350,13 @@ impl Store {
         Ok(())
     }
 
-    /// Transfers leaderships away while everything is still running, answers the requests on their
+    /// Moves leaders and clients away while everything is still running, answers the requests on their
     /// way, and only then stops the replicas.
     async fn shut_down(self, stop: &Stop) {
         stop.request();
         self.reporters.join(FINAL_REPORTS_TIMEOUT).await;
-        self.node.evict_leaders().await;
+        let clients = OptionFuture::from(self.resp.as_deref().map(RespServer::drain));
+        tokio::join!(self.node.evict_leaders(), clients);
         self.serving.request();
         self.servers.finish_within(DRAIN_TIME_MAX).await;
         self.node.halt().await;
@@ -392,6 +398,18 @@ fn leader_calls(
         &placement_addresses(settings),
         &stores.credentials(),
     ))
+}
+
+fn process_metrics(
+    node: &NodeHandle<StoreMachine>,
+    grpc: &Server,
+    memory: &MemoryMonitor,
+) -> Registry {
+    let mut registry = Registry::default();
+    scrape::register(&mut registry, node);
+    grpc.register(&mut registry);
+    memory.register(&mut registry);
+    registry
 }
 
 fn is_recipient(identity: Identity) -> IsRecipient {

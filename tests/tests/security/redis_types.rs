@@ -17,6 +17,13 @@ const TABLE: &[(Rank, &str)] = &[
          command count, command docs get, command info get, command list, command getkeys get k",
     ),
     (
+        User,
+        "sentinel get-master-addr-by-name mymaster, sentinel master mymaster, sentinel myid, \
+         sentinel replicas mymaster, sentinel sentinels mymaster, sentinel ckquorum mymaster, \
+         subscribe +switch-master; unsubscribe, cluster slots, asking, readonly, readwrite",
+    ),
+    (Administrator, "publish +switch-master x"),
+    (
         Reader,
         "hget a/h f, hmget a/h f, hgetall a/h, hkeys a/h, hvals a/h, hlen a/h, hexists a/h f, hstrlen a/h f, \
          hrandfield a/h, hscan a/h 0, httl a/h fields 1 f, hpttl a/h fields 1 f, hexpiretime a/h fields 1 f, \

@@ -84,7 +84,7 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
     (User, "tinykv.store.Store", "RawUnits"),
     // `feeds.rs` checks the grants for its range.
     (User, "tinykv.store.Store", "ReadFeed"),
-    (Process, "tinykv.store.Bus", "Link"),
+    (Process, "tinykv.store.Bus", "Link Probe"),
 ];
 
 /// An RPC's path, its required rank, and an encoded request.

@@ -16,6 +16,7 @@ use crate::clients::Verb;
 use crate::cluster::functions;
 use crate::cluster::keyspace::Keyspace;
 use crate::cluster::scripts::{Removal, ScriptCall};
+use crate::discovery::is_event_channel;
 use crate::notifications::ConfigCall;
 use crate::plan::{Access, Call, ChannelQuery, Command, Item, Job};
 use crate::pubsub::Kind;
@@ -67,6 +68,7 @@ pub(crate) fn check(call: &Call, caller: &Session) -> Result<(), Denial> {
         }
         Call::Config(ConfigCall::Get(_))
         | Call::Track
+        | Call::Discover(_)
         | Call::Script(ScriptCall::Load(..) | ScriptCall::Exists(_))
         | Call::Channels(ChannelQuery::Patterns) => Ok(()),
         Call::Channels(ChannelQuery::Names(_, pattern)) => {
@@ -153,7 +155,10 @@ pub(crate) fn check_subscription(
     caller: &Session,
 ) -> Result<(), Denial> {
     match kind {
-        Kind::Channel | Kind::Shard => caller.check_keys(Read, Raw, names),
+        Kind::Channel => {
+            caller.check_keys(Read, Raw, names.iter().filter(|it| !is_event_channel(it)))
+        }
+        Kind::Shard => caller.check_keys(Read, Raw, names),
         Kind::Pattern => names
             .iter()
             .try_for_each(|it| check_pattern(Read, Keyspace::All, Some(it), caller)),

@@ -2,6 +2,7 @@
 
 use futures::FutureExt;
 use tinykv_client::{Error, Reason};
+use tinykv_keys::cluster_version::DISCOVERY_FROM;
 use tinykv_types::reply::{Protocol, Reply};
 use tinykv_types::unit::Unit;
 
@@ -88,6 +89,13 @@ async fn dispatch_rare(executor: &Executor, call: Call) -> Outcome {
             .await
             .map(Reply::count)
             .map_err(error_reply),
+        Call::Discover(_) if executor.settings.version() < Some(DISCOVERY_FROM) => {
+            Err(Reply::error(format!(
+                "Sentinel and cluster mode need cluster version {DISCOVERY_FROM}: once all processes \
+                 have the new release, run `tinykv-ctl config set cluster_version {DISCOVERY_FROM}`"
+            )))
+        }
+        Call::Discover(query) => Ok(executor.discovery.answer(&query).await),
         Call::InfoKeyspace(text) => Ok(info::append_keyspace(executor, text).await),
         Call::Keys(keyspace, pattern) => {
             let keys = keyspace

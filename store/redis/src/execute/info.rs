@@ -81,6 +81,7 @@ impl Executor {
             channels: self.hub.local_count(Kind::Channel),
             patterns: self.hub.local_count(Kind::Pattern),
             multi: self.multi,
+            is_cluster_mode: self.shared.is_cluster_mode,
             ..ServerInfo::default()
         };
         self.metrics.fill_info(&mut facts);

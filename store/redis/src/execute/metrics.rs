@@ -92,6 +92,10 @@ impl Metrics {
         self.connections.dec();
     }
 
+    pub(crate) fn has_connections(&self) -> bool {
+        self.connections.get() > 0
+    }
+
     pub(crate) fn on_refused(&self) {
         self.refused.inc();
     }

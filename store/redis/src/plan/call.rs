@@ -10,6 +10,7 @@ use super::{ChannelQuery, Job};
 use crate::clients::Query;
 use crate::cluster::keyspace::Keyspace;
 use crate::cluster::scripts::ScriptCall;
+use crate::discovery;
 use crate::notifications::ConfigCall;
 
 /// A request to the stores. Its keys are raw keys, and all lengths are already validated.
@@ -70,6 +71,8 @@ pub(crate) enum Call {
     },
     /// Executes the words of a `FUNCTION` command.
     Function(Vec<Bytes>),
+    /// Asks which stores serve clients.
+    Discover(discovery::Query),
     /// Manages the stored scripts.
     Script(ScriptCall),
     /// Reads or changes the setting of keyspace notifications.
@@ -176,6 +179,7 @@ impl Call {
             Call::Legacy(call) => call.access(),
             Call::Scan(_)
             | Call::Count(_)
+            | Call::Discover(_)
             | Call::InfoKeyspace(_)
             | Call::Keys(..)
             | Call::Function(_)

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tinykv_keys::Database;
 use tinykv_types::number;
 
-use super::server::{REDIS_VERSION, SERVER};
+use super::server::{REDIS_VERSION, SERVER, mode_name};
 use super::{Action, Arguments, Plan, Protocol, Reply, Session, excerpt, syntax_error};
 
 /// Maximum length of a connection's name in bytes.
@@ -132,7 +132,10 @@ pub(super) fn hello(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         ("version", Reply::text(REDIS_VERSION)),
         ("proto", Reply::Integer(protocol.version())),
         ("id", Reply::count(session.id)),
-        ("mode", Reply::text("standalone")),
+        (
+            "mode",
+            Reply::text(mode_name(session.shared.is_cluster_mode)),
+        ),
         ("role", Reply::text("master")),
         ("modules", Reply::Array(Vec::new())),
     ]);

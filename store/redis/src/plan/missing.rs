@@ -2,12 +2,11 @@
 //! feature.
 
 /// Each unsupported feature, with its commands in Redis 7.0.
-pub(super) const UNSUPPORTED_FEATURES: [(&str, &str); 8] = [
+pub(super) const UNSUPPORTED_FEATURES: [(&str, &str); 7] = [
     ("debugging HyperLogLogs", "pfdebug pfselftest"),
     ("modules", "module"),
     ("serialized values", "dump migrate restore restore-asking"),
     ("swapping databases", "swapdb"),
-    ("the cluster protocol", "asking cluster readonly readwrite"),
     (
         "Redis's replication",
         "failover psync replconf replicaof slaveof sync",

@@ -2,8 +2,8 @@
 //! specified in [`tinykv_types::commands`].
 
 use super::{
-    Arguments, Plan, Session, channels, clients, commands, config, connection, keys, scripting,
-    server, transaction,
+    Arguments, Plan, Session, channels, clients, commands, config, connection, discovery, keys,
+    scripting, server, transaction,
 };
 
 /// Validates a command's arguments, and returns the action to take.
@@ -25,6 +25,7 @@ pub(super) fn find(name: &str) -> Option<Planner> {
         "pubsub" => channels::pubsub,
         "slowlog" => clients::slowlog,
         "monitor" => clients::monitor,
+        "sentinel" => discovery::sentinel,
         "role" => server::role,
         "wait" => server::wait,
         _ => return find_common(name),
@@ -48,6 +49,8 @@ pub(super) fn find_common(name: &str) -> Option<Planner> {
         "quit" => connection::quit,
         "discard" => transaction::discard,
         "unwatch" => transaction::unwatch,
+        "cluster" => discovery::cluster,
+        "asking" | "readonly" | "readwrite" => discovery::routing_hint,
         "dbsize" => server::dbsize,
         "flushdb" | "flushall" => keys::flush,
         "time" => server::time,

@@ -13,6 +13,15 @@ pub(super) const SERVER: &str = "tinykv";
 /// commands to send.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
+/// Returns the mode that `HELLO` and `INFO` report.
+pub(super) fn mode_name(is_cluster_mode: bool) -> &'static str {
+    if is_cluster_mode {
+        "cluster"
+    } else {
+        "standalone"
+    }
+}
+
 pub(super) fn dbsize(_: &Arguments<'_>, session: &mut Session) -> Plan {
     Ok(Action::Call(Call::Count(session.keyspace())))
 }
@@ -74,6 +83,8 @@ pub(crate) struct ServerInfo {
     pub(crate) memory_peak_bytes: u64,
     /// The execution mode of `EXEC`.
     pub(crate) multi: MultiMode,
+    /// Whether the store presents itself as a node of a Redis cluster.
+    pub(crate) is_cluster_mode: bool,
     /// Number of open connections.
     pub(crate) connections: u64,
     /// Number of connections that wait in a blocking command.
@@ -132,7 +143,7 @@ impl ServerInfo {
                 "Server",
                 vec![
                     ("redis_version", REDIS_VERSION.to_owned()),
-                    ("redis_mode", "standalone".to_owned()),
+                    ("redis_mode", mode_name(self.is_cluster_mode).to_owned()),
                     ("arch_bits", usize::BITS.to_string()),
                     ("tinykv_version", VERSION.to_owned()),
                     ("tinykv_cluster", self.cluster.to_string()),
@@ -179,7 +190,13 @@ impl ServerInfo {
                 "Replication",
                 fixed(&[("role", "master"), ("connected_slaves", "0")]),
             ),
-            ("Cluster", fixed(&[("cluster_enabled", "0")])),
+            (
+                "Cluster",
+                vec![(
+                    "cluster_enabled",
+                    u8::from(self.is_cluster_mode).to_string(),
+                )],
+            ),
         ]
     }
 }

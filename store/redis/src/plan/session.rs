@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     pub(crate) refuses_scripts: bool,
     /// Whether commands with several keys are single units, instead of going region by region.
     pub(crate) is_atomic: bool,
+    /// Whether the store presents itself as a node of a Redis cluster.
+    pub(crate) is_cluster_mode: bool,
     /// Maximum encoded size of a transaction's commands.
     pub(crate) transaction_bytes_max: usize,
 }

@@ -106,6 +106,15 @@ impl Hub {
         )
     }
 
+    /// Publishes a message to this store's subscribers only.
+    pub(crate) fn publish_locally(&self, channel: &[u8], payload: &[u8]) {
+        self.with_state(|it| {
+            it.broker
+                .subscriptions
+                .deliver_unsharded(channel, payload, None)
+        });
+    }
+
     /// Returns the names that have subscribers and match the pattern, in ascending order.
     pub fn channels(
         &self,

@@ -13,41 +13,57 @@ use prometheus_client::registry::Registry;
 use tinykv_node::transport::Resolver;
 use tinykv_process::process::Stop;
 use tinykv_process::spawn::Tasks;
-use tinykv_proto::store::BusFrame;
 use tinykv_proto::store::bus_client::BusClient;
 use tinykv_proto::store::bus_server::{Bus, BusServer};
+use tinykv_proto::store::{BusFrame, ProbeRequest, ProbeResponse};
+use tinykv_redis::discovery::Discovery;
 use tinykv_redis::pubsub::{FRAME_BYTES_MAX, Hub, LinkError, Network, StoreId};
 use tinykv_tls::{Credentials, Recipient};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::discovery::{GrpcProber, report_to_proto};
 use crate::context::placement::Stores;
 
-/// Answers the links that other stores open.
+/// Answers the links and the probes of other stores.
 pub(super) struct BusService {
     hub: Hub,
+    discovery: Arc<Discovery>,
     stop: Stop,
 }
 
 /// Opens links to other stores.
 struct GrpcNetwork(Arc<Stores>);
 
-/// Starts the hub's task and registers its metrics. Returns the service for other stores.
+/// Starts the tasks of the hub and of discovery. Returns the service for other stores.
 pub(super) fn start(
     hub: &Hub,
+    discovery: Arc<Discovery>,
     stores: Arc<Stores>,
     registry: &mut Registry,
     (tasks, stop): (&Tasks, &Stop),
 ) -> BusServer<BusService> {
     registry.register_collector(Box::new(hub.clone()));
+    let prober = Box::new(GrpcProber::new(Arc::clone(&stores)));
+    let probes = Arc::clone(&discovery).run(prober, hub.clone(), stop.clone());
+    tasks.spawn_long_running("discovery", probes);
     let (hub, stop, network) = (hub.clone(), stop.clone(), Box::new(GrpcNetwork(stores)));
     tasks.spawn_long_running("bus", hub.clone().run(network, stop.clone()));
-    BusServer::new(BusService { hub, stop }).max_decoding_message_size(FRAME_BYTES_MAX)
+    BusServer::new(BusService {
+        hub,
+        discovery,
+        stop,
+    })
+    .max_decoding_message_size(FRAME_BYTES_MAX)
 }
 
 #[tonic::async_trait]
 impl Bus for BusService {
+    async fn probe(&self, _: Request<ProbeRequest>) -> Result<Response<ProbeResponse>, Status> {
+        Ok(Response::new(report_to_proto(&self.discovery.report())))
+    }
+
     async fn link(
         &self,
         request: Request<Streaming<BusFrame>>,

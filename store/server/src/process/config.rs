@@ -12,6 +12,7 @@ use tinykv_process::failure::Failure;
 use tinykv_process::reachable::{is_unspecified, reachable_address};
 use tinykv_process::settings::CommonArgs;
 use tinykv_redis::MultiMode;
+use tinykv_redis::discovery::Endpoint;
 
 use crate::regions::integrity::Schedule;
 use crate::regions::load_split::watch::Thresholds;
@@ -49,6 +50,19 @@ pub struct Settings {
     /// Without certificates, any program that can reach the port can write.
     #[arg(long, value_name = "IP:PORT")]
     pub resp_addr: Option<SocketAddr>,
+
+    /// Address that Sentinel and cluster-mode clients are given for this store [default:
+    /// --resp-addr, with the host of --advertise-addr]
+    #[arg(long, value_name = "HOST:PORT", value_parser = advertised_address)]
+    pub resp_advertise_addr: Option<Address>,
+
+    /// Names under which Sentinel clients ask for their master, separated by commas
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "mymaster", value_parser = sentinel_name)]
+    pub resp_sentinel_names: Vec<String>,
+
+    /// Whether this store also answers Redis clients that are in cluster mode
+    #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::Off)]
+    pub resp_cluster: Switch,
 
     /// Whether Redis clients may delete all keys of the cluster with FLUSHALL and FLUSHDB
     #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::Off)]
@@ -158,11 +172,16 @@ impl Settings {
     /// # Errors
     /// Returns [`Failure::Configuration`] with a one-sentence explanation.
     pub fn validate(&self) -> Result<(), Failure> {
-        let advertised = self.advertise_addr.as_ref().map(ToString::to_string);
-        if let Some(address) = advertised.filter(|address| is_unspecified(address)) {
-            return Err(Failure::configuration(format!(
-                "--advertise-addr {address} cannot be reached by others: name an address of this host"
-            )));
+        for (flag, address) in [
+            ("--advertise-addr", &self.advertise_addr),
+            ("--resp-advertise-addr", &self.resp_advertise_addr),
+        ] {
+            let advertised = address.as_ref().map(ToString::to_string);
+            if let Some(address) = advertised.filter(|address| is_unspecified(address)) {
+                return Err(Failure::configuration(format!(
+                    "{flag} {address} cannot be reached by others: name an address of this host"
+                )));
+            }
         }
         if (1..SPLIT_SIZE_MIN).contains(&self.region_split_size.0) {
             return Err(Failure::configuration(format!(
@@ -216,6 +235,22 @@ impl Settings {
         (ticks > 0).then(|| u32::try_from(ticks).unwrap_or(u32::MAX))
     }
 
+    /// Returns the address to advertise for a Redis port that listens on `bound`.
+    pub(crate) fn resp_endpoint(&self, bound: SocketAddr) -> Endpoint {
+        let parse = |address: &dyn ToString| {
+            Endpoint::parse(&address.to_string()).expect("an address has a port")
+        };
+        let shares_interface = bound.ip().is_unspecified() || bound.ip() == self.addr.ip();
+        match (&self.resp_advertise_addr, &self.advertise_addr) {
+            (Some(address), _) => parse(address),
+            (None, Some(address)) if shares_interface => Endpoint {
+                port: bound.port(),
+                ..parse(address)
+            },
+            (None, _) => parse(&reachable_address(bound)),
+        }
+    }
+
     /// Returns the address to advertise for a store that listens on `bound` (the address with its
     /// actual port).
     pub fn advertised(&self, bound: SocketAddr) -> String {
@@ -239,6 +274,14 @@ pub enum Switch {
 /// addresses.
 fn advertised_address(text: &str) -> Result<Address, String> {
     text.parse().map_err(|_| "expected HOST:PORT".to_owned())
+}
+
+/// Parses a name for Sentinel, whose events separate their fields by spaces.
+fn sentinel_name(text: &str) -> Result<String, String> {
+    match !text.is_empty() && text.bytes().all(|it| it.is_ascii_graphic()) {
+        true => Ok(text.to_owned()),
+        false => Err("expected a name in ASCII, without spaces".to_owned()),
+    }
 }
 
 /// Minimum split size in bytes. Splitting smaller regions would cost more than it gains.
@@ -318,6 +361,19 @@ mod tests {
     }
 
     #[test]
+    fn redis_clients_get_an_address_of_the_redis_port() {
+        for (flag, bound, expected) in [
+            ("--addr=127.0.0.1:1", "[::1]:2", "::1:2"),
+            ("--advertise-addr=kv:1", "0.0.0.0:2", "kv:2"),
+            ("--advertise-addr=kv:1", "10.0.0.1:2", "10.0.0.1:2"),
+            ("--resp-advertise-addr=nat:3", "0.0.0.0:2", "nat:3"),
+        ] {
+            let (settings, bound) = (parse(&[flag]).expect(flag), bound.parse().expect(bound));
+            assert_eq!(settings.resp_endpoint(bound).to_string(), expected);
+        }
+    }
+
+    #[test]
     fn size_flags_accept_units() {
         let size =
             |text: &str| parse(&["--region-split-size", text]).map(|s| s.region_split_size.0);
@@ -361,6 +417,8 @@ mod tests {
         for (argument, words) in [
             ("--addr=nowhere", "--addr"),
             ("--resp-addr=6380", "--resp-addr"),
+            ("--resp-advertise-addr=0.0.0.0:1", "cannot be reached"),
+            ("--resp-sentinel-names=a b", "without spaces"),
             ("--region-split-size=96MB", "such as 96MiB"),
             ("--region-split-size=+1", "such as 96MiB"),
             ("--region-split-size=99999999999GiB", "such as 96MiB"),

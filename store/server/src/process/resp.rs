@@ -12,9 +12,11 @@ use tinykv_machine::apply::StoreMachine;
 use tinykv_node::handle::NodeHandle;
 use tinykv_node::transport::Resolver;
 use tinykv_process::memory::{MemoryMonitor, Shares};
+use tinykv_process::probes::Probes;
 use tinykv_process::process::Stop;
 use tinykv_process::spawn::Tasks;
 use tinykv_proto::store::bus_server::BusServer;
+use tinykv_redis::discovery::{Discovery, DiscoveryOptions};
 use tinykv_redis::{Clock, ClusterSettings, Listener, RespServer, ServerParts, pubsub};
 use tinykv_types::time::Times;
 
@@ -39,29 +41,41 @@ pub(super) struct RespHost<'a> {
     pub(super) services: &'a Services,
     pub(super) context: &'a StoreContext,
     pub(super) stores: Arc<Stores>,
+    pub(super) probes: &'a Probes,
     pub(super) env: &'a Arc<dyn Env>,
     pub(super) memory: (&'a Shares, &'a MemoryMonitor),
 }
 
 impl RespHost<'_> {
-    /// Starts serving Redis clients. Returns the service that receives the other stores' messages.
+    /// Starts serving Redis clients. Also returns the service that receives the other stores' messages.
     pub(super) fn serve(
         self,
         listener: Listener,
         registry: &mut Registry,
         (tasks, stop): (&Tasks, &Stop),
-    ) -> BusServer<BusService> {
-        let parts = self.parts();
-        let bus = bus::start(&parts.hub, self.stores, registry, (tasks, stop));
-        let server = RespServer::new(&listener, parts);
+    ) -> (Arc<RespServer>, BusServer<BusService>) {
+        let parts = self.parts(listener.address());
+        let discovery = Arc::clone(&parts.discovery);
+        let bus = bus::start(&parts.hub, discovery, self.stores, registry, (tasks, stop));
+        let server = Arc::new(RespServer::new(&listener, parts));
         server.register(registry);
         tracing::info!(address = %listener.address(), "listening for RESP");
-        let serve = Arc::new(server).serve(listener, tasks.clone(), stop.clone());
+        let serve = Arc::clone(&server).serve(listener, tasks.clone(), stop.clone());
         tasks.spawn_long_running("resp", serve);
-        bus
+        (server, bus)
     }
 
-    fn parts(&self) -> ServerParts {
+    fn discovery(&self, bound: SocketAddr) -> Arc<Discovery> {
+        let options = DiscoveryOptions {
+            store: pubsub::StoreId(self.node.identity().member_id),
+            endpoint: self.settings.resp_endpoint(bound),
+            names: self.settings.resp_sentinel_names.clone(),
+        };
+        let probes = self.probes.clone();
+        Discovery::new(options, Box::new(move || probes.readiness().healthy))
+    }
+
+    fn parts(&self, bound: SocketAddr) -> ServerParts {
         let (settings, identity, (shares, memory)) =
             (self.settings, self.node.identity(), self.memory);
         let (env, clock) = (Arc::clone(self.env), Arc::clone(&self.context.clock));
@@ -79,6 +93,8 @@ impl RespHost<'_> {
         ServerParts {
             client: self.client(),
             hub: pubsub::Hub::new(origin, bytes_max),
+            discovery: self.discovery(bound),
+            is_cluster_mode: settings.resp_cluster == Switch::On,
             local: Arc::new(LeaseReads::new(self.services)),
             clock: Clock::new(times),
             store: identity.member_id,

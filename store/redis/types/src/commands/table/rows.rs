@@ -483,6 +483,18 @@ pub(super) static ROWS: &[Command] = rows! {
         "flushall" -1 [write] NO_KEY server::flush()
             "Deletes all keys, region by region, if --resp-flush allows it";
     }
+    "cluster" for Port {
+        "sentinel" -2 [noscript loading stale] NO_KEY server::refuse()
+            "Names a ready store to Sentinel clients";
+        "cluster" -2 [noscript loading stale] NO_KEY server::refuse()
+            "Names the ready stores to cluster-mode clients, with --resp-cluster on";
+        "asking" 1 [noscript fast] NO_KEY server::refuse()
+            "Has no effect, since no command is redirected";
+        "readonly" 1 [noscript fast loading stale] NO_KEY server::refuse()
+            "Has no effect, since every store serves reads";
+        "readwrite" 1 [noscript fast loading stale] NO_KEY server::refuse()
+            "Has no effect, since every store serves writes";
+    }
     "transactions" for Port {
         "multi" 1 [fast loading stale] NO_KEY server::refuse()
             "Starts a transaction";

@@ -1,0 +1,145 @@
+//! The replies of `CLUSTER`.
+//!
+//! The primary has all slots, and the other stores are its replicas. With several shards, clients would
+//! send `SCAN`, `KEYS` and `DBSIZE` to each and see every key several times. No command is redirected.
+
+use bytes::Bytes;
+use tinykv_types::reply::Reply;
+
+use super::election::{Endpoint, Topology, node_id};
+use crate::pubsub::StoreId;
+
+const SLOTS: u16 = 16_384;
+
+/// A subcommand of `CLUSTER` that describes the stores.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum SlotsQuery {
+    Info,
+    Slots,
+    Shards,
+    Nodes,
+    /// The replicas of the node with this id.
+    Replicas(Bytes),
+    OwnId,
+}
+
+impl SlotsQuery {
+    pub(super) fn answer(&self, topology: Option<&Topology>) -> Reply {
+        let Some(topology) = topology else {
+            return match self {
+                SlotsQuery::Info => Reply::verbatim("cluster_state:fail\r\n".to_owned()),
+                _ => Reply::coded_error("CLUSTERDOWN this store knows no ready primary"),
+            };
+        };
+        let primary = topology.choice.store;
+        let nodes = std::iter::once((primary, topology.primary())).chain(topology.without(primary));
+        let mut range = vec![Reply::Integer(0), Reply::Integer((SLOTS - 1).into())];
+        match self {
+            SlotsQuery::Info => Reply::verbatim(info(topology)),
+            SlotsQuery::Slots => {
+                range.extend(nodes.map(|(id, at)| slots_node(id, at)));
+                Reply::Array(vec![Reply::Array(range)])
+            }
+            SlotsQuery::Shards => {
+                let nodes = nodes.map(|(id, at)| shard_node(topology, id, at));
+                Reply::Array(vec![Reply::record(vec![
+                    ("slots", Reply::Array(range)),
+                    ("nodes", Reply::Array(nodes.collect())),
+                ])])
+            }
+            SlotsQuery::Nodes => {
+                // Clients need the line of the store that answers, even if it is not ready.
+                let own = (topology.own, &topology.own_endpoint);
+                let nodes = topology.without(topology.own).chain([own]);
+                Reply::verbatim(
+                    nodes
+                        .map(|(id, at)| line(topology, id, at) + "\n")
+                        .collect(),
+                )
+            }
+            SlotsQuery::Replicas(of) if *of == node_id(primary) => {
+                let lines = nodes.skip(1).map(|(id, at)| line(topology, id, at));
+                Reply::Array(lines.map(Reply::text).collect())
+            }
+            SlotsQuery::Replicas(_) => Reply::error("The specified node is not a master"),
+            SlotsQuery::OwnId => Reply::text(node_id(topology.own)),
+        }
+    }
+}
+
+/// Returns the slot that clients compute for a key: the CRC-16/XMODEM of its tag, or else of the key.
+pub(crate) fn key_slot(key: &[u8]) -> u16 {
+    let tag = key.splitn(2, |it| *it == b'{').nth(1).and_then(|rest| {
+        let end = rest.iter().position(|it| *it == b'}')?;
+        (end > 0).then(|| &rest[..end])
+    });
+    let shift = |crc: u16, _| (crc << 1) ^ ((crc >> 15) * 0x1021);
+    let bytes = tag.unwrap_or(key).iter();
+    bytes.fold(0, |crc, byte| {
+        (0..8).fold(crc ^ (u16::from(*byte) << 8), shift)
+    }) % SLOTS
+}
+
+fn info(topology: &Topology) -> String {
+    let (nodes, epoch) = (topology.stores.len(), topology.choice.epoch);
+    format!(
+        "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\n\
+         cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{nodes}\r\n\
+         cluster_size:1\r\ncluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\n"
+    )
+}
+
+fn slots_node(store: StoreId, at: &Endpoint) -> Reply {
+    Reply::Array(vec![
+        Reply::text(&at.host),
+        Reply::Integer(at.port.into()),
+        Reply::text(node_id(store)),
+        Reply::Map(Vec::new()),
+    ])
+}
+
+fn shard_node(topology: &Topology, store: StoreId, at: &Endpoint) -> Reply {
+    let is_primary = store == topology.choice.store;
+    Reply::record(vec![
+        ("id", Reply::text(node_id(store))),
+        ("port", Reply::Integer(at.port.into())),
+        ("ip", Reply::text(&at.host)),
+        ("endpoint", Reply::text(&at.host)),
+        (
+            "role",
+            Reply::text(if is_primary { "master" } else { "replica" }),
+        ),
+        ("replication-offset", Reply::Integer(0)),
+        ("health", Reply::text("online")),
+    ])
+}
+
+/// Returns a store's line in `CLUSTER NODES`.
+fn line(topology: &Topology, store: StoreId, at: &Endpoint) -> String {
+    let (id, primary) = (node_id(store), node_id(topology.choice.store));
+    let own = if store == topology.own { "myself," } else { "" };
+    let failed = if topology.stores.contains_key(&store) {
+        ""
+    } else {
+        ",fail"
+    };
+    let state = format!("0 0 {} connected", topology.choice.epoch);
+    match id == primary {
+        true => format!("{id} {at}@0 {own}master - {state} 0-{}", SLOTS - 1),
+        false => format!("{id} {at}@0 {own}slave{failed} {primary} {state}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_has_the_slot_of_its_first_tag() {
+        assert_eq!(key_slot(b"123456789"), 0x31c3);
+        assert_eq!(key_slot(b"a{123456789}{b}"), 0x31c3);
+        assert_eq!(key_slot(b"a{{b}}"), key_slot(b"{b"));
+        assert_ne!(key_slot(b"{}{b}"), key_slot(b"b"));
+        assert_ne!(key_slot(b"{}{b}"), key_slot(b""));
+    }
+}
