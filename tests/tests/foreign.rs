@@ -1,6 +1,7 @@
 //! Tests unmodified third-party clients against clusters of real processes.
 
 mod applications;
+mod failover;
 mod juicefs;
 mod notifications;
 mod oracle;

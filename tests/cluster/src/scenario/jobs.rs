@@ -69,7 +69,7 @@ impl JobQueue {
         command
     }
 
-    fn interpreter(self, source: &str) -> Command {
+    pub(super) fn interpreter(self, source: &str) -> Command {
         let python = std::env::var("TINYKV_TEST_PYTHON");
         let (program, flag) = match self {
             JobQueue::Bullmq => ("node", "-e"),

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use tinykv_cluster::scenario::{self, JobQueue};
+use tinykv_cluster::scenario::{self, Application, JobQueue, Outage};
 
 use crate::program;
 
@@ -51,6 +51,15 @@ enum Scenario {
         #[arg(long, default_value_t = 10)]
         rounds: usize,
     },
+    /// Measure the pauses of Sentinel and cluster-mode clients whose store is stopped, killed and silenced
+    Failover {
+        /// The applications to run
+        #[arg(value_enum, default_values = ["bullmq", "celery", "ioredis", "redis-py"])]
+        applications: Vec<Application>,
+        /// Number of times that each failure happens
+        #[arg(long, default_value_t = 3)]
+        rounds: usize,
+    },
     /// Check histories of MULTI, EXEC and WATCH while stores are killed and regions are split
     Transactions {
         /// Time after which no new history is started, in seconds
@@ -93,6 +102,16 @@ async fn run(args: Args) -> Result<(), String> {
             for queue in queues {
                 let report = scenario::jobs(&binary, queue, count, rounds).await?;
                 program::report_results("redis_jobs", &report, ledger)?;
+            }
+            Ok(())
+        }
+        Scenario::Failover {
+            applications,
+            rounds,
+        } => {
+            let outages = [Outage::Stop, Outage::Kill, Outage::Silence].repeat(rounds);
+            for report in scenario::reconnect(&binary, &applications, &outages).await? {
+                program::report_results("redis_failover", &report, ledger)?;
             }
             Ok(())
         }
