@@ -11,6 +11,7 @@ mod clients;
 mod consumers;
 mod cursors;
 mod direct;
+pub(crate) mod flush;
 mod info;
 pub(crate) mod jobs;
 mod legacy;
@@ -41,6 +42,7 @@ use crate::plan::{Mode, Shared};
 use crate::pubsub::Hub;
 use consumers::ConsumerQueues;
 use cursors::Cursors;
+use flush::FlushableDatabases;
 use info::{CachedKeyCount, ProcessInfo};
 use local::LocalReads;
 use metrics::Metrics;
@@ -80,8 +82,8 @@ pub struct ServerParts {
     pub clock: Clock,
     /// The source of the process's memory usage.
     pub memory: MemoryMonitor,
-    /// Whether `FLUSHALL` and `FLUSHDB` are allowed.
-    pub allows_flush: bool,
+    /// The databases that clients may flush.
+    pub flushable: FlushableDatabases,
     /// Whether scripts are allowed.
     pub allows_scripts: bool,
     /// Maximum size of a request to a store.
@@ -107,7 +109,7 @@ pub(crate) struct Executor {
     /// Counts connections, commands and errors.
     pub(crate) metrics: Metrics,
     env: Arc<dyn Env>,
-    allows_flush: bool,
+    flushable: FlushableDatabases,
     multi: MultiMode,
     /// Sends units to their leaders.
     sender: Sender,
@@ -169,7 +171,7 @@ impl Executor {
             shared,
             metrics: Metrics::default(),
             env: parts.env,
-            allows_flush: parts.allows_flush,
+            flushable: parts.flushable,
             multi: parts.multi,
             sender,
             scripts,

@@ -66,6 +66,7 @@ mod server;
 pub use cluster::clock::Clock;
 pub use cluster::functions;
 pub use cluster::units;
+pub use execute::flush::FlushableDatabases;
 pub use execute::local::{LocalReads, WouldWait};
 pub use execute::{ClusterSettings, ServerParts};
 pub use plan::legacy::MultiMode;

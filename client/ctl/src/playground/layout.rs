@@ -80,6 +80,10 @@ pub(crate) fn plan(args: &PlaygroundArgs, dir: &Path) -> Result<Vec<ProcessConfi
         process
             .arguments
             .extend(["--resp-addr".to_owned(), resp_address.clone()]);
+        // A flag would override the user's own setting.
+        if std::env::var_os("TINYKV_RESP_FLUSH").is_none() {
+            process.arguments.push("--resp-flush=on".to_owned());
+        }
         process.resp_address = Some(resp_address);
         planned.push(process);
     }
@@ -185,7 +189,8 @@ mod tests {
                 "--placement",
                 "127.0.0.1:2379",
                 "--resp-addr",
-                "127.0.0.1:6380"
+                "127.0.0.1:6380",
+                "--resp-flush=on"
             ]
         );
     }

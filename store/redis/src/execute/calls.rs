@@ -114,9 +114,9 @@ async fn dispatch_rare(executor: &Executor, call: Call) -> Outcome {
             .await
             .map(Reply::optional)
             .map_err(error_reply),
-        Call::Flush(_) if !executor.allows_flush => Err(Reply::error(
-            "removing all keys is not allowed; start the store with --resp-flush on",
-        )),
+        Call::Flush(keyspace) if let Err(refusal) = executor.flushable.check(keyspace) => {
+            Err(refusal)
+        }
         Call::Flush(keyspace) => keyspace
             .flush(client)
             .await

@@ -11,8 +11,8 @@ use tinykv_client::Address;
 use tinykv_process::failure::Failure;
 use tinykv_process::reachable::{is_unspecified, reachable_address};
 use tinykv_process::settings::CommonArgs;
-use tinykv_redis::MultiMode;
 use tinykv_redis::discovery::Endpoint;
+use tinykv_redis::{FlushableDatabases, MultiMode};
 
 use crate::regions::integrity::Schedule;
 use crate::regions::load_split::watch::Thresholds;
@@ -64,9 +64,15 @@ pub struct Settings {
     #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::Off)]
     pub resp_cluster: Switch,
 
-    /// Whether Redis clients may delete all keys of the cluster with FLUSHALL and FLUSHDB
-    #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::Off)]
-    pub resp_flush: Switch,
+    /// Databases that Redis clients may empty with FLUSHDB, separated by commas; `on` allows all, and
+    /// FLUSHALL
+    #[arg(
+        long,
+        value_name = "on|off|DB,…",
+        value_delimiter = ',',
+        default_value = "off"
+    )]
+    pub resp_flush: Vec<FlushableDatabases>,
 
     /// Whether this store accepts and runs the Lua scripts of Redis clients
     #[arg(long, value_name = "on|off", value_enum, default_value_t = Switch::On)]

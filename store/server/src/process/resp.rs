@@ -102,7 +102,7 @@ impl RespHost<'_> {
             bytes_max,
             env: Arc::clone(self.env),
             memory: memory.clone(),
-            allows_flush: settings.resp_flush == Switch::On,
+            flushable: settings.resp_flush.iter().copied().collect(),
             allows_scripts: settings.resp_scripts == Switch::On,
             message_bytes_max: shares.message_bytes_max(),
             settings: Arc::<ClusterState>::clone(&self.context.cluster),

@@ -24,9 +24,9 @@ impl Runner<'_> {
     pub(super) async fn exec_unbatched(&mut self, transaction: &Transaction) -> Outcome {
         let executor = self.executor;
         let (mut checks, mut replies) = (checks(transaction)?, Vec::new());
-        let cuts = |item: &Item| {
-            executor.allows_flush && matches!(item.call(), Some(Call::Flush(_)))
-                || changes_libraries(item)
+        let cuts = |item: &Item| match item.call() {
+            Some(Call::Flush(keyspace)) => executor.flushable.check(*keyspace).is_ok(),
+            _ => changes_libraries(item),
         };
         let mut parts: Vec<_> = transaction.items.split_inclusive(cuts).collect();
         // An empty transaction still checks the watched keys.
