@@ -8,6 +8,7 @@ mod direct;
 mod feeds;
 mod grants;
 mod guide;
+mod plain_logins;
 mod rebuild;
 mod redis;
 mod redis_types;

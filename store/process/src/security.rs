@@ -16,6 +16,7 @@ mod audit;
 mod denial;
 mod handshake;
 mod logins;
+mod redis_port;
 mod report;
 pub(crate) mod rules;
 pub(crate) mod saved_policy;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use tinykv_access::Policy;
+use tinykv_access::{Policy, SecretHash};
 use tinykv_env::Env;
 use tinykv_tls::{Credentials, Tls};
 
@@ -40,6 +41,7 @@ use saved_policy::SavedPolicy;
 pub use args::{SecurityArgs, TlsMode};
 pub use denial::Denial;
 pub use handshake::AcceptedConnection;
+pub use redis_port::RedisPortArgs;
 pub use saved_policy::save_policy;
 pub use session::Session;
 
@@ -63,6 +65,8 @@ pub struct Guard {
     /// The active policy. Its revision never decreases.
     policy: ArcSwap<Policy>,
     saved: Option<SavedPolicy>,
+    /// The password of the Redis port. Only a process without certificates has one.
+    redis_password: Option<SecretHash>,
     logins: Logins,
     addresses: AddressCounts,
     handshake_lock: tokio::sync::Mutex<()>,
@@ -90,6 +94,7 @@ impl Guard {
         let beside = tls.as_ref().map(|_| data_dir.join("audit.log"));
         Ok(Arc::new(Guard {
             audit: Audit::open(args.audit_log.clone().or(beside))?,
+            redis_password: redis_port::load_password(args, env.as_ref())?,
             args: args.clone(),
             tls,
             exposed: addresses.into_iter().find(|it| !it.ip().is_loopback()),
@@ -104,7 +109,7 @@ impl Guard {
         self.tls.is_some()
     }
 
-    /// Returns whether everything is allowed without authentication.
+    /// Returns whether no caller is restricted by grants. The Redis port may still need its password.
     pub fn is_open(&self) -> bool {
         !self.args.requires_tls() && !self.policy.load().is_enabled
     }

@@ -132,7 +132,7 @@ impl RespServer {
                 stream = acceptor.next(|| {}), if handshakes.len() < guard.handshakes_max() => {
                     if let (Some(permit), Ok(peer), Ok(local)) = (self.admit(&stream), stream.peer_addr(), stream.local_addr()) {
                         let address = Endpoints { peer, local };
-                        let accepted = Arc::clone(&guard).accept(stream);
+                        let accepted = Arc::clone(&guard).accept_redis(stream);
                         handshakes.push(async move { (accepted.await, address, permit) });
                     }
                 }

@@ -106,9 +106,11 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     };
     let env = OsEnv::shared();
     let mut dir = DataDir::open(Arc::clone(&env), &settings.data_dir, Role::Store)?;
-    let addresses = std::iter::once(settings.addr).chain(settings.resp_addr);
+    let has_password = settings.resp_security.resp_password_file.is_some();
+    let addresses =
+        std::iter::once(settings.addr).chain(settings.resp_addr.filter(|_| !has_password));
     let guard = Guard::open(
-        &settings.common.security,
+        &settings.security(),
         &credentials,
         (&env, dir.path()),
         addresses,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use tinykv_tls::{Certificate, Credentials, PROCESS_UNIT, Tls};
 
+use super::RedisPortArgs;
 use crate::failure::Failure;
 
 /// Security settings common to all processes.
@@ -40,6 +41,10 @@ pub struct SecurityArgs {
     /// audit.log in the data directory if certificates are given]
     #[arg(long, value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
+
+    /// The settings of the Redis port, which only a store has flags for.
+    #[arg(skip)]
+    pub redis: RedisPortArgs,
 }
 
 /// Whether connections must use TLS.
@@ -104,6 +109,7 @@ impl SecurityArgs {
                 self.connections_per_address
                     .map(|max| format!("--connections-per-address={max}")),
             )
+            .chain(self.redis.flags())
             .collect()
     }
 

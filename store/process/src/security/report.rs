@@ -42,6 +42,7 @@ impl Guard {
             .zip(lacks)
             .map(|(address, lacks)| format!("listens on {address} {lacks}"));
         open.into_iter()
+            .chain(self.redis_warning())
             .chain(self.tls.iter().flat_map(Tls::warnings))
             .collect()
     }

@@ -25,6 +25,8 @@ pub(super) enum Caller {
     /// A connection without TLS. It has no identity, and its password is never checked.
     Unencrypted,
     Anonymous,
+    /// A client that has yet to send the password of the Redis port.
+    PasswordRequired,
     /// A store or a placement member.
     Process(Arc<str>),
     /// A caller identified by the name in its certificate.
@@ -42,7 +44,7 @@ impl Session {
     /// Returns the caller's authenticated name.
     pub fn name(&self) -> Option<&str> {
         match &self.caller {
-            Caller::Unencrypted | Caller::Anonymous => None,
+            Caller::Unencrypted | Caller::Anonymous | Caller::PasswordRequired => None,
             Caller::Process(name) | Caller::Certified(name) | Caller::LoggedIn(name, _) => {
                 Some(name)
             }
@@ -67,6 +69,11 @@ impl Session {
         let (name, user) = policy.users.get_key_value(name).unzip();
         let is_unencrypted = matches!(self.caller, Caller::Unencrypted);
         let verified = match login {
+            _ if matches!(self.caller, Caller::PasswordRequired) => {
+                self.guard
+                    .verify_redis_password(login, self.address.ip())
+                    .await
+            }
             _ if self.guard.is_open() && (is_unencrypted || user.is_none()) => {
                 return Ok(self.clone());
             }
@@ -199,6 +206,7 @@ impl Session {
                 .is_some_and(|it| it.secrets.contains(secret))
         };
         match &self.caller {
+            Caller::PasswordRequired => Err(Denial::NoIdentity),
             _ if !policy.is_enabled && !self.guard.args.requires_tls() => Ok(None),
             Caller::Process(_) => Ok(None),
             Caller::Unencrypted => Err(Denial::Unencrypted),

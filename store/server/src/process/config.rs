@@ -10,6 +10,7 @@ use clap::{Parser, ValueEnum};
 use tinykv_client::Address;
 use tinykv_process::failure::Failure;
 use tinykv_process::reachable::{is_unspecified, reachable_address};
+use tinykv_process::security::{RedisPortArgs, SecurityArgs};
 use tinykv_process::settings::CommonArgs;
 use tinykv_redis::discovery::Endpoint;
 use tinykv_redis::{FlushableDatabases, MultiMode};
@@ -47,9 +48,13 @@ pub struct Settings {
     /// Address to listen on for the Redis protocol, usually port 6380 [default: none]
     ///
     /// redis-cli and telnet can then read and write all keys of the cluster through this store.
-    /// Without certificates, any program that can reach the port can write.
+    /// Without certificates or a password, any program that can reach the port can write.
     #[arg(long, value_name = "IP:PORT")]
     pub resp_addr: Option<SocketAddr>,
+
+    /// Logins without TLS on the Redis port.
+    #[command(flatten)]
+    pub resp_security: RedisPortArgs,
 
     /// Address that Sentinel and cluster-mode clients are given for this store [default:
     /// --resp-addr, with the host of --advertise-addr]
@@ -165,6 +170,14 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Returns the security settings of all ports.
+    pub(crate) fn security(&self) -> SecurityArgs {
+        SecurityArgs {
+            redis: self.resp_security.clone(),
+            ..self.common.security.clone()
+        }
+    }
+
     /// Returns the schedule of a search for damage, unless it is switched off.
     pub(crate) fn schedule(&self, every_s: u32) -> Option<Schedule> {
         (every_s > 0).then(|| Schedule {

@@ -75,7 +75,7 @@ pub(super) fn routes(
         addr,
         advertised: settings.advertised(addr),
         resp_addr: settings.resp_addr,
-        security: settings.common.security.clone(),
+        security: settings.security(),
         memory,
         seed: Box::new(move |request, path, _| cloning::seed(&cloned, &context, request, path)),
     };
