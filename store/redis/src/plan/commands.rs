@@ -1,10 +1,13 @@
 //! `COMMAND` and its subcommands, which describe the supported commands to clients and `redis-cli`.
 
+pub(super) mod details;
+
 use bytes::Bytes;
 use tinykv_types::commands::{self, Spec};
 use tinykv_types::{glob, number};
 
 use super::{Action, Arguments, Mode, Plan, Reply, Session, help, legacy, syntax_error};
+use details::{command_info, is_in_category, key_flags};
 
 /// Returns the commands that a store serves in a mode.
 pub(super) fn all(mode: Mode) -> impl Iterator<Item = &'static Spec> {
@@ -39,17 +42,17 @@ pub(super) fn command(arguments: &Arguments<'_>, session: &mut Session) -> Plan 
         }
         ("getkeys", [_, ..]) => {
             let (_, keys) = keys_of(find(&names[0]), names)?;
-            plan_reply(Reply::Array(keys.into_iter().map(Reply::Bulk).collect()))
+            plan_reply(Reply::Array(
+                keys.into_iter()
+                    .map(|at| Reply::Bulk(names[at].clone()))
+                    .collect(),
+            ))
         }
         ("getkeysandflags", [_, ..]) => {
             let (spec, keys) = keys_of(find(&names[0]), names)?;
-            let flags: &[&str] = match spec.flags.contains(&"write") {
-                true => &["RW", "access", "update"],
-                false => &["RO", "access"],
-            };
-            let flags = || Reply::Array(flags.iter().map(|flag| Reply::simple(flag)).collect());
             let keys = keys.into_iter();
-            let keys = keys.map(|key| Reply::Array(vec![Reply::Bulk(key), flags()]));
+            let keys = keys
+                .map(|at| Reply::Array(vec![Reply::Bulk(names[at].clone()), key_flags(spec, at)]));
             plan_reply(Reply::Array(keys.collect()))
         }
         ("help", []) => plan_reply(help(&[
@@ -83,17 +86,7 @@ fn filter_names(
     let value = value.to_ascii_lowercase();
     let chosen: &dyn Fn(&Spec) -> bool = match &kind.to_ascii_lowercase()[..] {
         b"module" => &|_| false,
-        b"aclcat" => &|spec| match &value[..] {
-            b"read" => spec.flags.contains(&"readonly"),
-            b"write" => spec.flags.contains(&"write"),
-            b"fast" => spec.flags.contains(&"fast"),
-            b"slow" => !spec.flags.contains(&"fast"),
-            b"keyspace" => spec.group == "generic",
-            b"transaction" => spec.group == "transactions",
-            b"sortedset" => spec.group == "sorted-set",
-            b"blocking" => spec.flags.contains(&"blocking"),
-            group => spec.group.as_bytes() == group,
-        },
+        b"aclcat" => &|spec| is_in_category(spec, &String::from_utf8_lossy(&value)),
         b"pattern" => &|spec| glob::matches(&value, spec.name.as_bytes()),
         _ => return Err(syntax_error()),
     };
@@ -101,46 +94,25 @@ fn filter_names(
     Ok(chosen.map(|spec| spec.name).collect())
 }
 
-/// Returns the specification and the key arguments of a complete command.
-fn keys_of<'a>(spec: Option<&'a Spec>, words: &[Bytes]) -> Result<(&'a Spec, Vec<Bytes>), Reply> {
+/// Returns the specification and the indexes of the keys of a complete command.
+fn keys_of<'a>(spec: Option<&'a Spec>, words: &[Bytes]) -> Result<(&'a Spec, Vec<usize>), Reply> {
     let spec = spec.ok_or_else(|| Reply::error("Invalid command specified"))?;
     if !spec.accepts_count(words) {
         return Err(Reply::error(
             "Invalid number of arguments specified for command",
         ));
     }
-    let keys: Vec<Bytes> = if spec.group == "scripting" {
+    let keys: Vec<usize> = if spec.group == "scripting" {
         let count = words.get(2).and_then(|count| number::parse(count));
         let count = count.and_then(|count| usize::try_from(count).ok());
-        let keys = words.iter().skip(3).take(count.unwrap_or(0));
-        keys.cloned().collect()
+        (3..words.len()).take(count.unwrap_or(0)).collect()
     } else {
-        let positions = spec.key_positions(words).into_iter();
-        positions.map(|at| words[at].clone()).collect()
+        spec.key_positions(words)
     };
     match keys.is_empty() {
         true => Err(Reply::error("The command has no key arguments")),
         false => Ok((spec, keys)),
     }
-}
-
-/// Returns a command's entry in the reply to `COMMAND`.
-fn command_info(spec: &Spec) -> Reply {
-    let flags = spec.flags.iter().map(|flag| Reply::simple(flag));
-    let (first, last, step) = spec.keys;
-    let nothing = || Reply::Array(Vec::new());
-    Reply::Array(vec![
-        Reply::text(spec.name),
-        Reply::Integer(spec.arity),
-        Reply::Array(flags.collect()),
-        Reply::Integer(first),
-        Reply::Integer(last),
-        Reply::Integer(step),
-        nothing(),
-        nothing(),
-        nothing(),
-        nothing(),
-    ])
 }
 
 /// Returns the reply to `COMMAND DOCS` for the given commands.

@@ -96,6 +96,16 @@ impl Spec {
         fixed.chain(movable).collect()
     }
 
+    /// Returns the names and arities of the subcommands that units execute.
+    pub fn subcommands(&self) -> &'static [(&'static str, i64)] {
+        table::subcommands(self.name)
+    }
+
+    /// Returns whether the command may write the key at index `at`.
+    pub fn writes_key_at(&self, at: usize) -> bool {
+        self.access(at) == Access::Write
+    }
+
     /// Returns whether the number of words is right, whatever the subcommand.
     pub fn accepts_count(&self, words: &[Bytes]) -> bool {
         fits(self.arity, words)
