@@ -39,6 +39,7 @@ use logins::Logins;
 use saved_policy::SavedPolicy;
 
 pub use args::{SecurityArgs, TlsMode};
+pub use audit::Refusal;
 pub use denial::Denial;
 pub use handshake::AcceptedConnection;
 pub use redis_port::RedisPortArgs;
@@ -117,6 +118,16 @@ impl Guard {
     /// Returns the active policy, which includes the hashes of secrets.
     pub fn policy(&self) -> Arc<Policy> {
         self.policy.load_full()
+    }
+
+    /// Returns the latest refusals on all ports, newest first.
+    pub fn recent_refusals(&self) -> Vec<Refusal> {
+        self.audit.recent.lock().iter().cloned().collect()
+    }
+
+    /// Empties [`Guard::recent_refusals`]. The audit log keeps them.
+    pub fn forget_refusals(&self) {
+        self.audit.recent.lock().clear();
     }
 
     /// Returns the revision of the active policy.

@@ -6,6 +6,7 @@
 //! * [`calls`] executes the rest, through [`direct`], [`scan`], [`info`], [`clients`] and [`legacy`].
 
 pub(crate) mod access;
+mod acl;
 mod calls;
 mod clients;
 mod consumers;

@@ -15,6 +15,7 @@ mod direct;
 mod missing;
 mod planners;
 
+mod acl;
 mod channels;
 mod clients;
 mod commands;
@@ -37,6 +38,7 @@ use tinykv_types::reply::{Protocol, Reply};
 
 use crate::pubsub::Kind;
 
+pub(super) use acl::AclQuery;
 pub(super) use call::{Access, Call, Page, TimeUnit, ValueProperty};
 pub(super) use channels::{ChannelQuery, SUBSCRIBE, subscription_of};
 pub(super) use direct::{byte_range, command_of, raw_key};
@@ -63,6 +65,8 @@ pub(super) enum Action {
     SwitchProtocol(Protocol, Reply),
     /// Reports information about the process.
     Info(Sections),
+    /// Reports on users and their grants.
+    Acl(AclQuery),
     /// Reports the current time.
     Time,
     /// Reports the number of followers that have every acknowledged write.

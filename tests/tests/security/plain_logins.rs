@@ -85,5 +85,19 @@ async fn users_keep_their_grants_without_tls() {
     }
     let replies = codes(&secured, "incr a/1; auth PASSWORD; incr a/1; incr b/1").await;
     assert_eq!(replies, "-NOAUTH +OK :1 -NOPERM +OK");
+    let questions = "acl list\r\nacl log\r\nacl dryrun default incr b/1\r\nquit\r\n";
+    let replies = exchange(
+        &secured.certificate("admin"),
+        &secured.cluster.resp()[0],
+        questions,
+    )
+    .await;
+    for expected in [
+        "user default on ~a/* &a/* +@all -@admin\r\n",
+        "\r\nincr\r\n",
+        "lacks write on key `b/1`",
+    ] {
+        assert!(replies.contains(expected), "{replies}");
+    }
     assert_warns(&secured, "accepts logins without TLS").await;
 }

@@ -20,9 +20,14 @@ const TABLE: &[(Rank, &str)] = &[
         User,
         "sentinel get-master-addr-by-name mymaster, sentinel master mymaster, sentinel myid, \
          sentinel replicas mymaster, sentinel sentinels mymaster, sentinel ckquorum mymaster, \
-         subscribe +switch-master; unsubscribe, cluster slots, asking, readonly, readwrite",
+         subscribe +switch-master; unsubscribe, cluster slots, asking, readonly, readwrite, \
+         acl cat, acl genpass",
     ),
-    (Administrator, "publish +switch-master x"),
+    (
+        Administrator,
+        "publish +switch-master x, acl users, acl list, acl getuser reader, acl log, acl log reset, \
+         acl dryrun reader get a/1, multi; acl list; exec",
+    ),
     (
         Reader,
         "hget a/h f, hmget a/h f, hgetall a/h, hkeys a/h, hvals a/h, hlen a/h, hexists a/h f, hstrlen a/h f, \

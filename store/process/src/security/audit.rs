@@ -1,6 +1,7 @@
 //! The audit log and the denial counters. A dedicated thread writes the file, so requests never
 //! wait for the disk.
 
+use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -8,11 +9,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::Denial;
 use crate::failure::Failure;
@@ -24,6 +27,23 @@ const QUEUE_LINES_MAX: usize = 8192;
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// Length at which an action is truncated, because unauthenticated callers choose the request path.
 const ACTION_BYTES_MAX: usize = 1024;
+/// Number of refusals that stay in memory.
+const RECENT_MAX: usize = 128;
+
+/// A refused connection, login or request.
+#[derive(Clone, Debug)]
+pub struct Refusal {
+    /// The time of the refusal.
+    pub at: Instant,
+    /// The caller's address.
+    pub address: SocketAddr,
+    /// The caller's name; empty if it is unknown.
+    pub user: String,
+    /// The command, the request's path, `login` or `connect`.
+    pub action: String,
+    /// See [`Denial::is_permission_denied`].
+    pub is_permission_denied: bool,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Audit {
@@ -31,6 +51,8 @@ pub(super) struct Audit {
     lines: Option<mpsc::Sender<String>>,
     refusals: Family<[(&'static str, &'static str); 1], Counter>,
     lost: Counter,
+    /// The latest refusals, newest first.
+    pub(super) recent: Mutex<VecDeque<Refusal>>,
 }
 
 impl Audit {
@@ -79,6 +101,15 @@ impl Audit {
         self.refusals.get_or_create(&[("reason", reason)]).inc();
         let line = json!({ "event": "refusal", "reason": reason, "error": denial.to_string() });
         self.write(line, (address, user, action), QUEUE_LINES_MAX / 2);
+        let mut recent = self.recent.lock();
+        recent.truncate(RECENT_MAX - 1);
+        recent.push_front(Refusal {
+            at: Instant::now(),
+            address,
+            user: user.unwrap_or_default().to_owned(),
+            action: truncate_action(action).to_owned(),
+            is_permission_denied: denial.is_permission_denied(),
+        });
     }
 
     /// Records an administrative change. It also goes to the ordinary log, where denials cannot

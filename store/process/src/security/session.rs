@@ -101,6 +101,16 @@ impl Session {
             })
     }
 
+    /// Returns a session of a user without a login, for testing that user's grants. It must not serve
+    /// requests.
+    #[must_use]
+    pub fn impersonate(&self, user: &str) -> Session {
+        Session {
+            caller: Caller::Certified(user.into()),
+            ..self.clone()
+        }
+    }
+
     /// Rejects a caller that must authenticate and has not.
     pub fn check_authenticated(&self) -> Result<(), Denial> {
         self.rights(&self.guard.policy.load()).map(drop)

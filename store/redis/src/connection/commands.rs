@@ -189,7 +189,7 @@ impl Connection<'_> {
                 self.update_client_info();
                 self.pipeline.push_answer(reply, Some(protocol));
             }
-            Action::Info(_) | Action::Time | Action::Replicas => {
+            Action::Info(_) | Action::Acl(_) | Action::Time | Action::Replicas => {
                 self.execute_action(name, self.executor.resolve(action, &self.caller), words)
             }
             Action::Subscribe(kind, names) => self.subscribe(name, kind, &names),

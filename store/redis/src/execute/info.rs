@@ -48,6 +48,7 @@ impl Executor {
                     false => Action::Answer(Reply::verbatim(text)),
                 }
             }
+            Action::Acl(query) => Action::Answer(self.answer_acl(query, caller)),
             Action::Time => Action::Answer(self.time()),
             Action::Replicas => Action::Answer(Reply::count(
                 self.settings.replicas().map_or(0, |all| all / 2).into(),

@@ -46,18 +46,6 @@ pub(super) fn auth(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
     }
 }
 
-pub(super) fn acl(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
-    match (arguments.subcommand().as_str(), arguments.words.len()) {
-        ("whoami", 1) => plan_reply(Reply::text(
-            session.user.as_deref().unwrap_or("default").to_owned(),
-        )),
-        ("whoami", _) => Err(arguments.wrong_subcommand_arity()),
-        _ => Err(Reply::error(
-            "only ACL WHOAMI is served: manage users with `tinykv-ctl user`",
-        )),
-    }
-}
-
 /// Completes a login whose secret the connection has already verified. If authentication is
 /// disabled, accepts any password for the default user, like a Redis without passwords.
 fn authenticate(user: &Bytes, session: &Session) -> Result<(), Reply> {

@@ -2,8 +2,8 @@
 //! specified in [`tinykv_types::commands`].
 
 use super::{
-    Arguments, Plan, Session, channels, clients, commands, config, connection, discovery, keys,
-    scripting, server, transaction,
+    Arguments, Plan, Session, acl, channels, clients, commands, config, connection, discovery,
+    keys, scripting, server, transaction,
 };
 
 /// Validates a command's arguments, and returns the action to take.
@@ -43,7 +43,7 @@ pub(super) fn find_common(name: &str) -> Option<Planner> {
         "hello" => connection::hello,
         "select" => connection::select,
         "auth" => connection::auth,
-        "acl" => connection::acl,
+        "acl" => acl::acl,
         "client" => clients::client,
         "reset" => connection::reset,
         "quit" => connection::quit,

@@ -551,7 +551,7 @@ pub(super) static ROWS: &[Command] = rows! {
         "auth" -2 [fast loading stale] NO_KEY server::refuse()
             "Authenticates with a user name and password, or with a token";
         "acl" -2 [fast loading stale] NO_KEY server::refuse()
-            "Returns the connection's user (WHOAMI only)";
+            "Describes users, their grants and refusals; it changes no user";
         "client" -2 [fast loading stale] NO_KEY server::refuse()
             "Sets the connection's name, or lists or closes the connections of all stores";
         "reset" 1 [fast loading stale] NO_KEY server::refuse()
