@@ -13,6 +13,7 @@ mod session;
 
 mod direct;
 mod missing;
+mod modules;
 mod planners;
 
 mod acl;
@@ -291,6 +292,12 @@ fn unknown_command(name: &[u8], arguments: &[Bytes]) -> Reply {
         let name = excerpt(name);
         return Reply::error(format!(
             "unknown command '{name}': TinyKV does not support {what}"
+        ));
+    }
+    if let Some(module) = modules::module_of(name) {
+        let name = excerpt(name);
+        return Reply::error(format!(
+            "unknown command '{name}': TinyKV does not support modules such as {module}"
         ));
     }
     if let Some(spec) = find(name) {

@@ -37,11 +37,30 @@ pub(super) fn config(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
                 "{SLOW_LOG_CAPACITY} cannot be negative"
             ))),
         },
+        ("set", pairs @ [_, ..]) if pairs.chunks(2).all(is_eviction_off) => {
+            Ok(Action::Answer(Reply::OK))
+        }
+        ("set", pairs) if pairs.iter().step_by(2).any(is_about_eviction) => Err(Reply::error(
+            "TinyKV does not support eviction: data is kept on disk, so give cached keys an expiry",
+        )),
         ("set" | "rewrite" | "resetstat", _) => Err(Reply::error(
             "settings cannot be changed here; they are flags of the process: tinykv-store --help",
         )),
         _ => Err(arguments.unknown_subcommand()),
     }
+}
+
+/// Returns whether a setting and its value ask for no eviction, which job queues do at their start.
+fn is_eviction_off(pair: &[Bytes]) -> bool {
+    is_among(
+        &pair.join(&b' '),
+        &["maxmemory 0", "maxmemory-policy noeviction"],
+    )
+}
+
+fn is_about_eviction(name: &Bytes) -> bool {
+    let name = name.to_ascii_lowercase();
+    name.starts_with(b"maxmemory") || name.starts_with(b"lfu-")
 }
 
 fn get(patterns: &[Bytes], session: &Session) -> Action {

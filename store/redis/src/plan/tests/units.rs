@@ -48,6 +48,28 @@ fn assert_last_error(lines: &str, session: Session, beginning: &str) {
 }
 
 #[test]
+fn excluded_features_are_refused_by_name() {
+    for (line, feature) in [
+        ("config set maxmemory 1gb", "eviction"),
+        (
+            "config set maxmemory 0 MAXMEMORY-policy allkeys-lru",
+            "eviction",
+        ),
+        ("module load x", "modules"),
+        ("JSON.SET k . 1", "RedisJSON"),
+        ("acl setuser x on", "changing users"),
+    ] {
+        let error = format!("{:?}", actions(line, session()));
+        assert!(
+            error.contains("does not support") && error.contains(feature),
+            "{error}"
+        );
+    }
+    let unchanged = actions("config set maxmemory-policy noeviction", session());
+    assert_eq!(unchanged, [Action::Answer(Reply::OK)]);
+}
+
+#[test]
 fn a_direct_call_converts_back_into_its_command() {
     let lines = "get a, set a 1, mget a b, exists a b, ttl a, pttl a, type a, strlen a, getrange a 1 -2, \
                  object encoding a";
