@@ -36,12 +36,20 @@ impl RawClient {
         lower: impl Into<Bytes>,
         upper: impl Into<Bytes>,
     ) -> Result<u64, Error> {
-        let (lower, upper) = (lower.into(), upper.into());
+        Ok(self
+            .count_with_expiries(lower.into(), upper.into())
+            .await?
+            .count)
+    }
+
+    /// Like [`RawClient::count`], and also counts the keys that have an expiry.
+    #[doc(hidden)]
+    pub async fn count_with_expiries(&self, lower: Bytes, upper: Bytes) -> Result<Count, Error> {
         check_bound(&lower)?;
         check_bound(&upper)?;
         let mut count = Count::new(lower, upper);
         self.visit_all(&mut count).await?;
-        Ok(count.count)
+        Ok(count)
     }
 
     /// Computes a checksum of the pairs in `lower..upper`. An empty `upper` means unbounded. Each

@@ -331,6 +331,12 @@ pub struct RawCountResponse {
     /// If not empty, only keys below this one were counted, and counting resumes here.
     #[prost(bytes = "bytes", tag = "4")]
     pub resume_key: ::prost::bytes::Bytes,
+    /// The counted keys that have an expiry. Older releases send none.
+    #[prost(uint64, optional, tag = "10")]
+    pub expiring: ::core::option::Option<u64>,
+    /// The sum of their remaining times to live, in milliseconds. It saturates.
+    #[prost(uint64, tag = "11")]
+    pub ttl_ms_sum: u64,
 }
 /// The range of keys to watch; an empty end means unbounded.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -15,6 +15,7 @@ mod pipeline;
 mod read_ahead;
 mod signals;
 mod subscriptions;
+mod timings;
 mod tracking;
 
 use std::future::poll_fn;
@@ -226,6 +227,7 @@ struct Connection<'a> {
     ahead: ReadAhead,
     parser: RequestParser,
     pipeline: Pipeline,
+    timings: timings::Timings,
     large: LargeReplies,
     /// Encoded replies waiting to be written.
     out: BytesMut,
@@ -278,6 +280,7 @@ impl<'a> Connection<'a> {
             ahead: ReadAhead::default(),
             parser: RequestParser::default(),
             pipeline: Pipeline::default(),
+            timings: timings::Timings::default(),
             large: LargeReplies::new(&memory.replies),
             out: BytesMut::new(),
             protocol: Protocol::default(),
@@ -320,6 +323,7 @@ impl<'a> Connection<'a> {
             answer.reply.encode(self.protocol, &mut self.out);
         }
         self.encode_invalidations();
+        self.timings.report(&self.pipeline, &self.executor.metrics);
         self.release_sent_replies();
         self.update_memory_usage();
     }
@@ -399,6 +403,7 @@ impl<'a> Connection<'a> {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.out.advance(written);
+            self.executor.metrics.output_bytes.inc_by(written as u64);
             (self.ahead.blocked_since, self.large.stalled_since) = (None, None);
             (self.is_flushed, progress) = (false, Poll::Ready(Ok(())));
         }

@@ -17,13 +17,14 @@ mod info;
 pub(crate) mod jobs;
 mod legacy;
 pub(crate) mod local;
-mod metrics;
+pub(crate) mod metrics;
 mod scan;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use tinykv_client::RawClient;
 use tinykv_env::Env;
 use tinykv_keys::cluster_version::{SHARED_CLIENTS_FROM, UNITS_FROM};
@@ -83,6 +84,8 @@ pub struct ServerParts {
     pub clock: Clock,
     /// The source of the process's memory usage.
     pub memory: MemoryMonitor,
+    /// Number of expired values that the store has removed from its disk.
+    pub expired_keys: Counter,
     /// The databases that clients may flush.
     pub flushable: FlushableDatabases,
     /// Whether scripts are allowed.
@@ -184,6 +187,7 @@ impl Executor {
                 port,
                 started: Instant::now(),
                 memory: parts.memory,
+                expired_keys: parts.expired_keys,
                 memory_peak: AtomicU64::new(0),
             },
             calls: Semaphore::new(CALLS_MAX),

@@ -44,7 +44,7 @@ pub(super) use call::{Access, Call, Page, TimeUnit, ValueProperty};
 pub(super) use channels::{ChannelQuery, SUBSCRIBE, subscription_of};
 pub(super) use direct::{byte_range, command_of, raw_key};
 pub(super) use job::{Command, Item, Job, Transaction, words_memory_bytes};
-pub(super) use server::{Sections, ServerInfo};
+pub(super) use server::{CommandStats, Sections, ServerInfo};
 pub(super) use session::{Mode, Session, Shared};
 pub(super) use transaction::WatchedKeys;
 

@@ -257,8 +257,7 @@ impl Store {
             .add_service(node.peer_service().into_server())
             .add_service(probes.service());
         let load_splits = load_split::Metrics::default();
-        let mut registry = process_metrics(&node.handle(), &listeners.grpc, &memory);
-        services.register(&mut registry);
+        let mut registry = process_metrics(&node.handle(), &listeners.grpc, &memory, &services);
         checker.register(&mut registry);
         load_splits.register(&mut registry);
         let resp = listeners.resp.map(|listener| {
@@ -270,6 +269,7 @@ impl Store {
                 context: &context,
                 stores,
                 probes: &probes,
+                expiry: &expiry,
                 env: &env,
                 memory: (&shares, &memory),
             };
@@ -406,11 +406,13 @@ fn process_metrics(
     node: &NodeHandle<StoreMachine>,
     grpc: &Server,
     memory: &MemoryMonitor,
+    services: &Services,
 ) -> Registry {
     let mut registry = Registry::default();
     scrape::register(&mut registry, node);
     grpc.register(&mut registry);
     memory.register(&mut registry);
+    services.register(&mut registry);
     registry
 }
 

@@ -3,9 +3,10 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use tinykv_cluster::Cluster;
+use tinykv_cluster::{Cluster, scenario};
 
 use super::{cluster, key, skip};
+use crate::{binary, within_limit};
 
 /// Returns whether a program is installed, and reports a skip if it is not.
 fn is_there(program: &str) -> bool {
@@ -90,6 +91,42 @@ fn redis_cli_works_on_any_store() {
     );
     assert_eq!(session, "OK\nb c\n-1\n1\n");
     what_it_sets_others_read(&cluster);
+}
+
+#[test]
+fn info_and_the_inspecting_modes_report_real_figures() {
+    if !is_there("redis-cli") {
+        return;
+    }
+    let planned = Cluster::new(binary(), 1, 1).expect("a plan");
+    let cluster = within_limit(scenario::start(planned));
+    let server = &cluster.resp()[0];
+    let commands = "SET a 1 EX 9000\nRPUSH list 1 2\nGET a\nGET b\nMGET a b c\nINFO all\n";
+    let info = run("redis-cli", server, &[], commands);
+    for field in [
+        "keyspace_hits:2\r",
+        "keyspace_misses:3\r",
+        "cmdstat_get:calls=2,usec=",
+    ] {
+        assert!(info.contains(field), "{field}: {info}");
+    }
+    assert!(!info.contains("put_bytes:0"), "{info}");
+    // A slow machine omits the section.
+    assert_eq!(
+        info.contains("db0:keys=2,expires=1,avg_ttl="),
+        info.contains("# Keyspace"),
+        "{info}"
+    );
+    assert!(!cli(server, &["INFO"]).contains("cmdstat"));
+    assert!(cli(server, &["--bigkeys"]).contains("1 lists with 2 items"));
+    assert!(cli(server, &["--memkeys"]).contains("Sampled 2 keys"));
+    let flags = cli(server, &["COMMAND", "GETKEYSANDFLAGS", "COPY", "a", "b"]);
+    assert_eq!(flags, "a\nRO\naccess\nb\nRW\naccess\nupdate");
+    let entry = cli(server, &["COMMAND", "INFO", "ZUNIONSTORE"]);
+    assert!(
+        entry.contains("@write\n@sortedset\n@slow") && entry.contains("keynum"),
+        "{entry}"
+    );
 }
 
 fn what_it_sets_others_read(cluster: &Cluster) {

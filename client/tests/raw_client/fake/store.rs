@@ -48,6 +48,7 @@ impl Store for Node {
             error,
             count,
             resume_key,
+            ..Default::default()
         }))
     }
 

@@ -122,6 +122,11 @@ impl Builder<'_> {
             let goes = covered || (unneeded && (nothing_below(user) || is_hasty));
             if !goes {
                 self.add(internal, &value)?;
+            } else if let Some(filter) = self.output.filter
+                && !covered
+                && kind != Kind::Delete as u8
+            {
+                filter.on_dropped(user);
             }
             merge.step()?;
         }

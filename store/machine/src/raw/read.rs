@@ -150,6 +150,10 @@ pub struct ScanResult {
 pub struct CountResult {
     /// Number of live keys counted.
     pub count: u64,
+    /// Number of those that have an expiry.
+    pub expiring: u64,
+    /// The sum of their remaining times to live. It saturates.
+    pub ttl_ms_sum: u64,
     /// The first key not counted, if there were too many for one response.
     pub resume: Option<Bytes>,
 }
@@ -310,12 +314,17 @@ impl View<'_> {
             upper,
             Order::Forward,
             Values::Omitted,
-            |key, _| {
+            |key, value| {
                 if counted.count == COUNT_KEYS_MAX {
                     counted.resume = Some(Bytes::copy_from_slice(key));
                     return ScanControl::Stop;
                 }
                 counted.count += 1;
+                if let Some(at) = value.expires_at {
+                    let ttl_ms = at.0.saturating_sub(self.now.0);
+                    counted.expiring += 1;
+                    counted.ttl_ms_sum = counted.ttl_ms_sum.saturating_add(ttl_ms);
+                }
                 ScanControl::Continue
             },
         )?;

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use tinykv_client::range::Count;
 use tinykv_client::{Direction, Error, RawClient, Scan, ScanStream};
 use tinykv_env::Env;
 use tinykv_keys::{Database, KEY_BYTES_MAX};
@@ -114,11 +115,21 @@ impl Keyspace {
     }
 
     pub(crate) async fn count(self, client: &RawClient) -> Result<u64, Error> {
-        let mut count = 0;
+        Ok(self
+            .count_parts(client)
+            .await?
+            .iter()
+            .map(|it| it.count)
+            .sum())
+    }
+
+    /// Counts the keys and the expiries in each range of the keyspace.
+    pub(crate) async fn count_parts(self, client: &RawClient) -> Result<Vec<Count>, Error> {
+        let mut counts = Vec::new();
         for part in self.parts(self.range(b"*")) {
-            count += client.count(part.start, part.end).await?;
+            counts.push(client.count_with_expiries(part.start, part.end).await?);
         }
-        Ok(count)
+        Ok(counts)
     }
 
     /// Removes the keys. As in Redis, the libraries of functions stay.

@@ -55,6 +55,7 @@ impl<'a> Connection<'a> {
                 call.point_reads().is_some() || matches!(call, Call::Keys(..) | Call::Scan(_));
             return async move {
                 let reply = executor.perform(call.clone(), protocol).await;
+                executor.metrics.on_read(&call, &reply);
                 executor.log_if_slow(client, started, || call.words());
                 tracking.on_local_write(|| call.written_keys());
                 if matches!((&call, &reply), (Call::Track, Reply::Error(_))) {

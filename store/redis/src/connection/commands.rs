@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use tinykv_keys::cluster_version::ALL_DATA_COMMANDS_FROM;
 use tinykv_process::security::{Denial, Session, UNAUTHENTICATED_BYTES_MAX};
 use tinykv_types::reply::Reply;
+use tokio::time::Instant;
 
 use super::Connection;
 use crate::execute::{access, local};
@@ -166,11 +167,13 @@ impl Connection<'_> {
         }
         self.executor
             .show(words, self.client, self.session.database);
+        let started = Instant::now();
         let (name, action) = plan::plan(words, &mut self.session);
         self.last_command = Some(name);
         self.track_reads(name, &action);
         self.executor.metrics.on_command(name);
         self.execute_action(name, action, words);
+        self.timings.add(name, started, &self.pipeline);
     }
 
     fn execute_action(&mut self, name: &str, action: Action, words: &[Bytes]) {
@@ -202,6 +205,7 @@ impl Connection<'_> {
             Action::Call(call) => match access::check(&call, &self.caller) {
                 Ok(()) if let Some(reply) = self.read_at_once(&call) => {
                     self.reads_at_once += 1;
+                    self.executor.metrics.on_read(&call, &reply);
                     self.pipeline.push_answer(reply, None);
                 }
                 Ok(()) => {

@@ -93,6 +93,7 @@ impl Connection<'_> {
 
     /// Handles the bytes of one read. An empty slice means the end of the input.
     pub(super) fn on_input(&mut self, input: InputMode, bytes: &[u8]) {
+        self.executor.metrics.input_bytes.inc_by(bytes.len() as u64);
         match input {
             _ if bytes.is_empty() => {
                 self.ahead.is_ended = true;

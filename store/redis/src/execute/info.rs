@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use prometheus_client::metrics::counter::Counter;
+use tinykv_client::range::Count;
 use tinykv_client::{Error, RawClient, Scan};
 use tinykv_keys::Database;
 use tinykv_process::memory::MemoryMonitor;
@@ -23,6 +25,7 @@ pub(super) struct ProcessInfo {
     pub(super) port: u16,
     pub(super) started: Instant,
     pub(super) memory: MemoryMonitor,
+    pub(super) expired_keys: Counter,
     /// See [`ServerInfo::memory_peak_bytes`].
     pub(super) memory_peak: AtomicU64,
 }
@@ -82,6 +85,7 @@ impl Executor {
             channels: self.hub.local_count(Kind::Channel),
             patterns: self.hub.local_count(Kind::Pattern),
             multi: self.multi,
+            expired_keys: self.process.expired_keys.get(),
             is_cluster_mode: self.shared.is_cluster_mode,
             ..ServerInfo::default()
         };
@@ -131,10 +135,20 @@ async fn count_databases(client: &RawClient) -> Result<String, Error> {
         .map_or(1, |_| i64::from(Database::COUNT));
     let mut lines = String::new();
     for database in (0..used).filter_map(Database::new) {
-        let keys = Keyspace::Database(database).count(client).await?;
+        let parts = Keyspace::Database(database).count_parts(client).await?;
+        let keys: u64 = parts.iter().map(|it| it.count).sum();
         if keys > 0 {
-            lines.push_str(&format!("db{database}:keys={keys},expires=0,avg_ttl=0\r\n"));
+            let expiries = expiry_fields(&parts).unwrap_or_default();
+            lines.push_str(&format!("db{database}:keys={keys}{expiries}\r\n"));
         }
     }
     Ok(lines)
+}
+
+/// Returns a database's fields about expiries, unless a leader of an older release has not counted them.
+fn expiry_fields(parts: &[Count]) -> Option<String> {
+    let expiring = parts.iter().map(|it| it.expiring).sum::<Option<u64>>()?;
+    let ttl_ms_sum: u128 = parts.iter().map(|it| it.ttl_ms_sum).sum();
+    let average = ttl_ms_sum / u128::from(expiring.max(1));
+    Some(format!(",expires={expiring},avg_ttl={average}"))
 }

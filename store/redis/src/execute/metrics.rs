@@ -1,14 +1,18 @@
 //! The server's metrics.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use tinykv_types::reply::Reply;
 
-use crate::plan::ServerInfo;
+use crate::plan::{Call, CommandStats, ServerInfo};
 
 /// Counts connections, commands and errors.
 #[derive(Debug, Default)]
@@ -29,6 +33,12 @@ pub(crate) struct Metrics {
     errors: Family<ErrorLabels, Counter>,
     /// The sum of `errors`.
     errors_total: AtomicU64,
+    /// This and the following fields are those of [`ServerInfo`].
+    pub(crate) input_bytes: Counter,
+    pub(crate) output_bytes: Counter,
+    hits: Counter,
+    misses: Counter,
+    answered: Mutex<BTreeMap<&'static str, CommandStats>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -112,6 +122,32 @@ impl Metrics {
         self.commands_total.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts commands whose replies are ready, with the time that each has taken.
+    pub(crate) fn on_answered(&self, commands: impl Iterator<Item = (&'static str, Duration)>) {
+        let mut answered = self.answered.lock();
+        for (name, time) in commands {
+            let stats = answered.entry(name).or_default();
+            stats.calls += 1;
+            stats.time += time;
+        }
+    }
+
+    /// Counts the keys that a `GET`, `MGET` or `EXISTS` has found and missed.
+    pub(crate) fn on_read(&self, call: &Call, reply: &Reply) {
+        let (keys, hits) = match (call, reply) {
+            (Call::Get(_), Reply::Bulk(_)) => (1, 1),
+            (Call::Get(_), Reply::Null) => (1, 0),
+            (Call::GetMany(keys), Reply::Array(values)) => (
+                keys.len(),
+                values.iter().filter(|it| **it != Reply::Null).count() as u64,
+            ),
+            (Call::Exists(keys), Reply::Integer(found)) => (keys.len(), found.unsigned_abs()),
+            _ => return,
+        };
+        self.hits.inc_by(hits);
+        self.misses.inc_by((keys as u64).saturating_sub(hits));
+    }
+
     /// Counts an error reply with the given text.
     pub(crate) fn on_error(&self, text: &[u8]) {
         let kind = match text.split(|byte| *byte == b' ').next() {
@@ -128,6 +164,11 @@ impl Metrics {
     pub(crate) fn fill_info(&self, facts: &mut ServerInfo) {
         facts.connections = u64::try_from(self.connections.get()).unwrap_or(0);
         facts.blocked = u64::try_from(self.blocked.get()).unwrap_or(0);
+        facts.input_bytes = self.input_bytes.get();
+        facts.output_bytes = self.output_bytes.get();
+        facts.hits = self.hits.get();
+        facts.misses = self.misses.get();
+        facts.commands.clone_from(&self.answered.lock());
         facts.connections_total = self.accepted.get();
         facts.connections_refused = self.refused.get();
         facts.commands_total = self.commands_total.load(Ordering::Relaxed);

@@ -1,5 +1,8 @@
 //! Server commands, which report on the store.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use tinykv_process::settings::VERSION;
 
 use super::{Action, Arguments, Call, Plan, Reply, Session};
@@ -53,16 +56,19 @@ pub(super) fn time(_: &Arguments<'_>, _: &mut Session) -> Plan {
     Ok(Action::Time)
 }
 
-/// The requested `INFO` sections, in lowercase. An empty list means all sections.
+/// The requested `INFO` sections, in lowercase. An empty list means the default ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Sections(Vec<String>);
 
 impl Sections {
     /// Returns whether the section `name` was requested.
     pub(crate) fn includes(&self, name: &str) -> bool {
-        let is_all = |it: &str| matches!(it, "all" | "everything" | "default");
+        let is_default = name != "commandstats";
+        let is_all =
+            |it: &str| matches!(it, "all" | "everything") || (is_default && it == "default");
         let mut names = self.0.iter();
-        self.0.is_empty() || names.any(|it| is_all(it) || it.eq_ignore_ascii_case(name))
+        (is_default && self.0.is_empty())
+            || names.any(|it| is_all(it) || it.eq_ignore_ascii_case(name))
     }
 }
 
@@ -101,6 +107,26 @@ pub(crate) struct ServerInfo {
     pub(crate) commands_total: u64,
     /// Number of error replies since startup.
     pub(crate) errors_total: u64,
+    /// Bytes read from clients, after decryption.
+    pub(crate) input_bytes: u64,
+    /// Bytes written to clients, before encryption.
+    pub(crate) output_bytes: u64,
+    /// Number of keys that plain reads have found.
+    pub(crate) hits: u64,
+    /// Number of keys that they have not found.
+    pub(crate) misses: u64,
+    /// Number of expired values that the store has removed from its disk.
+    pub(crate) expired_keys: u64,
+    /// The answered commands, by name.
+    pub(crate) commands: BTreeMap<&'static str, CommandStats>,
+}
+
+/// The totals of one command since startup.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CommandStats {
+    pub(crate) calls: u64,
+    /// The time from parsing until the reply could be sent.
+    pub(crate) time: Duration,
 }
 
 impl ServerInfo {
@@ -114,7 +140,39 @@ impl ServerInfo {
             let text = || format!("# {name}\r\n{}", lines.collect::<String>());
             wanted.includes(name).then(text)
         });
-        text.collect::<Vec<_>>().join("\r\n")
+        let commands = wanted
+            .includes("commandstats")
+            .then(|| self.command_stats());
+        text.chain(commands).collect::<Vec<_>>().join("\r\n")
+    }
+
+    fn command_stats(&self) -> String {
+        let lines = self
+            .commands
+            .iter()
+            .map(|(name, CommandStats { calls, time })| {
+                let (usec, each) = (time.as_micros(), time.as_secs_f64() * 1e6 / *calls as f64);
+                format!("cmdstat_{name}:calls={calls},usec={usec},usec_per_call={each:.2}\r\n")
+            });
+        format!("# Commandstats\r\n{}", String::from_iter(lines))
+    }
+
+    fn stats(&self) -> Vec<(&'static str, String)> {
+        let counts = [
+            ("total_connections_received", self.connections_total),
+            ("rejected_connections", self.connections_refused),
+            ("total_commands_processed", self.commands_total),
+            ("total_error_replies", self.errors_total),
+            ("total_net_input_bytes", self.input_bytes),
+            ("total_net_output_bytes", self.output_bytes),
+            ("keyspace_hits", self.hits),
+            ("keyspace_misses", self.misses),
+            ("expired_keys", self.expired_keys),
+            ("evicted_keys", 0),
+            ("pubsub_channels", self.channels as u64),
+            ("pubsub_patterns", self.patterns as u64),
+        ];
+        counts.map(|(name, count)| (name, count.to_string())).into()
     }
 
     fn memory(&self) -> Vec<(&'static str, String)> {
@@ -172,20 +230,7 @@ impl ServerInfo {
                     ("aof_enabled", "1"),
                 ]),
             ),
-            (
-                "Stats",
-                vec![
-                    (
-                        "total_connections_received",
-                        self.connections_total.to_string(),
-                    ),
-                    ("rejected_connections", self.connections_refused.to_string()),
-                    ("total_commands_processed", self.commands_total.to_string()),
-                    ("total_error_replies", self.errors_total.to_string()),
-                    ("pubsub_channels", self.channels.to_string()),
-                    ("pubsub_patterns", self.patterns.to_string()),
-                ],
-            ),
+            ("Stats", self.stats()),
             (
                 "Replication",
                 fixed(&[("role", "master"), ("connected_slaves", "0")]),

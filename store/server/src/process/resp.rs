@@ -30,6 +30,7 @@ use super::services::Services;
 use crate::context::StoreContext;
 use crate::context::cluster::ClusterState;
 use crate::context::placement::Stores;
+use crate::raw::expiry::Expiry;
 use crate::units::{UnitLimits, UnitOptions};
 
 /// The parts of a store that its Redis server uses.
@@ -42,6 +43,7 @@ pub(super) struct RespHost<'a> {
     pub(super) context: &'a StoreContext,
     pub(super) stores: Arc<Stores>,
     pub(super) probes: &'a Probes,
+    pub(super) expiry: &'a Expiry,
     pub(super) env: &'a Arc<dyn Env>,
     pub(super) memory: (&'a Shares, &'a MemoryMonitor),
 }
@@ -102,6 +104,7 @@ impl RespHost<'_> {
             bytes_max,
             env: Arc::clone(self.env),
             memory: memory.clone(),
+            expired_keys: self.expiry.dropped.clone(),
             flushable: settings.resp_flush.iter().copied().collect(),
             allows_scripts: settings.resp_scripts == Switch::On,
             message_bytes_max: shares.message_bytes_max(),

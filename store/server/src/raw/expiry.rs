@@ -22,9 +22,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
+use prometheus_client::metrics::counter::Counter;
 use tinykv_command::value::PlacementTime;
 use tinykv_command::{Command, Operation};
 use tinykv_engine::EngineOptions;
+use tinykv_keys::engine::Kind;
 use tinykv_lsm::{CompactionFilter, Lsm, LsmError, Snapshot};
 use tinykv_machine::apply::{MachineState, is_obsolete};
 use tinykv_machine::space;
@@ -93,6 +95,8 @@ impl Cutoffs {
 #[derive(Debug, Default)]
 pub struct Expiry {
     cutoffs: RwLock<Arc<Cutoffs>>,
+    /// Number of expired raw values that compactions have dropped.
+    pub(crate) dropped: Counter,
 }
 
 impl Expiry {
@@ -118,6 +122,12 @@ impl Expiry {
 impl CompactionFilter for Expiry {
     fn drops(&self, key: &[u8], value: &[u8]) -> bool {
         is_obsolete(key, value, || self.cutoffs.read().for_key(key))
+    }
+
+    fn on_dropped(&self, key: &[u8]) {
+        if Kind::of(key) == Some(Kind::Raw) {
+            self.dropped.inc();
+        }
     }
 }
 

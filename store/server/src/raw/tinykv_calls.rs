@@ -33,6 +33,8 @@ impl Call for pb::RawCountRequest {
         let counted = calls.count_keys(&to, range).await?;
         Ok(pb::RawCountResponse {
             count: counted.count,
+            expiring: Some(counted.expiring),
+            ttl_ms_sum: counted.ttl_ms_sum,
             resume_key: counted.resume.unwrap_or_default(),
             ..pb::RawCountResponse::default()
         })

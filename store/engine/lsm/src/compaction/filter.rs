@@ -17,6 +17,10 @@ use std::ptr;
 pub trait CompactionFilter: Debug + Send + Sync {
     /// Returns whether the entry should be dropped.
     fn drops(&self, key: &[u8], value: &[u8]) -> bool;
+
+    /// Reports that a compaction has left an entry out. [`CompactionFilter::drops`] may accept an entry
+    /// at several levels before that.
+    fn on_dropped(&self, _key: &[u8]) {}
 }
 
 /// Two filters are equal if they are the same object.

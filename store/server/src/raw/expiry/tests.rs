@@ -118,6 +118,7 @@ fn compaction_drops_values_expired_by_the_flushed_region_time() {
     store.lsm.flush().expect("flushed");
     store.compact();
     assert_eq!(store.there(&ALL), ["b", "c", "x"]);
+    assert_eq!(store.expiry.dropped.get(), 1);
     assert!(before.get(&key("a")).expect("read").is_some());
 }
 
