@@ -13,6 +13,7 @@ pub mod memory;
 pub mod number;
 pub mod portable;
 pub mod purge;
+pub mod rdb;
 pub mod reply;
 pub mod script;
 pub mod source;

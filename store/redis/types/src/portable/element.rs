@@ -83,7 +83,7 @@ pub enum Element {
 
 /// The id of a stream's entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct EntryId(pub(super) Id);
+pub struct EntryId(pub(crate) Id);
 
 impl Element {
     /// Returns the type of collection that has such elements.
