@@ -1,4 +1,4 @@
-//! libFuzzer targets for the decoders of a store's files and of unauthenticated network input.
+//! libFuzzer targets for the decoders of a store's files, of RDB and of unauthenticated network input.
 //!
 //! `./run TARGET SECONDS` (in this folder) builds the fuzzer and runs one target on its corpus. The
 //! ordinary tests of `tinykv-wal` and `tinykv-lsm` replay the corpora. `TINYKV_FUZZ_TARGET` selects
@@ -6,6 +6,7 @@
 
 #![no_main]
 
+mod rdb;
 mod unauthenticated;
 
 // These modules are included by path, because their crates would add the whole network stack to
@@ -30,6 +31,7 @@ fn targets() -> Vec<Target> {
     let wal = tinykv_wal::fuzzing::TARGETS.iter();
     lsm.chain(wal.map(|target| (target.name, target.run, target.seed)))
         .chain(unauthenticated::TARGETS)
+        .chain(rdb::TARGETS)
         .collect()
 }
 
