@@ -6,6 +6,7 @@ pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod key_kind;
 pub(crate) mod lifetime;
+mod redis;
 pub(crate) mod txn;
 pub(crate) mod update;
 pub(crate) mod watch;

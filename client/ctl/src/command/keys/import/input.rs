@@ -5,8 +5,9 @@ use std::path::Path;
 use tokio::sync::mpsc;
 
 use super::read::{self, ReaderEvent, ReaderOptions};
-use super::redis::{Address, Server};
+use super::redis::Server;
 use super::source::Source;
+use crate::command::keys::redis::address::Address;
 use crate::failure::Failure;
 use crate::records::FormatOptions;
 
@@ -68,12 +69,7 @@ impl Input {
                 .map_err(|error| Failure::Refused(format!("{name}: {error}"))),
             Input::Redis(_) if plan.skip > 0 => Err(Failure::Refused(NO_SKIP.to_owned())),
             Input::Redis(address) => {
-                let server = Server::open(address).map_err(|failure| match failure {
-                    Failure::Unreachable(reason) => {
-                        Failure::Unreachable(format!("{address}: {reason}"))
-                    }
-                    other => Failure::Refused(format!("{address}: {other}")),
-                })?;
+                let server = Server::open(address).map_err(|it| address.attribute(it))?;
                 read::spawn(plan, |each| server.run(each))
                     .map_err(|error| Failure::Refused(error.to_string()))
             }

@@ -4,8 +4,6 @@
 //! page, under `WATCH`, so that a change between two pages is noticed. Such a collection gets no last record,
 //! and so is not published. Nothing is written to the server.
 
-mod address;
-mod connection;
 mod pages;
 mod stream;
 
@@ -15,18 +13,15 @@ use tinykv_keys::{Database, check_key, check_value};
 use tinykv_types::portable::{Chunk, Element, Validator};
 
 use super::read::RecordSink;
+use crate::command::keys::redis::address::Address;
+use crate::command::keys::redis::connection::{self, Connection, Reply};
+use crate::command::keys::redis::report::Report;
 use crate::failure::Failure;
 use crate::records::{Outcome, Problem, Record, UtcTime, kind_named};
-use crate::text::escaped;
-pub(super) use address::Address;
-use connection::{Connection, Reply};
 use pages::{PAGE_BYTES, PAGE_ELEMENTS, Pages};
 
 /// Number of keys in one pipeline. The server buffers all their values.
 const SCAN_COUNT: &[u8] = b"128";
-
-/// Maximum number of keys that a report names.
-const LISTED_KEYS_MAX: usize = 10;
 
 /// A server that has accepted the login.
 pub(super) struct Server {
@@ -55,13 +50,6 @@ struct Output<'a> {
     records: u64,
     refused: Report,
     changed: Report,
-}
-
-/// A number of keys, with descriptions of the first.
-#[derive(Default)]
-struct Report {
-    count: u64,
-    named: Vec<String>,
 }
 
 impl Server {
@@ -182,9 +170,11 @@ impl Server {
             match (kind, type_name.as_str()) {
                 _ if type_name == "none" || expiry_ms == -2 => {}
                 (Some(_), _) | (_, "string") => keys.push(key),
-                (_, other) => output
-                    .refused
-                    .add(&key, &format!("the type {other} is not supported")),
+                (_, other) => output.refused.add(
+                    key.database,
+                    &key.name,
+                    &format!("the type {other} is not supported"),
+                ),
             }
         }
         Ok(keys)
@@ -203,7 +193,11 @@ impl Server {
         for key in short {
             match (self.pipeline.receive()?, pages(key)) {
                 (Reply::Null, _) => {}
-                (Reply::TooLong, _) => output.refused.add(key, connection::TOO_LONG),
+                (Reply::TooLong, _) => {
+                    output
+                        .refused
+                        .add(key.database, &key.name, connection::TOO_LONG)
+                }
                 (reply, None) => output.emit_record(key, reply.bytes()?)?,
                 (reply, Some(mut pages)) => match pages.on_reply(reply) {
                     Ok(elements) if pages.is_over => {
@@ -260,15 +254,17 @@ impl Server {
             _ => Pages::new(key.name.clone(), kind, 1).read_all(&mut self.pager, &mut pass),
         };
         match read {
-            Err(Failure::Refused(reason)) => output.refused.add(key, &reason),
+            Err(Failure::Refused(reason)) => output.refused.add(key.database, &key.name, &reason),
             read => read?,
         }
         if is_watched {
             self.pager.call(&[b"MULTI"])?;
             if self.pager.call(&[b"EXEC"])? == Reply::Null {
-                output
-                    .changed
-                    .add(key, "pause its writers, and import again");
+                output.changed.add(
+                    key.database,
+                    &key.name,
+                    "pause its writers, and import again",
+                );
                 return Ok(());
             }
         }
@@ -307,7 +303,7 @@ impl Output<'_> {
             // The key was deleted after the scan.
             Ok(()) if chunk.end() == 0 => {}
             Ok(()) => self.emit_record(key, chunk.encode())?,
-            Err(reason) => self.refused.add(key, reason),
+            Err(reason) => self.refused.add(key.database, &key.name, reason),
         }
         Ok(())
     }
@@ -315,12 +311,14 @@ impl Output<'_> {
     /// Passes on a string or an encoded chunk. Fails once the import has stopped.
     fn emit_record(&mut self, key: &Key, value: Bytes) -> Result<(), Failure> {
         let Some(raw_key) = key.database.raw_key(&key.name) else {
-            self.refused.add(key, "its prefix is reserved");
+            self.refused
+                .add(key.database, &key.name, "its prefix is reserved");
             return Ok(());
         };
         let string = if key.kind.is_none() { &value[..] } else { b"" };
         if let Err(error) = check_key(&raw_key).and(check_value(string)) {
-            self.refused.add(key, &error.to_string());
+            self.refused
+                .add(key.database, &key.name, &error.to_string());
             return Ok(());
         }
         self.records += 1;
@@ -335,23 +333,6 @@ impl Output<'_> {
         (self.each)(Ok(record), false)
             .continue_value()
             .ok_or(Failure::Quiet)
-    }
-}
-
-impl Report {
-    fn add(&mut self, key: &Key, remark: &str) {
-        self.count += 1;
-        if self.named.len() < LISTED_KEYS_MAX {
-            let name = escaped(&key.name);
-            self.named.push(format!(
-                "\n  `{name:.200}` of database {}: {remark}",
-                key.database
-            ));
-        }
-    }
-
-    fn describe(&self, what: &str) -> Option<String> {
-        (self.count > 0).then(|| format!("{what}: {}{}", self.count, self.named.concat()))
     }
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use tinykv_command::value::{CollectionKind, PlacementTime};
 use tinykv_types::portable::{Element, EntryId};
 
-use super::connection::{Connection, Reply, unexpected_reply};
+use crate::command::keys::redis::connection::{Connection, Reply, unexpected_reply};
 use crate::failure::Failure;
 
 /// Maximum number of elements to ask for at once.

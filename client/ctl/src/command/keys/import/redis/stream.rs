@@ -4,8 +4,8 @@ use bytes::Bytes;
 use tinykv_command::value::{CollectionKind, PlacementTime};
 use tinykv_types::portable::{Element, EntryId};
 
-use super::connection::{Connection, Reply};
 use super::pages::{PAGE_ELEMENTS, PageSink, Pages, parse_entry_id};
+use crate::command::keys::redis::connection::{Connection, Reply};
 use crate::failure::Failure;
 use crate::records::UtcTime;
 

@@ -11,18 +11,18 @@ use crate::failure::Failure;
 const MALFORMED: &str = "give the server as redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for \
                          TLS, with a database from 0 to 15; percent-encode / ? # and % in a password";
 
-/// A server, with the login and the database to read.
+/// A server, with the login and the database to copy.
 #[derive(Clone)]
 pub(crate) struct Address {
-    pub(super) uses_tls: bool,
+    pub(crate) uses_tls: bool,
     /// A name or an IP address; IPv6 in brackets.
-    pub(super) host: String,
-    pub(super) port: u16,
+    pub(crate) host: String,
+    pub(crate) port: u16,
     /// The user; empty for the default one.
-    pub(super) user: Vec<u8>,
-    pub(super) password: Option<Vec<u8>>,
-    /// The only database to read, or `None` for all.
-    pub(super) database: Option<Database>,
+    pub(crate) user: Vec<u8>,
+    pub(crate) password: Option<Vec<u8>>,
+    /// The only database to copy, or `None` for all.
+    pub(crate) database: Option<Database>,
 }
 
 impl Address {
@@ -51,6 +51,14 @@ impl Address {
         };
         let address = Url::parse(text).ok().and_then(address).map(Some);
         address.ok_or_else(|| Failure::Refused(MALFORMED.to_owned()))
+    }
+
+    /// Puts the server's name before the message of a failure.
+    pub(crate) fn attribute(&self, failure: Failure) -> Failure {
+        match failure {
+            Failure::Unreachable(reason) => Failure::Unreachable(format!("{self}: {reason}")),
+            other => Failure::Refused(format!("{self}: {other}")),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tinykv_keys::VALUE_BYTES_MAX;
 use tokio_rustls::rustls::{self, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use super::Address;
+use super::address::Address;
 use crate::failure::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,24 +24,24 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 const DEPTH_MAX: usize = 8;
 
 /// The description of [`Reply::TooLong`].
-pub(super) const TOO_LONG: &str = "a value is longer than 8 MiB";
+pub(crate) const TOO_LONG: &str = "a value is longer than 8 MiB";
 
 trait Socket: Read + Write + Send {}
 
 impl<T: Read + Write + Send> Socket for T {}
 
 /// A connection that is logged in.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     socket: BufReader<Box<dyn Socket>>,
     /// The commands that the next `receive` sends.
     unsent: Vec<u8>,
     /// Whether the server has `HPEXPIRETIME`, which came with Redis 7.4.
-    pub(super) has_field_expiry: bool,
+    pub(crate) has_field_expiry: bool,
 }
 
 /// A reply. Its conversions fail with the text of an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Reply {
+pub(crate) enum Reply {
     Null,
     /// A string, or the digits of an integer.
     String(Bytes),
@@ -52,7 +52,7 @@ pub(super) enum Reply {
 }
 
 impl Connection {
-    pub(super) fn open(address: &Address) -> Result<Connection, Failure> {
+    pub(crate) fn open(address: &Address) -> Result<Connection, Failure> {
         let mut connection = Connection {
             socket: BufReader::with_capacity(
                 64 << 10,
@@ -80,17 +80,17 @@ impl Connection {
     }
 
     /// Returns whether the server has a command, which must need arguments.
-    pub(super) fn has_command(&mut self, name: &[u8]) -> Result<bool, Failure> {
+    pub(crate) fn has_command(&mut self, name: &[u8]) -> Result<bool, Failure> {
         let reply = self.call(&[name])?;
         Ok(matches!(reply, Reply::Error(error) if error.contains("wrong number of arguments")))
     }
 
-    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Failure> {
+    pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Failure> {
         self.send(words);
         self.receive()
     }
 
-    pub(super) fn send(&mut self, words: &[&[u8]]) {
+    pub(crate) fn send(&mut self, words: &[&[u8]]) {
         self.unsent.extend(format!("*{}\r\n", words.len()).bytes());
         for word in words {
             self.unsent.extend(format!("${}\r\n", word.len()).bytes());
@@ -100,7 +100,7 @@ impl Connection {
     }
 
     /// Returns the reply to the oldest unanswered command.
-    pub(super) fn receive(&mut self) -> Result<Reply, Failure> {
+    pub(crate) fn receive(&mut self) -> Result<Reply, Failure> {
         if !self.unsent.is_empty() {
             let socket = self.socket.get_mut();
             socket
@@ -160,38 +160,38 @@ impl Connection {
 }
 
 impl Reply {
-    pub(super) fn bytes(self) -> Result<Bytes, Failure> {
+    pub(crate) fn bytes(self) -> Result<Bytes, Failure> {
         match self {
             Reply::String(bytes) => Ok(bytes),
             other => Err(other.into_failure()),
         }
     }
 
-    pub(super) fn text(self) -> Result<String, Failure> {
+    pub(crate) fn text(self) -> Result<String, Failure> {
         Ok(String::from_utf8_lossy(&self.bytes()?).into_owned())
     }
 
-    pub(super) fn number<T: FromStr>(self) -> Result<T, Failure> {
+    pub(crate) fn number<T: FromStr>(self) -> Result<T, Failure> {
         self.text()?.parse().map_err(|_| unexpected_reply())
     }
 
-    pub(super) fn array(self) -> Result<Vec<Reply>, Failure> {
+    pub(crate) fn array(self) -> Result<Vec<Reply>, Failure> {
         match self {
             Reply::Array(items) => Ok(items),
             other => Err(other.into_failure()),
         }
     }
 
-    pub(super) fn tuple<const N: usize>(self) -> Result<[Reply; N], Failure> {
+    pub(crate) fn tuple<const N: usize>(self) -> Result<[Reply; N], Failure> {
         self.array()?.try_into().map_err(|_| unexpected_reply())
     }
 
-    pub(super) fn strings(self) -> Result<Vec<Bytes>, Failure> {
+    pub(crate) fn strings(self) -> Result<Vec<Bytes>, Failure> {
         self.array()?.into_iter().map(Reply::bytes).collect()
     }
 
     /// Returns the value that follows `name` in an array of names and values, or else null.
-    pub(super) fn field(&self, name: &str) -> Reply {
+    pub(crate) fn field(&self, name: &str) -> Reply {
         let Reply::Array(items) = self else {
             return self.clone();
         };
@@ -211,7 +211,7 @@ impl Reply {
     }
 }
 
-pub(super) fn unexpected_reply() -> Failure {
+pub(crate) fn unexpected_reply() -> Failure {
     Failure::Refused("a reply does not have the expected form".to_owned())
 }
 
