@@ -12,6 +12,8 @@ use tinykv_cluster::resp::{Answer, Connection, command};
 /// The number of keys that [`fill`] writes.
 const KEYS: u64 = 10;
 
+const LIBRARY: &str = "#!lua name=shop\nredis.register_function('price', function() return 7 end)";
+
 /// Starts a cluster, and connects to its Redis port.
 fn start(stores: usize) -> (Cluster, Connection) {
     let mut cluster = Cluster::new(crate::binary(), 1, stores).expect("a plan");

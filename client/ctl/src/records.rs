@@ -42,7 +42,7 @@ pub(crate) use container::{Compression, Encoder};
 pub(crate) use encoding::TextEncoding;
 pub(crate) use escapes::Backslash;
 pub(crate) use json::WrittenRecord;
-pub(crate) use reader::{Lookahead, Outcome, Reader};
+pub(crate) use reader::{Decompressed, Lookahead, Outcome, Reader};
 pub(crate) use utc_time::UtcTime;
 pub(crate) use writer::{FileFormat, Writer};
 

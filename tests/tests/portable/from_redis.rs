@@ -1,11 +1,11 @@
-//! `import redis://`, from servers that the test starts.
+//! `import redis://` and `import dump.rdb`, from servers that the test starts.
 
 use std::process::{Child, Command, Stdio};
 
 use tinykv_cluster::resp::{Answer, Connection};
 use tinykv_cluster::{Cluster, free_ports, skip};
 
-use super::{contents, fill, run, start};
+use super::{LIBRARY, contents, fill, run, start};
 
 /// A server with the password `se/cret`, which ends with the test.
 struct Server(Child);
@@ -100,4 +100,61 @@ fn a_running_redis_is_imported() {
     ));
     let expiries = "HPEXPIRETIME k:hash FIELDS 2 f7 f8; HPEXPIRETIME k:~ FIELDS 2 a z";
     assert_eq!(run(&mut tinykv, expiries), run(&mut valkey, expiries));
+}
+
+#[test]
+fn an_rdb_file_is_imported_unless_it_is_damaged() {
+    let (cluster, mut tinykv) = start(1);
+    let Some((_redis, mut redis, address)) = Server::start("redis-server", &cluster) else {
+        return;
+    };
+    fill(&mut redis);
+    redis.call(&["FUNCTION", "LOAD", LIBRARY]).expect("a reply");
+    run(&mut redis, "PFADD visitors a b c; SAVE");
+    let file = std::fs::read(cluster.log_dir().join("dump.rdb")).expect("a snapshot");
+    let (body, checksum) = file.split_at(file.len() - 8);
+    let damaged: [(&[&[u8]], _); 5] = [
+        (&[&file[..file.len() / 2]], "cut off"),
+        (&[body, b"12345678"], "checksum"),
+        (&[b"REDIS0099", &file[9..]], "RDB version 99"),
+        (
+            &[&body[..body.len() - 1], b"\0\x01k\x80\xff\0\0\0", checksum],
+            "a length",
+        ),
+        (&[&file, b"*1\r\n$8\r\nFLUSHALL\r\n"], "AOF"),
+    ];
+    for (parts, sentence) in damaged {
+        std::fs::write(cluster.log_dir().join("bad"), parts.concat()).expect("written");
+        cluster.assert_refused("import bad", sentence);
+    }
+    assert_eq!(cluster.json("count")["count"], 0);
+    cluster.json("import dump.rdb");
+    assert_eq!(contents(&mut tinykv), contents(&mut redis));
+    assert_eq!(
+        run(&mut tinykv, "PFCOUNT visitors; FCALL price 0"),
+        [3, 7].map(Answer::Integer)
+    );
+
+    run(&mut tinykv, "FUNCTION FLUSH");
+    run(
+        &mut redis,
+        "FLUSHALL; ACL SETUSER ada; CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru",
+    );
+    let told = cluster
+        .ctl(&["import", &format!("redis://:se%2Fcret@{address}")])
+        .stderr;
+    let told = String::from_utf8_lossy(&told);
+    assert!(
+        told.contains(": ada") && told.contains("allkeys-lru"),
+        "{told}"
+    );
+    run(&mut tinykv, "FCALL price 0");
+
+    run(
+        &mut redis,
+        "SETRANGE huge 9000000 x; SET later 1; SELECT 16; SET far 1; SAVE",
+    );
+    cluster.assert_refused("import --check dump.rdb", "`far` of database 16");
+    cluster.assert_refused("import dump.rdb", "`huge` of database 0");
+    assert_eq!(run(&mut tinykv, "GET later"), [Answer::bulk("1")]);
 }

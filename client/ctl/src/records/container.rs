@@ -97,9 +97,6 @@ impl<W: Write> Encoder<W> {
 const SPREADSHEET_HINT: &str = "this is a spreadsheet file (xlsx, xls or ods); save the sheet as CSV in UTF-8, \
                            and import that";
 
-const RDB_HINT: &str = "this is a Redis RDB file; start redis-server with it, and run \
-                   `tinykv-ctl import redis://HOST:PORT`";
-
 const AOF_HINT: &str = "this file holds Redis commands (AOF); send it to TinyKV's Redis port with \
                    `redis-cli -p PORT --pipe < FILE`";
 
@@ -158,9 +155,6 @@ pub(super) fn detect_unsupported(head: &[u8]) -> Option<&'static str> {
     if head.starts_with(b"PK\x03\x04") && (has(b"xl/work") || has(b"opendocument.spreadsheet")) {
         return Some(SPREADSHEET_HINT);
     }
-    if is_rdb(head) {
-        return Some(RDB_HINT);
-    }
     if is_aof(head) {
         return Some(AOF_HINT);
     }
@@ -176,7 +170,7 @@ pub(super) fn detect_unsupported(head: &[u8]) -> Option<&'static str> {
 }
 
 /// Detects an RDB file: nine bytes of name and version, followed by an opcode.
-fn is_rdb(head: &[u8]) -> bool {
+pub(super) fn is_rdb(head: &[u8]) -> bool {
     (head.starts_with(b"REDIS0") || head.starts_with(b"VALKEY0"))
         && head.get(9).is_some_and(|code| *code >= 0xf0)
 }

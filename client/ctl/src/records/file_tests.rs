@@ -26,8 +26,7 @@ fn export(name: &str, pairs: &[(&str, &str)]) -> Vec<u8> {
 /// Returns the records and the warnings, or the first problem.
 fn import(file: &[u8]) -> Result<(Vec<Record>, String), Problem> {
     let reader = Reader::open(
-        Cursor::new(file.to_vec()),
-        Lookahead::Whole,
+        Decompressed::open(Cursor::new(file.to_vec()), Lookahead::Whole)?,
         &FormatOptions::default(),
     )?;
     let mut records = Vec::new();
@@ -98,10 +97,9 @@ fn truncated_compressed_files_are_refused() {
 fn foreign_formats_are_refused_by_name() {
     let tar = [&b"a.csv"[..], &[0; 252], b"ustar\0"].concat();
     let snapshot = [&[0; 16][..], b"\xed\xda\x0c\xed"].concat();
-    let files: [(&[u8], &str); 8] = [
+    let files: [(&[u8], &str); 7] = [
         (b"PK\x03\x04\x14\0a.csv", "zip"),
         (b"PK\x03\x04\x14\0xl/workbook.xml", "xlsx"),
-        (b"REDIS0011\xfa\x09redis-ver", "RDB"),
         (b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n", "AOF"),
         (b"BZh91AY&SY\x01", "bzip2"),
         (b"\xfd7zXZ\0\0", "xz"),
@@ -113,6 +111,8 @@ fn foreign_formats_are_refused_by_name() {
         assert!(problem.what.contains(name), "{name}: {problem}");
     }
     assert!(import(b"REDIS0011\tversion\n").is_ok());
+    assert!(!container::is_rdb(b"REDIS0011\tversion\n"));
+    assert!(container::is_rdb(b"REDIS0011\xfa\x09redis-ver"));
 }
 
 #[test]

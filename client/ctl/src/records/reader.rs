@@ -3,6 +3,7 @@
 use std::io::{self, BufReader, Cursor, Read};
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8};
 use tinykv_keys::{check_key, check_value};
 
@@ -46,6 +47,21 @@ pub(crate) struct Outcome {
     pub(crate) layout: String,
     /// Signs that the file is incomplete or was misread, and changes made to its values.
     pub(crate) warnings: Vec<String>,
+    /// A list of Redis's keys that were skipped. The import writes the others, and then fails.
+    pub(crate) left_out: Option<String>,
+    /// The texts of Redis's libraries of functions.
+    pub(crate) libraries: Vec<Bytes>,
+}
+
+/// An input without its compression, whose beginning has been read.
+pub(crate) struct Decompressed {
+    /// The beginning.
+    raw: Vec<u8>,
+    /// Whether nothing follows the beginning.
+    whole: bool,
+    /// The rest.
+    input: Box<dyn Read + Send>,
+    compression: Option<Compression>,
 }
 
 /// A reader for a file whose format has been detected.
@@ -59,23 +75,48 @@ pub(crate) struct Reader {
     head: Vec<u8>,
 }
 
-impl Reader {
-    /// Reads the beginning of the input and detects its format.
+impl Decompressed {
     pub(crate) fn open(
         input: impl Read + Send + 'static,
         patience: Lookahead,
-        choices: &FormatOptions,
-    ) -> Result<Reader, Problem> {
+    ) -> Result<Decompressed, Problem> {
         let failed = |error| Problem::from_read_error(1, &error);
         let mut input: Box<dyn Read + Send> = Box::new(input);
         let (mut raw, mut whole) = read_head(&mut input, patience).map_err(failed)?;
-        let is_bytes = choices.encoding == Some(TextEncoding::Bytes);
         let compression = Compression::detect(&raw);
         if let Some(compression) = compression {
             let compressed = Box::new(Cursor::new(raw).chain(input));
             input = compression.decoder(compressed).map_err(failed)?;
             (raw, whole) = read_head(&mut input, patience).map_err(failed)?;
         }
+        Ok(Decompressed {
+            raw,
+            whole,
+            input,
+            compression,
+        })
+    }
+
+    /// Returns whether the input is a snapshot of Redis, which [`Reader`] does not read.
+    pub(crate) fn is_rdb(&self, choices: &FormatOptions) -> bool {
+        container::is_rdb(&self.raw) && choices.encoding != Some(TextEncoding::Bytes)
+    }
+
+    pub(crate) fn into_read(self) -> impl Read {
+        Cursor::new(self.raw).chain(self.input)
+    }
+}
+
+impl Reader {
+    /// Detects the format of an input.
+    pub(crate) fn open(input: Decompressed, choices: &FormatOptions) -> Result<Reader, Problem> {
+        let Decompressed {
+            raw,
+            whole,
+            input,
+            compression,
+        } = input;
+        let is_bytes = choices.encoding == Some(TextEncoding::Bytes);
         if let Some(advice) = container::detect_unsupported(&raw).filter(|_| !is_bytes) {
             return Err(Problem::fatal(1, advice.to_owned()));
         }
@@ -202,6 +243,7 @@ impl Reader {
         Outcome {
             layout: description,
             warnings,
+            ..Outcome::default()
         }
     }
 }

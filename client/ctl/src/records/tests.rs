@@ -15,7 +15,8 @@ type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 /// Returns the records and problems of a file.
 fn read(file: &[u8], choices: &FormatOptions) -> (Vec<Record>, Vec<String>) {
     let (mut records, mut problems) = (Vec::new(), Vec::new());
-    let reader = Reader::open(Cursor::new(file.to_vec()), Lookahead::Whole, choices);
+    let reader = Decompressed::open(Cursor::new(file.to_vec()), Lookahead::Whole)
+        .and_then(|it| Reader::open(it, choices));
     match reader {
         Err(problem) => problems.push(problem.to_string()),
         Ok(reader) => {

@@ -36,11 +36,12 @@ use tokio::sync::mpsc;
 
 use super::collections::Client;
 use super::key_kind::KeyKind;
+use super::libraries;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
 use crate::progress::{Progress, TransferStats, format_records};
-use crate::records::{Record, UtcTime};
+use crate::records::{Outcome, Record, UtcTime};
 use crate::signals::Signals;
 use check::CheckReport;
 use format_flags::FormatArgs;
@@ -60,6 +61,7 @@ Tables: TSV and CSV; the first row may name the columns [default: key, value].
 JSON: {\"key\":\"a\",\"value\":\"b\"} on lines or in an array, with key_base64 and value_base64 for \
 binary data; also the output of `etcdctl get -w json`.
 An optional third column or field, expires_at (2026-12-18T17:00:00Z), sets when a record expires.
+RDB: the snapshots of Redis up to 7.4 and of Valkey.
 Files compressed with gzip or zstd are decompressed.
 redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE] copies the keys of a running Redis; rediss:// uses TLS.
 
@@ -115,9 +117,12 @@ impl Import {
                 is_transactional: self.kind.txn,
             };
             let progress = Progress::new(source.bytes());
-            let checked = CheckReport::read(start(to_the_end)?, &progress).await;
+            let mut checked = CheckReport::read(start(to_the_end)?, &progress).await;
             progress.finish();
             warn(&checked.warnings);
+            if self.check {
+                checked.reject_left_out();
+            }
             let problems = checked.problems();
             if self.check {
                 checked.print(global.output());
@@ -144,7 +149,7 @@ impl Import {
         };
         let mut import = Importer {
             target,
-            warnings: Vec::new(),
+            input: Outcome::default(),
             resend: self.resend,
             window: Window::new(usize::from(self.concurrency)),
             progress: Progress::new(text_bytes),
@@ -155,13 +160,13 @@ impl Import {
         import.target.wait_for_commits().await;
         let took = import.progress.finish();
         if !source.is_file() {
-            warn(&import.warnings);
+            warn(&import.input.warnings);
         }
         import.totals.print(global.output(), took);
         let failure = match import.end {
             Some(failure) => failure,
             None => match import.totals.check_determined() {
-                Ok(()) => return Ok(()),
+                Ok(()) => return complete(import.input, global).await,
                 Err(failure) => failure,
             },
         };
@@ -169,6 +174,18 @@ impl Import {
             Input::File { .. } => failure.with_line(&import.totals.resume_hint()),
             Input::Redis(_) => failure,
         })
+    }
+}
+
+/// Ends an import whose records are all written: loads the libraries, and fails if anything was left out.
+async fn complete(input: Outcome, global: &Global) -> Result<(), Failure> {
+    match (
+        libraries::load(global, &input.libraries).await,
+        input.left_out,
+    ) {
+        (loaded, None) => loaded,
+        (Ok(()), Some(list)) => Err(Failure::Refused(list)),
+        (Err(failure), Some(list)) => Err(failure.with_line(&list)),
     }
 }
 
@@ -181,7 +198,8 @@ fn warn(warnings: &[String]) {
 /// The state of a running import.
 struct Importer {
     target: Target,
-    warnings: Vec<String>,
+    /// The findings of the reader, once it has ended.
+    input: Outcome,
     resend: bool,
     window: Window,
     progress: Progress,
@@ -226,7 +244,7 @@ impl Importer {
                     Some(ReaderEvent::Problem(problem)) => {
                         self.end_with(Failure::Refused(problem.to_string()));
                     }
-                    Some(ReaderEvent::Layout(outcome)) => self.warnings = outcome.warnings,
+                    Some(ReaderEvent::Layout(outcome)) => self.input = outcome,
                     None => more = false,
                 },
                 () = signals.next(), if more => {

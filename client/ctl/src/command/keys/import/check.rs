@@ -6,6 +6,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::read::{Batch, ReaderEvent};
+use crate::command::keys::libraries;
 use crate::output::{self, Output};
 use crate::progress::{Progress, TransferStats, format_records};
 use crate::records::{Problem, UtcTime, WrittenRecord};
@@ -31,6 +32,12 @@ pub(super) struct CheckReport {
     /// Signs that the file is incomplete or was misread.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
+    /// The first lines of Redis's libraries of functions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    libraries: Vec<String>,
+    /// A list of the keys that an import would skip.
+    #[serde(skip)]
+    left_out: Option<String>,
     /// The first records.
     first: Vec<WrittenRecord>,
     problems: Vec<ProblemCount>,
@@ -70,7 +77,13 @@ impl CheckReport {
                 }
                 ReaderEvent::Problem(problem) => checked.add_problem(problem),
                 ReaderEvent::Layout(outcome) => {
-                    (checked.read_as, checked.warnings) = (outcome.layout, outcome.warnings)
+                    (checked.read_as, checked.warnings) = (outcome.layout, outcome.warnings);
+                    checked.libraries = outcome
+                        .libraries
+                        .iter()
+                        .map(|it| libraries::title(it))
+                        .collect();
+                    checked.left_out = outcome.left_out;
                 }
             }
         }
@@ -99,6 +112,13 @@ impl CheckReport {
                 self.shown
                     .push(line.chars().take(PREVIEW_CHARACTERS_MAX).collect());
             }
+        }
+    }
+
+    /// Counts the keys that an import would skip as a problem.
+    pub(super) fn reject_left_out(&mut self) {
+        if let Some(list) = self.left_out.take() {
+            self.add_problem(Problem::at(0, None, list));
         }
     }
 
@@ -155,6 +175,9 @@ impl CheckReport {
                 "expired, not written: {}",
                 format_records(self.expired)
             ));
+        }
+        for title in &self.libraries {
+            output::print_line(&format!("would load the functions of `{title}`"));
         }
         for line in &self.shown {
             output::print_line(&format!("  {line}"));

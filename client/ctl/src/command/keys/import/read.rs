@@ -9,7 +9,8 @@ use std::ops::ControlFlow;
 
 use tokio::sync::mpsc;
 
-use crate::records::{FormatOptions, Lookahead, Outcome, Problem, Reader, Record};
+use super::redis::snapshot;
+use crate::records::{Decompressed, FormatOptions, Lookahead, Outcome, Problem, Reader, Record};
 
 /// Maximum number of records in a batch, which is the limit of one request to a store.
 pub(super) const BATCH_RECORDS_MAX: usize = 512;
@@ -88,7 +89,13 @@ pub(super) fn start(
     plan: ReaderOptions,
 ) -> std::io::Result<mpsc::Receiver<ReaderEvent>> {
     spawn(plan, move |each| {
-        match Reader::open(input, patience, &choices) {
+        let reader = match Decompressed::open(input, patience) {
+            Ok(input) if input.is_rdb(&choices) => {
+                return snapshot::read_file(input.into_read(), each);
+            }
+            input => input.and_then(|it| Reader::open(it, &choices)),
+        };
+        match reader {
             Ok(reader) => reader.run(each),
             Err(problem) => {
                 let _ends_anyway = each(Err(problem), false);

@@ -2,10 +2,12 @@
 //!
 //! Strings and small collections are read in pipelines. A second connection reads long collections page by
 //! page, under `WATCH`, so that a change between two pages is noticed. Such a collection gets no last record,
-//! and so is not published. Nothing is written to the server.
+//! and so is not published. Nothing is written to the server. [`snapshot`] makes the same records from RDB.
 
 mod pages;
+pub(super) mod snapshot;
 mod stream;
+pub(super) mod survey;
 
 use bytes::Bytes;
 use tinykv_command::value::CollectionKind;
@@ -23,6 +25,8 @@ use pages::{PAGE_BYTES, PAGE_ELEMENTS, Pages};
 /// Number of keys in one pipeline. The server buffers all their values.
 const SCAN_COUNT: &[u8] = b"128";
 
+const REFUSED: &str = "keys that cannot be imported";
+
 /// A server that has accepted the login.
 pub(super) struct Server {
     pipeline: Connection,
@@ -33,7 +37,7 @@ pub(super) struct Server {
     outcome: Outcome,
 }
 
-/// A key that `SCAN` returned.
+/// A key of a server or a snapshot.
 struct Key {
     database: Database,
     name: Bytes,
@@ -62,14 +66,10 @@ impl Server {
         };
         let mut outcome = Outcome {
             layout: address.to_string(),
-            warnings: Vec::new(),
+            warnings: survey::warnings(&mut pipeline)?,
+            ..Outcome::default()
         };
-        let cluster = pipeline.call(&[b"INFO", b"cluster"])?.text();
-        if cluster.is_ok_and(|it| it.contains("cluster_enabled:1")) {
-            outcome
-                .warnings
-                .push("the server is one node of a cluster; import from each primary".to_owned());
-        }
+        survey::read_libraries(&mut pipeline, &mut outcome)?;
         pager.has_field_expiry = pager.has_command(b"HPEXPIRETIME")?;
         Ok(Server {
             has_expiry_times: pipeline.has_command(b"PEXPIRETIME")?,
@@ -80,27 +80,24 @@ impl Server {
         })
     }
 
-    /// Passes all records to `each`. Keys that TinyKV cannot hold are skipped, and become one problem at the
-    /// end.
+    /// Passes all records to `each`. Keys that TinyKV cannot hold are skipped, and listed in the outcome.
     pub(super) fn run(mut self, each: RecordSink<'_>) -> Outcome {
-        let mut output = Output {
-            each,
-            records: 0,
-            refused: Report::default(),
-            changed: Report::default(),
-        };
+        let mut output = Output::new(each);
         let mut databases = std::mem::take(&mut self.databases).into_iter();
         let read = databases.try_for_each(|it| self.read_database(it, &mut output));
+        let is_whole = read.is_ok();
         let problems = [
             read.err()
                 .map(|it| format!("{}: {it}", self.outcome.layout)),
-            output.refused.describe("keys that cannot be imported"),
+            output.refused.describe(REFUSED),
             output
                 .changed
                 .describe("collections that changed while they were read, and are not imported"),
         ];
         let problems: Vec<String> = problems.into_iter().flatten().collect();
-        if !problems.is_empty() {
+        if is_whole {
+            self.outcome.left_out = (!problems.is_empty()).then(|| problems.join("\n"));
+        } else {
             let _ends_anyway = (output.each)(Err(Problem::at(0, None, problems.join("\n"))), false);
         }
         self.outcome
@@ -292,7 +289,16 @@ impl Key {
     }
 }
 
-impl Output<'_> {
+impl<'a> Output<'a> {
+    fn new(each: RecordSink<'a>) -> Output<'a> {
+        Output {
+            each,
+            records: 0,
+            refused: Report::default(),
+            changed: Report::default(),
+        }
+    }
+
     fn emit_chunk(
         &mut self,
         key: &Key,

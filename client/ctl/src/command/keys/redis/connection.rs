@@ -51,6 +51,9 @@ pub(crate) enum Reply {
     Array(Vec<Reply>),
 }
 
+/// The text of a reply to `INFO`.
+pub(crate) struct Info(pub(crate) String);
+
 impl Connection {
     pub(crate) fn open(address: &Address) -> Result<Connection, Failure> {
         let mut connection = Connection {
@@ -83,6 +86,15 @@ impl Connection {
     pub(crate) fn has_command(&mut self, name: &[u8]) -> Result<bool, Failure> {
         let reply = self.call(&[name])?;
         Ok(matches!(reply, Reply::Error(error) if error.contains("wrong number of arguments")))
+    }
+
+    /// Returns a section of `INFO`, which is empty if the server refuses the command.
+    pub(crate) fn info(&mut self, section: &str) -> Result<Info, Failure> {
+        Ok(Info(
+            self.call(&[b"INFO", section.as_bytes()])?
+                .text()
+                .unwrap_or_default(),
+        ))
     }
 
     pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Failure> {
@@ -156,6 +168,14 @@ impl Connection {
             ),
             _ => return Err(foreign()),
         })
+    }
+}
+
+impl Info {
+    pub(crate) fn field(&self, name: &str) -> Option<&str> {
+        self.0
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
     }
 }
 
