@@ -5,6 +5,7 @@ mod files;
 mod from_redis;
 mod functions;
 mod strings;
+mod to_redis;
 
 use tinykv_cluster::Cluster;
 use tinykv_cluster::resp::{Answer, Connection, command};

@@ -8,11 +8,11 @@ use tinykv_cluster::{Cluster, free_ports, skip};
 use super::{LIBRARY, contents, fill, run, start};
 
 /// A server with the password `se/cret`, which ends with the test.
-struct Server(Child);
+pub(super) struct Server(Child);
 
 impl Server {
     /// Returns the server, a connection and the address, or `None` if the program is missing.
-    fn start(program: &str, cluster: &Cluster) -> Option<(Server, Connection, String)> {
+    pub(super) fn start(program: &str, cluster: &Cluster) -> Option<(Server, Connection, String)> {
         let port = free_ports(1).expect("a port")[0].to_string();
         let process = Command::new(program)
             .args(["--bind", "127.0.0.1", "--port", &port, "--save", ""])

@@ -76,6 +76,11 @@ pub(crate) struct Range {
 }
 
 impl Range {
+    /// Returns the text of the start key, and whether an end key follows it.
+    pub(super) fn start_text(&self) -> Option<(&str, bool)> {
+        Some((self.from.as_deref()?, self.to.is_some()))
+    }
+
     /// Returns the start key and the exclusive end key. An empty end key means unbounded.
     pub(crate) fn bounds(&self, global: &Global) -> Result<(Bytes, Bytes), Failure> {
         let parse = |text: &Option<String>| -> Result<Bytes, Failure> {

@@ -6,10 +6,12 @@
 //! reads the output unchanged and restores each record byte for byte, with its expiry time.
 //!
 //! With `--txn`, the transactional keys are exported, all read at one timestamp (`live`). With
-//! `--data-dir`, the records are read from a stopped store (`stopped`).
+//! `--data-dir`, the records are read from a stopped store (`stopped`). A URL in place of the file
+//! names a Redis server (`redis`).
 
 mod live;
 mod raw;
+mod redis;
 mod sink;
 mod stopped;
 
@@ -17,15 +19,18 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use serde::Serialize;
+use tinykv_client::Scan;
 use tinykv_types::portable::Chunk;
 
 use super::data;
 use super::key_kind::KeyKind;
+use super::redis::address::Address;
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
 use crate::progress::{Progress, TransferStats};
 use crate::records::{Encoder, FileFormat, RecordFormat, UtcTime, Writer};
+use raw::Destination;
 use sink::Sink;
 
 /// Number of bytes to buffer before each write.
@@ -44,6 +49,9 @@ A record that expires has a third column or field, expires_at. CSV, for spreadsh
 a cell that a spreadsheet would interpret as a formula gets a leading apostrophe, which import removes. \
 Redis's collections need JSON.
 
+A URL redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], alone or as --file, copies the keys and functions to \
+an empty Redis; rediss:// uses TLS. Stop the writers first.
+
 --data-dir reads the disk of a stopped store and changes nothing there. Data whose checksum is wrong is \
 skipped and listed, with exit code 1. A store holds only the regions that have a replica on it: export \
 several stores to get all regions.")]
@@ -53,8 +61,8 @@ pub(crate) struct Export {
     /// File to write, compressed if it ends in .gz or .zst; - for standard output [default: -]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Overwrite an existing file
-    #[arg(long, requires = "file")]
+    /// Overwrite an existing file, or keys of the same names in Redis
+    #[arg(long)]
     yes: bool,
     /// Format of the records [default: from the file extension (.jsonl, .json, .csv), otherwise
     /// tsv]
@@ -68,6 +76,14 @@ pub(crate) struct Export {
     /// Read the data directory of a stopped store instead of the cluster
     #[arg(long, value_name = "DIR", conflicts_with = "keyspace")]
     data_dir: Option<PathBuf>,
+    /// Password of the Redis server, if its URL has none
+    #[arg(
+        long,
+        value_name = "PASSWORD",
+        env = "REDISCLI_AUTH",
+        hide_env_values = true
+    )]
+    redis_password: Option<String>,
 }
 
 /// The summary of an export.
@@ -108,6 +124,50 @@ impl ExportSummary {
 
 impl Export {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let Some((address, range)) = self.redis_destination(global)? else {
+            return self.write_file(global).await;
+        };
+        if self.kind.txn || self.data_dir.is_some() || self.records.is_some() {
+            return Err(Failure::Refused(
+                "--txn, --data-dir and --records need a file, not Redis".to_owned(),
+            ));
+        }
+        let mut server = redis::Server::open(&address).map_err(|it| address.attribute(it))?;
+        if !self.yes {
+            server.check_empty().map_err(|it| address.attribute(it))?;
+        }
+        Box::pin(server.copy(global, range, &self.kind)).await
+    }
+
+    /// Returns the server and the range, if the file or the start key is a URL of Redis.
+    fn redis_destination(&self, global: &Global) -> Result<Option<(Address, Scan)>, Failure> {
+        let parse = |text: &str| Address::parse(text, self.redis_password.as_deref());
+        if let Some(file) = &self.file {
+            let (lower, upper) = self.range.bounds(global)?;
+            return Ok(parse(&file.to_string_lossy())?.map(|it| {
+                (
+                    it,
+                    Scan {
+                        lower,
+                        upper,
+                        ..Scan::default()
+                    },
+                )
+            }));
+        }
+        let (start, has_end) = self.range.start_text().unwrap_or_default();
+        match parse(start)? {
+            Some(_) if has_end => Err(Failure::Refused(
+                "to copy a range to Redis, give its URL as --file".to_owned(),
+            )),
+            None if self.yes => Err(Failure::Refused(
+                "--yes needs --file, or the URL of a Redis server".to_owned(),
+            )),
+            address => Ok(address.map(|it| (it, Scan::default()))),
+        }
+    }
+
+    async fn write_file(self, global: &Global) -> Result<(), Failure> {
         let (lower, upper) = self.range.bounds(global)?;
         let file = self.file.filter(|file| file.as_os_str() != "-");
         let format = FileFormat::choose(file.as_deref(), self.records).map_err(Failure::Refused)?;
@@ -148,7 +208,7 @@ impl Export {
 }
 
 enum CopyError {
-    /// The records could not be read, or cannot be represented in the output format.
+    /// The records could not be read, or the output format or the server cannot take them.
     Read(Failure),
     Write(io::Error),
 }
@@ -188,34 +248,6 @@ impl<'a> BatchWriter<'a> {
         })
     }
 
-    fn add(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        expires_at: Option<UtcTime>,
-    ) -> Result<(), CopyError> {
-        self.writer
-            .add(&mut self.text, key, value, expires_at)
-            .map_err(|what| CopyError::Read(Failure::Refused(what)))?;
-        self.moved.add(key, value);
-        self.write_if_full()
-    }
-
-    /// Adds the next chunk of a collection, without its expired fields, as one or more records.
-    fn add_chunk(&mut self, key: &[u8], mut chunk: Chunk) -> Result<(), CopyError> {
-        let now = UtcTime::now().into();
-        chunk.elements.retain(|element| !element.is_expired(now));
-        chunk.offset = self.elements;
-        self.elements = if chunk.is_last { 0 } else { chunk.end() };
-        for chunk in chunk.split().into_iter().filter(|it| it.end() > 0) {
-            self.moved.add(key, &chunk.encode());
-            let added = self.writer.add_chunk(&mut self.text, key, chunk);
-            added.map_err(|what| CopyError::Read(Failure::Refused(what)))?;
-            self.write_if_full()?;
-        }
-        Ok(())
-    }
-
     fn write_if_full(&mut self) -> Result<(), CopyError> {
         match self.text.len() >= WRITE_BUFFER_BYTES {
             true => self.write(),
@@ -245,6 +277,36 @@ impl<'a> BatchWriter<'a> {
         let written = self.text.len() as u64;
         self.progress.advance(written, self.moved.records);
         self.text.clear();
+        Ok(())
+    }
+}
+
+impl Destination for BatchWriter<'_> {
+    fn add(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires_at: Option<UtcTime>,
+    ) -> Result<(), CopyError> {
+        self.writer
+            .add(&mut self.text, key, value, expires_at)
+            .map_err(|what| CopyError::Read(Failure::Refused(what)))?;
+        self.moved.add(key, value);
+        self.write_if_full()
+    }
+
+    /// Adds the next chunk of a collection, without its expired fields, as one or more records.
+    fn add_chunk(&mut self, key: &[u8], mut chunk: Chunk) -> Result<(), CopyError> {
+        let now = UtcTime::now().into();
+        chunk.elements.retain(|element| !element.is_expired(now));
+        chunk.offset = self.elements;
+        self.elements = if chunk.is_last { 0 } else { chunk.end() };
+        for chunk in chunk.split().into_iter().filter(|it| it.end() > 0) {
+            self.moved.add(key, &chunk.encode());
+            let added = self.writer.add_chunk(&mut self.text, key, chunk);
+            added.map_err(|what| CopyError::Read(Failure::Refused(what)))?;
+            self.write_if_full()?;
+        }
         Ok(())
     }
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_client::Scan;
 
-use super::{BatchWriter, CopyError, ExportSummary, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT, raw};
+use super::raw::{self, Destination};
+use super::{BatchWriter, CopyError, ExportSummary, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};
 use crate::command::keys::collections::Client;
 use crate::command::keys::data;
 use crate::command::keys::key_kind::KeyKind;
@@ -38,20 +39,26 @@ pub(super) async fn copy(
         raw::copy(&Client::new(global), range.clone(), &mut batches).await?;
     }
     let mut exported = batches.finish()?;
+    if kind.keyspace.is_none() {
+        exported
+            .left_out
+            .extend(other_keys(global, range, kind).await);
+    }
+    Ok(exported)
+}
+
+/// Describes the range's keys of the other kind, if it may have any.
+pub(super) async fn other_keys(global: &Global, range: Scan, kind: &KeyKind) -> Option<String> {
     let other = if kind.txn {
         RAW_LEFT_OUT
     } else {
         TRANSACTIONAL_LEFT_OUT
     };
-    if kind.keyspace.is_none() {
-        match tokio::time::timeout(PROBE_TIMEOUT, has_other_keys(global, range, kind)).await {
-            Ok(Ok(false)) => {}
-            Ok(Ok(true)) => exported.left_out.push(other.to_owned()),
-            // The user may lack permission to read those keys, or a lock may block the read.
-            Ok(Err(_)) | Err(_) => exported.left_out.push(format!("if there are any, {other}")),
-        }
+    match tokio::time::timeout(PROBE_TIMEOUT, has_other_keys(global, range, kind)).await {
+        Ok(Ok(has_keys)) => has_keys.then(|| other.to_owned()),
+        // The user may lack permission to read those keys, or a lock may block the read.
+        Ok(Err(_)) | Err(_) => Some(format!("if there are any, {other}")),
     }
-    Ok(exported)
 }
 
 async fn has_other_keys(global: &Global, range: Scan, kind: &KeyKind) -> Result<bool, Failure> {

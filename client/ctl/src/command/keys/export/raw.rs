@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use tinykv_client::{Error, Scan};
-use tinykv_types::portable::{Answer, Request};
+use tinykv_types::portable::{Answer, Chunk, Request};
 use tinykv_types::unit::{Ending, Unit, UnitResult};
 
-use super::{BatchWriter, CopyError};
+use super::CopyError;
 use crate::command::keys::collections::{Client, build_unit, extract_answer};
 use crate::command::keys::data::key_end;
 use crate::failure::Failure;
@@ -23,9 +23,23 @@ const CALL_KEYS_MAX: usize = 128;
 /// A key, its string and its expiry.
 type StringRecord = (Bytes, Bytes, Option<UtcTime>);
 
-struct Exporter<'a, 'b> {
+/// The receiver of exported keys.
+pub(super) trait Destination {
+    /// Adds a string.
+    fn add(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires_at: Option<UtcTime>,
+    ) -> Result<(), CopyError>;
+
+    /// Adds the next chunk of a collection, without its expired fields.
+    fn add_chunk(&mut self, key: &[u8], chunk: Chunk) -> Result<(), CopyError>;
+}
+
+struct Exporter<'a> {
     client: &'a Client,
-    batches: &'a mut BatchWriter<'b>,
+    destination: &'a mut dyn Destination,
     /// The strings that are read and not yet written, in order.
     strings: VecDeque<StringRecord>,
     /// Whether a collection was found, which shows that the cluster can dump keys.
@@ -36,7 +50,7 @@ struct Exporter<'a, 'b> {
 pub(super) async fn copy(
     client: &Client,
     range: Scan,
-    batches: &mut BatchWriter<'_>,
+    destination: &mut dyn Destination,
 ) -> Result<(), CopyError> {
     let mut string_scan = client.raw.scan_with_expiry(range.clone());
     let mut key_scan = client.raw.scan_with_expiry(Scan {
@@ -45,7 +59,7 @@ pub(super) async fn copy(
     });
     let mut exporter = Exporter {
         client,
-        batches,
+        destination,
         strings: VecDeque::new(),
         has_collections: false,
     };
@@ -87,10 +101,10 @@ pub(super) async fn copy(
     }
 }
 
-impl Exporter<'_, '_> {
+impl Exporter<'_> {
     fn write_strings(&mut self, last: &Bytes) -> Result<(), CopyError> {
         while let Some((key, value, expires_at)) = self.strings.pop_front_if(|it| it.0 <= *last) {
-            self.batches.add(&key, &value, expires_at)?;
+            self.destination.add(&key, &value, expires_at)?;
         }
         Ok(())
     }
@@ -132,7 +146,7 @@ impl Exporter<'_, '_> {
             });
             let page = scan.next_page().await.map_err(CopyError::read)?;
             if let Some([(_, value, left)]) = page.as_deref() {
-                self.batches
+                self.destination
                     .add(key, value, left.map(|it| UtcTime::now().plus(it)))?;
                 return Ok(true);
             }
@@ -143,10 +157,12 @@ impl Exporter<'_, '_> {
     async fn write_dump(&mut self, key: &Bytes, mut result: UnitResult) -> Result<(), CopyError> {
         while result.ending != Ending::WatchFailed {
             let next = match extract_answer(key, &result).map_err(CopyError::read)? {
-                Answer::Chunk(chunk) if chunk.is_last => return self.batches.add_chunk(key, chunk),
+                Answer::Chunk(chunk) if chunk.is_last => {
+                    return self.destination.add_chunk(key, chunk);
+                }
                 Answer::Chunk(chunk) => {
                     let offset = chunk.end();
-                    self.batches.add_chunk(key, chunk)?;
+                    self.destination.add_chunk(key, chunk)?;
                     Unit {
                         watched: result.observed,
                         observed: vec![key.clone()],

@@ -8,6 +8,7 @@ use tinykv_command::value::StoredValue;
 use tinykv_offline::{Damage, OfflineError, StoppedStore};
 use tinykv_types::portable::Chunk;
 
+use super::raw::Destination;
 use super::{BatchWriter, CopyError, ExportSummary, RAW_LEFT_OUT, TRANSACTIONAL_LEFT_OUT};
 use crate::failure::Failure;
 use crate::global::Global;
