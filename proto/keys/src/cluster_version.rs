@@ -58,6 +58,9 @@ pub const DRAFTS_FROM: u32 = 7;
 /// Redis's HyperLogLogs, geospatial indexes, functions, `DUMP` and `RESTORE`.
 pub const ALL_DATA_COMMANDS_FROM: u32 = 7;
 
+/// Units that apply Redis's replication stream.
+pub const REPLAY_FROM: u32 = 7;
+
 /// Copies of placement's state, on stores and in backups.
 pub const STATE_COPIES_FROM: u32 = 7;
 

@@ -17,6 +17,7 @@ mod hyperloglogs;
 mod keys;
 mod listing;
 mod lists;
+pub mod replay;
 mod sampling;
 mod scan;
 pub(crate) mod scripting;
@@ -226,6 +227,13 @@ pub(crate) fn raw_keys(words: &[Bytes], database: Database) -> Vec<(Bytes, Acces
     let Some(Command { spec, .. }) = words.first().and_then(|name| lookup(name)) else {
         return Vec::new();
     };
+    if spec.name == replay::NAME {
+        let inner = words.get(replay::HEADER_WORDS..).unwrap_or_default();
+        return match inner.first().is_some_and(|it| keyword(it) == replay::NAME) {
+            true => Vec::new(),
+            false => raw_keys(inner, database),
+        };
+    }
     let named = |word: &Bytes| number::parse(word).and_then(Database::new);
     let mut keys = Vec::new();
     let mut add = |database: Option<Database>, at: usize| {

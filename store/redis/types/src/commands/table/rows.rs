@@ -9,8 +9,8 @@ use crate::commands::geo::search::Syntax::{Radius, RadiusByMember, Search, Searc
 use crate::commands::sorted_ranges::RangeKind::{Lex, Rank, Score};
 use crate::commands::{
     Spec, bitfield, bitmaps, combine, expiry, field_expiry, geo, hashes, hyperloglogs, keys,
-    listing, lists, sampling, scan, scripting, server, sets, sorted_ranges, sorted_sets, sorting,
-    streams, strings,
+    listing, lists, replay, sampling, scan, scripting, server, sets, sorted_ranges, sorted_sets,
+    sorting, streams, strings,
 };
 use crate::portable::request;
 use crate::tree::Direction::{Backward, Forward};
@@ -474,6 +474,8 @@ pub(super) static ROWS: &[Command] = rows! {
             "Writes a chunk without replacing anything";
         "chunk.build" -5 [write denyoom] ONE_KEY request::build()
             "Adds a chunk to a draft";
+        "replay.apply" -4 [write] NO_KEY replay::apply()
+            "Applies a command that a Redis server has replicated";
     }
     "server" for Scripts {
         "info" -1 [loading stale] NO_KEY server::info()
