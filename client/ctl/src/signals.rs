@@ -1,5 +1,7 @@
 //! The signals that end a command.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use futures::future::OptionFuture;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -33,6 +35,31 @@ impl Signals {
             _ = self.terminate.recv() => {}
             Some(_) = OptionFuture::from(self.hang_up.as_mut().map(Signal::recv)) => {}
         }
+    }
+}
+
+/// The first Ctrl-C, for a command that blocks its runtime. A second one kills the process.
+pub(crate) struct Interrupt(&'static AtomicBool);
+
+impl Interrupt {
+    pub(crate) fn catch_once() -> Interrupt {
+        static HAS_COME: AtomicBool = AtomicBool::new(false);
+        extern "C" fn on_signal(_: libc::c_int) {
+            HAS_COME.store(true, Ordering::SeqCst);
+        }
+        // SAFETY: zeros are a valid `sigaction`, and the handler only stores to an atomic.
+        let result = unsafe {
+            let mut action: libc::sigaction = std::mem::zeroed();
+            action.sa_sigaction = on_signal as *const () as libc::sighandler_t;
+            action.sa_flags = libc::SA_RESETHAND | libc::SA_RESTART;
+            libc::sigaction(libc::SIGINT, &raw const action, std::ptr::null_mut())
+        };
+        assert_eq!(result, 0, "SIGINT can be caught");
+        Interrupt(&HAS_COME)
+    }
+
+    pub(crate) fn has_come(&self) -> bool {
+        self.0.load(Ordering::SeqCst)
     }
 }
 

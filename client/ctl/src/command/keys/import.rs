@@ -14,6 +14,7 @@
 //! it.
 
 mod check;
+mod follow;
 mod format_flags;
 mod input;
 mod load;
@@ -30,6 +31,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -44,6 +46,7 @@ use crate::progress::{Progress, TransferStats, format_records};
 use crate::records::{Outcome, Record, UtcTime};
 use crate::signals::Signals;
 use check::CheckReport;
+use follow::Follow;
 use format_flags::FormatArgs;
 use input::Input;
 use outcome::BatchOutcome;
@@ -74,6 +77,13 @@ pub(crate) struct Import {
     /// Write nothing; show what would be written and all errors
     #[arg(long)]
     check: bool,
+    /// Copy a Redis into an empty cluster as its replica, and apply its writes until Ctrl-C; continues an
+    /// interrupted move
+    #[arg(long, conflicts_with_all = ["check", "skip", "txn"])]
+    follow: bool,
+    /// With --follow, first remove ALL raw keys and functions from the cluster, and start over
+    #[arg(long, requires = "follow")]
+    replace: bool,
     /// Number of leading records to skip; an interrupted import prints the number to resume from
     #[arg(
         long,
@@ -106,6 +116,20 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let source = Input::open(self.file.as_deref(), self.redis_password.as_deref())?;
+        if self.follow {
+            let Input::Redis(address) = &source else {
+                return Err(Failure::Refused(
+                    "--follow needs the URL of a Redis server".to_owned(),
+                ));
+            };
+            let follow = Follow {
+                global,
+                address,
+                replaces: self.replace,
+                concurrency: self.concurrency.into(),
+            };
+            return Box::pin(follow.run()).await;
+        }
         let start = |plan| source.start(self.reading.format_options(), plan);
         let mut account = Totals::default();
         let mut text_bytes = None;
@@ -156,7 +180,7 @@ impl Import {
             totals: account,
             end: None,
         };
-        import.drive(batches, Signals::listen()?).await;
+        import.drive(batches, Some(Signals::listen()?)).await;
         import.target.wait_for_commits().await;
         let took = import.progress.finish();
         if !source.is_file() {
@@ -211,7 +235,11 @@ struct Importer {
 impl Importer {
     /// Reads and writes batches until the input ends or the import is stopped. Returns once no
     /// batch is in flight.
-    async fn drive(&mut self, mut batches: mpsc::Receiver<ReaderEvent>, mut signals: Signals) {
+    async fn drive(
+        &mut self,
+        mut batches: mpsc::Receiver<ReaderEvent>,
+        mut signals: Option<Signals>,
+    ) {
         let mut in_progress = FuturesUnordered::new();
         let mut next: Option<Batch> = None;
         let mut more = true;
@@ -247,7 +275,7 @@ impl Importer {
                     Some(ReaderEvent::Layout(outcome)) => self.input = outcome,
                     None => more = false,
                 },
-                () = signals.next(), if more => {
+                Some(()) = OptionFuture::from(signals.as_mut().map(Signals::next)), if more => {
                     self.end_with(Failure::Refused("interrupted".to_owned()));
                 }
             }

@@ -4,10 +4,14 @@
 //! collection. A key that the server refuses is listed, and the export continues.
 
 use bytes::Bytes;
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tinykv_client::Scan;
+use tinykv_command::value::CollectionKind;
 use tinykv_keys::Database;
+use tinykv_types::commands::replay::{STATE_PREFIX, state_database};
 use tinykv_types::portable::Chunk;
-use tinykv_types::rdb::payload::{self, Dialect, Encoder};
+use tinykv_types::rdb::payload::{self, Dialect, Encoder, LengthForm};
 
 use super::raw::{self, Destination};
 use super::{CopyError, ExportSummary, live};
@@ -49,6 +53,8 @@ pub(super) struct Server {
     address: Address,
     connection: Connection,
     dialect: Dialect,
+    /// The server's form, once a stream has needed it.
+    length_form: Option<LengthForm>,
     selected: Database,
     /// The collection that is being read, unless it has become too long.
     encoder: Option<Encoder>,
@@ -76,6 +82,7 @@ impl Server {
                 _ => Dialect::Redis74,
             },
             selected: Database::default(),
+            length_form: None,
             encoder: None,
             unanswered: Vec::new(),
             unanswered_bytes: 0,
@@ -149,6 +156,31 @@ impl Server {
         }
     }
 
+    /// Has the server encode an entry of a telling length, under a key that exists only within one transaction.
+    fn find_length_form(&mut self) -> Result<LengthForm, Failure> {
+        self.receive()?;
+        // The server cannot compress random bytes, and puts 5 more before them.
+        let mut random = SmallRng::seed_from_u64(1);
+        let value: Vec<u8> = (0..(1 << 14) - 1 - 5).map(|_| random.random()).collect();
+        let key = [STATE_PREFIX.as_bytes(), &value[..16]].concat();
+        let queued: [&[&[u8]]; 4] = [
+            &[b"MULTI"],
+            &[b"XADD", &key, b"*", b"field", &value],
+            &[b"DUMP", &key],
+            &[b"DEL", &key],
+        ];
+        for words in queued {
+            self.connection.call(words)?.bytes()?;
+        }
+        let [_, dump, _] = self.connection.call(&[b"EXEC"])?.tuple()?;
+        let dump = dump.bytes()?;
+        let minimal = [&value[value.len() - 16..], b"\x7f\xff"].concat();
+        Ok(match dump.windows(minimal.len()).any(|it| it == minimal) {
+            true => LengthForm::Minimal,
+            false => LengthForm::Padded,
+        })
+    }
+
     fn wants(&self, database: Database) -> bool {
         self.address.database.is_none_or(|it| it == database)
     }
@@ -163,6 +195,9 @@ impl Server {
         let Some((database, name)) = Database::of(raw_key).filter(|it| self.wants(it.0)) else {
             return Ok(());
         };
+        if database == state_database() && name.starts_with(STATE_PREFIX.as_bytes()) {
+            return Ok(());
+        }
         let Some(payload) = payload.filter(|it| it.len() <= PAYLOAD_BYTES_MAX) else {
             self.refused.add(database, name, TOO_LONG);
             return Ok(());
@@ -234,7 +269,14 @@ impl Destination for Server {
 
     fn add_chunk(&mut self, key: &[u8], chunk: Chunk) -> Result<(), CopyError> {
         if chunk.offset == 0 {
-            self.encoder = Some(Encoder::new(chunk.kind));
+            if chunk.kind == CollectionKind::Stream && self.length_form.is_none() {
+                let form = self.find_length_form();
+                self.length_form =
+                    Some(form.map_err(|it| CopyError::Read(self.address.attribute(it)))?);
+            }
+            self.encoder = Some(
+                Encoder::new(chunk.kind).with_length_form(self.length_form.unwrap_or_default()),
+            );
         }
         if let Some(encoder) = &mut self.encoder {
             let now = UtcTime::now().into();

@@ -343,7 +343,7 @@ impl<'a> Output<'a> {
 }
 
 /// Returns database 0 and the others that have keys.
-fn list_databases(connection: &mut Connection) -> Result<Vec<Database>, Failure> {
+pub(super) fn list_databases(connection: &mut Connection) -> Result<Vec<Database>, Failure> {
     let info = connection.call(&[b"INFO", b"keyspace"])?.text();
     let info =
         info.map_err(|it| it.with_line("name one database in the URL, as in redis://HOST:PORT/0"))?;

@@ -16,7 +16,7 @@ use super::address::Address;
 use crate::failure::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const IO_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const IO_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Limits of one reply.
 const REPLY_BYTES_MAX: usize = 512 << 20;
@@ -26,9 +26,21 @@ const DEPTH_MAX: usize = 8;
 /// The description of [`Reply::TooLong`].
 pub(crate) const TOO_LONG: &str = "a value is longer than 8 MiB";
 
-trait Socket: Read + Write + Send {}
+trait Socket: Read + Write + Send {
+    fn tcp(&self) -> &TcpStream;
+}
 
-impl<T: Read + Write + Send> Socket for T {}
+impl Socket for TcpStream {
+    fn tcp(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Socket for StreamOwned<ClientConnection, TcpStream> {
+    fn tcp(&self) -> &TcpStream {
+        &self.sock
+    }
+}
 
 /// A connection that is logged in.
 pub(crate) struct Connection {
@@ -37,6 +49,8 @@ pub(crate) struct Connection {
     unsent: Vec<u8>,
     /// Whether the server has `HPEXPIRETIME`, which came with Redis 7.4.
     pub(crate) has_field_expiry: bool,
+    /// A longer string becomes [`Reply::TooLong`].
+    pub(crate) string_bytes_max: usize,
 }
 
 /// A reply. Its conversions fail with the text of an error.
@@ -63,6 +77,7 @@ impl Connection {
             ),
             unsent: Vec::new(),
             has_field_expiry: false,
+            string_bytes_max: VALUE_BYTES_MAX,
         };
         let login = match (&address.user[..], &address.password) {
             ([], None) => Reply::Null,
@@ -113,6 +128,11 @@ impl Connection {
 
     /// Returns the reply to the oldest unanswered command.
     pub(crate) fn receive(&mut self) -> Result<Reply, Failure> {
+        self.flush()?;
+        Reply::read(&mut self.socket, self.string_bytes_max)
+    }
+
+    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         if !self.unsent.is_empty() {
             let socket = self.socket.get_mut();
             socket
@@ -121,19 +141,65 @@ impl Connection {
                 .map_err(connection_failure)?;
             self.unsent.clear();
         }
-        self.read(0, &mut 0).map_err(connection_failure)
+        Ok(())
+    }
+
+    pub(crate) fn set_read_timeout(&self, timeout: Duration) -> Result<(), Failure> {
+        self.socket
+            .get_ref()
+            .tcp()
+            .set_read_timeout(Some(timeout))
+            .map_err(connection_failure)
+    }
+
+    /// Returns the next bytes unparsed; none if the read times out.
+    pub(crate) fn read_bytes<'a>(&mut self, buffer: &'a mut [u8]) -> Result<&'a [u8], Failure> {
+        match self.socket.read(buffer) {
+            Ok(0) => Err(connection_failure(ErrorKind::UnexpectedEof.into())),
+            Ok(len) => Ok(&buffer[..len]),
+            Err(error)
+                if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) =>
+            {
+                Ok(&[])
+            }
+            Err(error) => Err(connection_failure(error)),
+        }
+    }
+}
+
+impl Info {
+    pub(crate) fn field(&self, name: &str) -> Option<&str> {
+        self.0
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    }
+}
+
+impl Reply {
+    /// Reads a reply, and skips the strings in it that exceed a length.
+    pub(crate) fn read(input: &mut dyn BufRead, string_bytes_max: usize) -> Result<Reply, Failure> {
+        Reply::read_nested(input, string_bytes_max, 0, &mut 0).map_err(connection_failure)
     }
 
     /// Reads a reply, and adds its size in memory to `bytes`.
-    fn read(&mut self, depth: usize, bytes: &mut usize) -> io::Result<Reply> {
+    fn read_nested(
+        input: &mut dyn BufRead,
+        string_bytes_max: usize,
+        depth: usize,
+        bytes: &mut usize,
+    ) -> io::Result<Reply> {
         let foreign = || io::Error::other("the server does not answer in Redis's protocol");
         let mut line = Vec::new();
-        if (&mut self.socket)
-            .take(LINE_BYTES_MAX)
-            .read_until(b'\n', &mut line)?
-            == 0
-        {
-            return Err(ErrorKind::UnexpectedEof.into());
+        // Empty lines keep a replica's connection alive until its snapshot begins.
+        while matches!(line[..], [] | [b'\n']) {
+            line.clear();
+            if (&mut *input)
+                .take(LINE_BYTES_MAX)
+                .read_until(b'\n', &mut line)?
+                == 0
+            {
+                return Err(ErrorKind::UnexpectedEof.into());
+            }
         }
         *bytes += line.len() + size_of::<Reply>();
         if *bytes > REPLY_BYTES_MAX {
@@ -147,39 +213,26 @@ impl Connection {
             (b'+' | b':', _) => Reply::String(Bytes::copy_from_slice(rest)),
             (b'-', _) => Reply::Error(text.into_owned()),
             (b'$' | b'*', _) if text == "-1" => Reply::Null,
-            (b'$', Ok(len)) if len > VALUE_BYTES_MAX => {
-                io::copy(
-                    &mut (&mut self.socket).take(len as u64 + 2),
-                    &mut io::sink(),
-                )?;
+            (b'$', Ok(len)) if len > string_bytes_max => {
+                io::copy(&mut (&mut *input).take(len as u64 + 2), &mut io::sink())?;
                 Reply::TooLong
             }
             (b'$', Ok(len)) => {
                 let mut string = vec![0; len];
-                self.socket.read_exact(&mut string)?;
-                self.socket.read_exact(&mut [0; 2])?;
+                input.read_exact(&mut string)?;
+                input.read_exact(&mut [0; 2])?;
                 *bytes += len;
                 Reply::String(string.into())
             }
             (b'*', Ok(len)) if depth < DEPTH_MAX => Reply::Array(
                 (0..len)
-                    .map(|_| self.read(depth + 1, bytes))
+                    .map(|_| Reply::read_nested(input, string_bytes_max, depth + 1, bytes))
                     .collect::<io::Result<_>>()?,
             ),
             _ => return Err(foreign()),
         })
     }
-}
 
-impl Info {
-    pub(crate) fn field(&self, name: &str) -> Option<&str> {
-        self.0
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-    }
-}
-
-impl Reply {
     pub(crate) fn bytes(self) -> Result<Bytes, Failure> {
         match self {
             Reply::String(bytes) => Ok(bytes),
@@ -235,7 +288,7 @@ pub(crate) fn unexpected_reply() -> Failure {
     Failure::Refused("a reply does not have the expected form".to_owned())
 }
 
-fn connection_failure(error: io::Error) -> Failure {
+pub(crate) fn connection_failure(error: io::Error) -> Failure {
     Failure::Unreachable(match error.kind() {
         ErrorKind::WouldBlock => format!("no answer for {} s", IO_TIMEOUT.as_secs()),
         ErrorKind::UnexpectedEof => "the server closed the connection".to_owned(),
