@@ -2,6 +2,7 @@
 
 mod backups;
 mod files;
+mod follow;
 mod from_redis;
 mod functions;
 mod strings;

@@ -58,7 +58,8 @@ impl JobQueue {
         probe.output().await.is_ok_and(|it| it.status.success())
     }
 
-    fn driver(self, address: &str) -> Command {
+    /// Returns the program that adds and processes jobs on a server, as its standard input asks.
+    pub fn driver(self, address: &str) -> Command {
         let mut command = self.interpreter(match self {
             JobQueue::Bullmq => include_str!("jobs/bullmq_jobs.cjs"),
             JobQueue::Celery => include_str!("jobs/celery_jobs.py"),
