@@ -12,6 +12,7 @@ use tinykv_cluster::operator::split;
 use tinykv_cluster::{Cluster, Node, scenario, skip};
 use tinykv_env::OsEnv;
 use tinykv_types::commands;
+use tinykv_types::rdb::payload;
 
 use crate::tmpfs::Tmpfs;
 use crate::{TIME_LIMIT, binary, within_limit};
@@ -45,7 +46,7 @@ const READS: &str = "get @v, mget @v far, strlen @v, getrange @v 0 1, substr @v 
     pfcount @n far, geodist @z a b, geohash @z a, geopos @z c, georadius @z 0 0 1 m, \
     georadius_ro @z 0 0 1 m, georadiusbymember_ro @z a 1 m, geosearch @z frommember a bybox 1 1 m, \
     eval_ro RELAY 0 sunion @s far, evalsha_ro DIGEST 0 get @v, eval RELAY 0 mget @v far, \
-    fcall_ro read 0 get @v, function list";
+    fcall_ro read 0 get @v, function list, function dump, dump @l";
 
 /// Commands that change a key without adding data.
 const REMOVALS: &str = "del @l, unlink @v, getdel @v, getex @v ex 99, expire @l 99, pexpire @v 99, \
@@ -73,7 +74,7 @@ const ADDITIONS: &str = "set @n 1, mset @n 1, incr @v, decr @v, incrby @v 1, dec
     pfadd @n a, pfmerge @n far, geoadd @z 0 0 c, georadius @z -180 -85 99 km store @n, \
     georadiusbymember @z a 1 m store @n, geosearchstore @n @z frommember a byradius 1 m, \
     xgroup create @x other 0, xgroup createconsumer @x g d, eval RELAY 0 rpush @l 4, \
-    fcall relay 0 rpush @l 4, function load replace \"LIBRARY --changed\"";
+    fcall relay 0 rpush @l 4, restore @n 0 PAYLOAD, function load replace \"LIBRARY --changed\"";
 
 /// Served commands that run last, and only outside a transaction.
 const OTHERS: &str = "ping, echo x, select 0, time, info, role, wait 0 0, command count, \
@@ -250,6 +251,10 @@ fn connect(cluster: &Cluster) -> TcpStream {
 fn send(stream: &mut TcpStream, row: &str) {
     let lines = format!("{row}; ")
         .replace("; ", "\r\n")
+        .replace(
+            "PAYLOAD",
+            &format!("\"{}\"", payload::encode_string(b"v").escape_ascii()),
+        )
         .replace("LIBRARY", LIBRARY)
         .replace("RELAY", &format!("'{RELAY}'"))
         .replace(
@@ -262,5 +267,7 @@ fn send(stream: &mut TcpStream, row: &str) {
 /// Sends a connection's last row, and returns its replies.
 fn finish(mut stream: TcpStream, row: &str) -> String {
     send(&mut stream, &format!("{row}; quit"));
-    std::io::read_to_string(stream).expect("replies")
+    let mut replies = Vec::new();
+    stream.read_to_end(&mut replies).expect("replies");
+    String::from_utf8_lossy(&replies).into_owned()
 }

@@ -41,7 +41,7 @@ const TABLE: &[(Rank, &str)] = &[
          xrange a/x - +, xrevrange a/x + -, xread streams a/x 0, xpending a/x g, xinfo stream a/x, \
          pfcount a/p a/1, geodist a/g x y, geohash a/g x, geopos a/g x, georadius a/g 0 0 1 m, \
          georadius_ro a/g 0 0 1 m, georadiusbymember_ro a/g x 1 m, geosearch a/g frommember x bybox 1 1 m, \
-         fcall_ro none 1 a/1, fcall get 0 a/1, \
+         fcall_ro none 1 a/1, fcall get 0 a/1, dump a/none, \
          eval_ro return 1 a/1, evalsha_ro 0000000000000000000000000000000000000000 1 a/1, \
          eval \"redis.call('get','a/1')\" 0, eval \"redis.call('keys','a/*')\" 0, \
          subscribe a/c; unsubscribe, psubscribe a/*; punsubscribe, ssubscribe a/c; sunsubscribe, \
@@ -68,7 +68,7 @@ const TABLE: &[(Rank, &str)] = &[
          xgroup createconsumer a/x g c, xgroup delconsumer a/x g c, xgroup setid a/x g 0, xgroup destroy a/x g, \
          pfadd a/p x, pfmerge a/p a/1, geoadd a/g 0 0 x, georadius a/g 0 0 1 m store a/t, \
          georadiusbymember a/g x 1 m storedist a/t, geosearchstore a/t a/g frommember x bybox 1 1 m, \
-         fcall none 1 a/1, \
+         fcall none 1 a/1, restore a/t 0 x, \
          setbit a/b 0 1, bitfield a/b set u8 0 1, bitop not a/t a/b, sort a/l store a/t, \
          multi; publish a/c m; exec, eval \"redis.call('set','a/1',1)\" 0, \
          eval \"redis.call('publish','a/c',1)\" 0",
@@ -82,7 +82,7 @@ const TABLE: &[(Rank, &str)] = &[
          eval \"redis.call('keys','*')\" 0, config set notify-keyspace-events E$, \
          multi; config set notify-keyspace-events E$; exec, subscribe __keyevent@0__:set; unsubscribe, \
          fcall get 0 c/1, function list withcode, function load x, function delete x, \
-         multi; function delete x; exec, function flush, \
+         multi; function delete x; exec, function flush, function dump, function restore x, \
          script flush, script flush async, multi; script flush; exec",
     ),
 ];

@@ -5,7 +5,7 @@
 pub(super) const UNSUPPORTED_FEATURES: [(&str, &str); 7] = [
     ("debugging HyperLogLogs", "pfdebug pfselftest"),
     ("modules", "module"),
-    ("serialized values", "dump migrate restore restore-asking"),
+    ("sending keys to other servers", "migrate restore-asking"),
     ("swapping databases", "swapdb"),
     (
         "Redis's replication",

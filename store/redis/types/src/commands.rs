@@ -17,6 +17,7 @@ mod hyperloglogs;
 mod keys;
 mod listing;
 mod lists;
+pub(crate) mod payloads;
 pub mod replay;
 mod sampling;
 mod scan;
@@ -145,9 +146,8 @@ impl Spec {
     /// Returns the cluster version from which every leader knows the command.
     pub fn cluster_version(&self) -> u32 {
         match (self.group, self.name) {
-            ("hyperloglog" | "geo", _) | (_, "function" | "fcall" | "fcall_ro") => {
-                ALL_DATA_COMMANDS_FROM
-            }
+            ("hyperloglog" | "geo", _)
+            | (_, "function" | "fcall" | "fcall_ro" | "dump" | "restore") => ALL_DATA_COMMANDS_FROM,
             _ => UNITS_FROM,
         }
     }

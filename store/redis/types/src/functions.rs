@@ -30,6 +30,8 @@ pub const FLAGS: [&str; 5] = [
     "allow-cross-slot-keys",
 ];
 
+const TOO_LARGE: &str = "all libraries together may take at most 8 MiB";
+
 /// Runs a library's code. Returns its digest and its functions, or an error with its code.
 pub type Loader = fn(&[u8]) -> Result<(ScriptId, Vec<Function>), String>;
 
@@ -100,10 +102,7 @@ impl Libraries {
     /// Adds a library. After an error, the set must be discarded.
     fn insert(&mut self, library: Library) -> Outcome<()> {
         self.bytes += library.encoded_len_max();
-        ensure(
-            self.bytes <= codec::BYTES_MAX,
-            "all libraries together may take at most 8 MiB",
-        )?;
+        ensure(self.bytes <= codec::BYTES_MAX, TOO_LARGE)?;
         let library = Arc::new(library);
         let exists = |kind: &str, name: &[u8]| {
             Err(error(&format!("{kind} {} already exists", excerpt(name))))

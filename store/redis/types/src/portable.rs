@@ -7,9 +7,9 @@
 
 mod codec;
 pub mod draft;
-mod dump;
+pub(crate) mod dump;
 mod element;
-mod load;
+pub(crate) mod load;
 pub(crate) mod request;
 mod validator;
 

@@ -70,10 +70,12 @@ pub(crate) fn subcommands(name: &str) -> &'static [(&'static str, i64)] {
         "xinfo" => &[("consumers", 4), ("groups", 3), ("stream", -3), ("help", 2)],
         "function" => &[
             ("delete", 3),
+            ("dump", 2),
             ("flush", -2),
             ("kill", 2),
             ("list", -2),
             ("load", -3),
+            ("restore", -3),
             ("stats", 2),
             ("help", 2),
         ],

@@ -2,9 +2,12 @@
 
 use bytes::Bytes;
 
-use super::{FLAGS, Function, Libraries, Library, Loader, check_name, error_reply};
+use super::{
+    FLAGS, Function, Libraries, Library, Loader, TOO_LARGE, check_name, codec, error_reply,
+};
 use crate::commands::arguments::{Options, excerpt, help, keyword};
 use crate::failure::{Failure, Outcome, ensure, error, error_with_code};
+use crate::rdb::{self, payload};
 use crate::reply::Reply;
 use crate::{commands, glob};
 
@@ -14,6 +17,8 @@ const MATCH_STEPS_MAX: u64 = 64 << 20;
 const HELP: &[&str] = &[
     "DELETE <library>",
     "    Remove a library.",
+    "DUMP",
+    "    Return all libraries in serialized form.",
     "FLUSH [ASYNC|SYNC]",
     "    Remove all libraries.",
     "KILL",
@@ -22,6 +27,8 @@ const HELP: &[&str] = &[
     "    Describe the libraries and their functions.",
     "LOAD [REPLACE] <code>",
     "    Store a library for all stores, and return its name.",
+    "RESTORE <payload> [APPEND|REPLACE|FLUSH]",
+    "    Load the libraries from the reply of DUMP.",
     "STATS",
     "    Count the libraries and functions.",
 ];
@@ -51,7 +58,8 @@ impl Usage {
 /// Classifies the words of a `FUNCTION` command.
 pub fn usage(words: &[Bytes]) -> Usage {
     match words.get(1).map(|word| keyword(word)).as_deref() {
-        Some("load") => Usage::Load,
+        Some("load" | "restore") => Usage::Load,
+        Some("dump") => Usage::ReadCode,
         Some("delete") => Usage::Delete,
         Some("flush") => Usage::Flush,
         Some("list") if words.iter().any(|word| keyword(word) == "withcode") => Usage::ReadCode,
@@ -73,6 +81,11 @@ impl Libraries {
             "delete" => ensure(next.remove(&words[2]), "Library not found").map(|()| Reply::OK),
             "flush" => next.flush(words),
             "list" => self.list(Options(&words[2..])),
+            "dump" => {
+                let codes = Vec::from_iter(self.iter().map(|it| it.code.clone()));
+                Ok(Reply::Bulk(payload::encode_libraries(&codes)))
+            }
+            "restore" => next.restore(words, loader),
             "stats" => Ok(self.stats()),
             "kill" => Err(error_with_code(
                 "NOTBUSY No scripts in execution right now.",
@@ -96,6 +109,40 @@ impl Libraries {
         }
         self.insert(compile(code, loader)?)?;
         Ok(Reply::Bulk(name))
+    }
+
+    fn restore(&mut self, words: &[Bytes], loader: Loader) -> Outcome {
+        let policy = words.get(3).map(|word| keyword(word));
+        match policy.as_deref() {
+            _ if words.len() > 4 => return Err(too_many_arguments(words)),
+            None | Some("append" | "replace") => {}
+            Some("flush") => *self = Libraries::default(),
+            _ => {
+                return Err(error(
+                    "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
+                ));
+            }
+        }
+        // A compressed text is held in both forms.
+        let mut room = 2 * codec::BYTES_MAX;
+        let codes = payload::decode_libraries(&words[2], &mut |bytes| {
+            room = room.saturating_sub(bytes);
+            room > 0
+        });
+        let codes = codes.map_err(|cause| match cause {
+            rdb::Error::Stopped => error(TOO_LARGE),
+            cause => commands::payloads::refusal(cause),
+        })?;
+        // A function may have moved from one of the replaced libraries to another.
+        if policy.as_deref() == Some("replace") {
+            for code in &codes {
+                self.remove(&parse_name(code)?);
+            }
+        }
+        for code in &codes {
+            self.insert(compile(code, loader)?)?;
+        }
+        Ok(Reply::OK)
     }
 
     fn flush(&mut self, words: &[Bytes]) -> Outcome {

@@ -25,7 +25,7 @@ use crate::unit::Budget;
 use crate::workspace::PAGE_BYTES;
 
 /// Collects a chunk from consecutive runs of elements.
-pub(super) struct Collector {
+pub(crate) struct Collector {
     offset: u64,
     elements_max: usize,
     bytes_left: usize,
@@ -77,7 +77,7 @@ impl Source for Pages<'_> {
 }
 
 impl Collector {
-    pub(super) fn new(offset: u64, elements_max: usize, bytes_max: usize) -> Collector {
+    pub(crate) fn new(offset: u64, elements_max: usize, bytes_max: usize) -> Collector {
         Collector {
             offset,
             elements_max,
@@ -87,7 +87,7 @@ impl Collector {
         }
     }
 
-    pub(super) fn collect(mut self, cx: &mut Context<'_>, tree: Tree) -> Outcome<Chunk> {
+    pub(crate) fn collect(mut self, cx: &mut Context<'_>, tree: Tree) -> Outcome<Chunk> {
         let (kind, expires_at) = (tree.collection.kind, tree.expires_at);
         match kind {
             CollectionKind::List => {

@@ -59,7 +59,7 @@ pub(super) fn compare(cx: &mut Context<'_>, word: &Bytes, chunk: &Chunk) -> Outc
     })
 }
 
-pub(super) fn load(
+pub(crate) fn load(
     cx: &mut Context<'_>,
     word: &Bytes,
     chunk: &Chunk,

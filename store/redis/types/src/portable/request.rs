@@ -236,7 +236,7 @@ fn parse_number(mut word: &[u8]) -> Outcome<u64> {
     varint::take(&mut word).ok_or_else(syntax_error)
 }
 
-pub(super) fn convert_expiries(
+pub(crate) fn convert_expiries(
     chunk: &mut Chunk,
     convert: &dyn Fn(PlacementTime) -> PlacementTime,
 ) {

@@ -3,6 +3,7 @@ mod costs;
 mod damage;
 mod elements;
 mod events;
+mod payloads;
 mod strings;
 mod units;
 

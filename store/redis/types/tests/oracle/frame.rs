@@ -56,6 +56,8 @@ impl Frame {
             (b"SPOP" | b"SRANDMEMBER" | b"HRANDFIELD" | b"ZRANDMEMBER" | b"RANDOMKEY", _) => {
                 self.blank()
             }
+            // A value has many payloads, which `exchange` checks.
+            (b"DUMP", _) => self.blank(),
             (b"TTL" | b"HTTL", _) => self.round(0, 10_000),
             (b"PTTL" | b"HPTTL", _) => self.round(0, 10_000_000),
             (b"XPENDING", rows @ [Frame::Items(..), ..]) => rows

@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use tinykv_types::commands;
 use tinykv_types::functions::Libraries;
+use tinykv_types::rdb::payload;
 use tinykv_types::reply::{Protocol, Reply};
 use tinykv_types::unit::Unit;
 use tinykv_types::workspace::Workspace;
@@ -50,6 +51,10 @@ fn functions_agree_with_redis() {
     let mut oracle = Oracle::new(Reference::Redis, server, FUNCTIONS);
     while oracle.compared < setting("TINYKV_ORACLE_COMMANDS", 1_500) {
         oracle.compared += 1;
+        if oracle.compared.is_multiple_of(20) {
+            let policy = oracle.generator.pick("REPLACE FLUSH", ' ');
+            oracle.exchange("FUNCTION DUMP", &format!("FUNCTION RESTORE VALUE {policy}"));
+        }
         let generator = &mut oracle.generator;
         let template = oracle.templates[generator.below(oracle.templates.len() as u64) as usize];
         let mut words = generator.commands(template).remove(0);
@@ -69,6 +74,36 @@ fn functions_agree_with_redis() {
         let theirs = oracle.server.run(&unit).remove(0);
         let ours = oracle.serve(unit);
         assert_eq!(oracle.compare(&words, [ours, theirs]), Ok(()));
+    }
+}
+
+#[test]
+fn a_restore_of_libraries_follows_its_policy_or_changes_nothing() {
+    let Some(server) = Server::start("redis-server", "7.0") else {
+        return;
+    };
+    let mut oracle = Oracle::new(Reference::Redis, server, FUNCTIONS);
+    // Each pair of letters names a library and its function.
+    for (pairs, policy) in [
+        ("af bg", "APPEND"),
+        ("ch ai", "APPEND"),
+        ("ch df", "APPEND"),
+        ("ch", "APPEND"),
+        ("ag bf", "REPLACE"),
+        ("ah", "REPLACE"),
+        ("dk e-", "FLUSH"),
+        ("dg", "FLUSH"),
+    ] {
+        let codes = pairs.split(' ').map(|pair| {
+            let (name, function) = pair.split_at(1);
+            format!("#!lua name={name}\nredis.register_function('{function}', function() end)")
+                .into()
+        });
+        let payload = payload::encode_libraries(&Vec::from_iter(codes));
+        let words = vec!["FUNCTION".into(), "RESTORE".into(), payload, policy.into()];
+        let [ours, theirs] = oracle.run_each([words.clone(), words]);
+        assert_eq!(ours, theirs, "{pairs} {policy}");
+        oracle.assert_same("FUNCTION LIST WITHCODE");
     }
 }
 

@@ -4,6 +4,7 @@
 //! is a random argument. `;` separates commands that stay together, in which `=` is the first one's key.
 
 use bytes::Bytes;
+use tinykv_types::rdb::payload;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A seeded source of commands.
@@ -72,7 +73,11 @@ impl Generator {
             (0..=self.below(5)).for_each(|_| self.expand(inner, words));
         } else {
             for word in self.pick(token, '|').split(',') {
-                words.push(self.word(word).into());
+                words.push(match word {
+                    "%string" => payload::encode_string(self.word("%v").as_bytes()),
+                    "%list" => payload::seal(b"\x01\x02\x01a\x01b".to_vec(), 9),
+                    _ => self.word(word).into(),
+                });
             }
         }
     }

@@ -151,6 +151,11 @@ impl Oracle {
             }
             self.commit(workspace);
         }
+        if self.reference == Reference::Redis {
+            let compared = self.compared;
+            self.exchange_payloads();
+            self.compared = compared;
+        }
         Ok(())
     }
 

@@ -9,8 +9,8 @@ use crate::commands::geo::search::Syntax::{Radius, RadiusByMember, Search, Searc
 use crate::commands::sorted_ranges::RangeKind::{Lex, Rank, Score};
 use crate::commands::{
     Spec, bitfield, bitmaps, combine, expiry, field_expiry, geo, hashes, hyperloglogs, keys,
-    listing, lists, replay, sampling, scan, scripting, server, sets, sorted_ranges, sorted_sets,
-    sorting, streams, strings,
+    listing, lists, payloads, replay, sampling, scan, scripting, server, sets, sorted_ranges,
+    sorted_sets, sorting, streams, strings,
 };
 use crate::portable::request;
 use crate::tree::Direction::{Backward, Forward};
@@ -160,6 +160,10 @@ pub(super) static ROWS: &[Command] = rows! {
             "Copies a value to another key [DB n] [REPLACE]";
         "move" 3 [write fast] ONE_KEY keys::move_key()
             "Moves a key to another database";
+        "dump" 2 [readonly] ONE_KEY payloads::dump()
+            "Returns a value in Redis's serialized form";
+        "restore" -4 [write denyoom] ONE_KEY payloads::restore()
+            "Creates a key from the reply of DUMP [REPLACE] [ABSTTL] [IDLETIME s|FREQ n]";
         "object" -2 [readonly] SECOND_WORD keys::object()
             "Reports how Redis would store a value internally";
         "sort" -2 [write denyoom movablekeys] ONE_KEY sorting::sort()

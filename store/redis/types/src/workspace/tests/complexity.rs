@@ -179,6 +179,15 @@ fn measure(memory: &mut Memory, size: u64, command: &str) -> Cost {
             .replace("MID", &(size / 2).to_string())
             .replace("SHA1", &"0".repeat(40)),
     );
+    for word in &mut unit.commands[0] {
+        if let Some(key) = word.strip_prefix(b"DUMP:") {
+            let mut store = Store {
+                memory: memory.clone(),
+                ..Store::new(SMALL_PAGE_BYTES)
+            };
+            *word = store.dump(&String::from_utf8_lossy(key));
+        }
+    }
     let mut workspace = Workspace::new(memory.now, u64::MAX, SMALL_PAGE_BYTES);
     let mut source = Counter(memory, Traffic::default());
     let run = loop {

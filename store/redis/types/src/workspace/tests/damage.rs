@@ -86,7 +86,7 @@ fn corruption_never_panics_and_verify_detects_it_if_commands_do() {
             let head = &mut values.get_mut(&KEY).expect("a head").payload;
             mutate(pages.values_mut().nth(index).unwrap_or(head), &mut random);
             let verdict = verify(&mut store.memory, &KEY);
-            for command in uses.split("; ").chain(["RENAME k other"]) {
+            for command in uses.split("; ").chain(["RENAME k other", "DUMP k"]) {
                 let mut workspace = store.workspace();
                 if let Err(stop) = store.run_in(&mut workspace, &unit(command)).result {
                     assert_eq!(
@@ -100,6 +100,25 @@ fn corruption_never_panics_and_verify_detects_it_if_commands_do() {
             }
         }
         assert!(stops > cases());
+    }
+}
+
+#[test]
+fn a_damaged_payload_with_a_valid_checksum_gives_a_valid_key_or_changes_nothing() {
+    for (add, uses) in TYPES.into_iter().chain([STRING]) {
+        let mut whole = filled(add, 64);
+        let payload = whole.dump("k");
+        for seed in 0..cases() / 2 {
+            let (mut store, mut body) = (whole.clone(), payload.slice(..payload.len() - 10));
+            mutate(&mut body, &mut Random::new(seed));
+            let reply = store.restore("k", crate::rdb::payload::seal(body.into(), 12));
+            if reply.expect("it runs") == "+OK" {
+                assert!(verify(&mut store.memory, &KEY).is_ok(), "seed {seed}");
+                store.say(&format!("DUMP k; {uses}"));
+            } else {
+                assert_eq!(store.memory.writes, whole.memory.writes, "seed {seed}");
+            }
+        }
     }
 }
 
