@@ -148,7 +148,7 @@ impl Notifier {
         } else if delivery.is_none() {
             let opened = self.client.watch(Watch::range("", "").keys_only()).await;
             let watcher = opened
-                .map_err(error_reply)
+                .map_err(|error| error_reply("keyspace notifications", error))
                 .inspect_err(|_| self.hub.close_listeners())?;
             *delivery = Some(self.deliver(watcher, flags.subscribe()).boxed());
         }
@@ -182,11 +182,9 @@ async fn read_flags(client: &RawClient) -> Result<Flags, Reply> {
     )
 }
 
-fn error_reply(error: WatchError) -> Reply {
+fn error_reply(feature: &str, error: WatchError) -> Reply {
     match error {
         WatchError::Failed(error) => refusal::from_error(&error),
-        other => Reply::error(format!(
-            "keyspace notifications and tracking need a change feed: {other}"
-        )),
+        other => Reply::error(format!("{feature} need a change feed: {other}")),
     }
 }

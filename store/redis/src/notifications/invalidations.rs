@@ -42,7 +42,7 @@ impl Notifier {
                     let loss = self.invalidate(watcher, tracking).await;
                     tracing::warn!(%loss, "emptying the caches of Redis clients");
                 }
-                Err(error) => _ = tracking.set_status(Err(error_reply(error))),
+                Err(error) => _ = tracking.set_status(Err(error_reply("tracked keys", error))),
             }
             tracking.invalidate_all();
             sleep(CHECK_INTERVAL).await;
