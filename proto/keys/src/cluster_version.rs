@@ -49,7 +49,7 @@ pub const STORE_REPLACEMENT_FROM: u32 = 7;
 /// A leader tells the sender of units that it is overloaded, or that a call is still running.
 pub const PROGRESS_FROM: u32 = 7;
 
-/// Stores tell each other about their Redis clients: subscribers, blocked ones and all connections.
+/// Stores exchange information about their Redis clients: subscribers, blocked ones and all connections.
 pub const SHARED_CLIENTS_FROM: u32 = 7;
 
 /// Collections that are built in drafts.

@@ -388,7 +388,7 @@ pub struct ProbeResponse {
     /// The store that was chosen then.
     #[prost(uint64, tag = "2")]
     pub primary_store_id: u64,
-    /// The store itself if it is ready, and those that have told it that they are.
+    /// The store itself if it is ready, and the stores that have reported their readiness to it.
     #[prost(message, repeated, tag = "3")]
     pub ready: ::prost::alloc::vec::Vec<RedisPort>,
 }

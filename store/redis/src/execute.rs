@@ -195,7 +195,7 @@ impl Executor {
         }
     }
 
-    /// Returns whether the cluster version lets stores tell each other about their clients.
+    /// Returns whether the cluster version lets stores exchange information about their clients.
     fn shares_clients(&self) -> bool {
         self.settings.version() >= Some(SHARED_CLIENTS_FROM)
     }

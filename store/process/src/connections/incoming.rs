@@ -27,7 +27,7 @@ pub struct RequestLimit {
     pub pool: MemoryPool,
     /// Returns whether the limit applies to the RPC with this path.
     pub applies_to: fn(&str) -> bool,
-    /// The encoded response message that tells the client that nothing was done.
+    /// The encoded response message for a refused request.
     pub refusal: Vec<u8>,
 }
 

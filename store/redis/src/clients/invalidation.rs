@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tinykv_keys::Database;
 use tinykv_types::reply::{Protocol, Reply};
 
-/// Maximum size of a connection's unsent keys. Beyond it, the client is told to drop everything.
+/// Maximum size of a connection's unsent keys. Beyond it, the client's whole cache is invalidated.
 const BYTES_MAX: usize = 64 << 10;
 
 /// Some raw keys, or all.

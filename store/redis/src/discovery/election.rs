@@ -39,7 +39,7 @@ pub struct Choice {
 pub struct Report {
     /// The highest choice that the store knows.
     pub choice: Option<Choice>,
-    /// The store itself if it is ready, and those that have told it that they are.
+    /// The store itself if it is ready, and the stores that have reported their readiness to it.
     pub ready: BTreeMap<StoreId, Endpoint>,
 }
 

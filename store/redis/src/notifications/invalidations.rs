@@ -1,6 +1,6 @@
 //! Reports the changes and expiries of raw keys to the connections that track them.
 //!
-//! While a change could go unnoticed, the clients are told to empty their caches every second.
+//! While a change could go unnoticed, the store invalidates the clients' whole caches every second.
 
 use std::time::Duration;
 

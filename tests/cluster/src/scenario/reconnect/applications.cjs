@@ -19,7 +19,7 @@ function bullmq() {
   const connection = {
     name: "mymaster",
     sentinels: stores,
-    // Not `failoverDetector`: an event that arrives while ioredis reconnects closes the client for good.
+    // Not `failoverDetector`: an event that arrives while ioredis reconnects closes the client permanently.
     socketTimeout: timeoutMs,
     sentinelCommandTimeout: timeoutMs / 3,
     retryStrategy: () => 100,

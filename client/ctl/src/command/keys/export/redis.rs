@@ -36,7 +36,7 @@ const PAYLOAD_BYTES_MAX: usize = 512 << 20;
 
 const TOO_LONG: &str = "it is longer than the 512 MiB that Redis accepts";
 const NO_FIELD_EXPIRY: &str = "the expiry of fields needs Redis 7.4 or Valkey 9";
-const NOT_EMPTY: &str = "it has keys, or does not tell. Empty it first, or keys that were deleted in TinyKV \
+const NOT_EMPTY: &str = "it has keys, or reports no key count. Empty it first, or keys that were deleted in TinyKV \
                          return; --yes keeps them, and replaces those of the same names";
 
 /// The beginnings of errors that all further keys would get too.

@@ -11,7 +11,7 @@
 //! changes of functions cannot share that transaction. They run between two commits, and may be repeated. [`status`]
 //! decides when the move is complete.
 //!
-//! Reads from the source block the runtime, while no call to the cluster is under way.
+//! Reads from the source block the runtime, while no call to the cluster is in flight.
 
 mod checkpoint;
 mod copies;

@@ -22,7 +22,7 @@ use crate::records::{Outcome, UtcTime};
 /// The size on the source after which a transaction takes no further key.
 const FETCH_BYTES: u64 = 8 << 20;
 
-/// The size that is assumed if the source does not tell.
+/// The size that is assumed if the source reports none.
 const ASSUMED_BYTES: u64 = 64 << 10;
 
 /// Maximum length of one key's payload. A longer key ends the move.
