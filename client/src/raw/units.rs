@@ -34,15 +34,16 @@ impl RawClient {
         Ok(called.await?.0.response)
     }
 
-    /// Like [`RawClient::units`], for a request that only reads and never waits for a change. If it starts
-    /// within `patience`, it may take `overtime` longer.
+    /// Like [`RawClient::units`], for a request that never waits for a change. A read that starts within
+    /// `patience` may take `overtime` longer. A short request travels in a batch with others.
     #[doc(hidden)]
-    pub async fn read_units(
+    pub async fn call_units(
         &self,
         home: Bytes,
         request: Bytes,
-        patience: Duration,
-        overtime: Duration,
+        access: Access,
+        is_short: bool,
+        (patience, overtime): (Duration, Duration),
     ) -> Result<Bytes, Error> {
         let mut request = |_: &Target| {
             Ok(RawUnitsRequest {
@@ -51,7 +52,13 @@ impl RawClient {
             })
         };
         let times = (self.driver.now() + patience, overtime);
-        let called = Box::pin(self.driver.read_units(Point::At(home), times, &mut request));
+        let called = Box::pin(self.driver.call_units(
+            access,
+            is_short,
+            Point::At(home),
+            times,
+            &mut request,
+        ));
         Ok(called.await?.response)
     }
 

@@ -85,6 +85,8 @@ pub(super) struct OpenStream {
     queue: mpsc::Sender<QueuedRequest>,
     waiting: Arc<PendingReplies>,
     next_id: AtomicU64,
+    /// Whether the store accepts Redis commands on the stream.
+    serves_units: bool,
     /// The task that reads responses.
     _reader: JoinSet<()>,
 }
@@ -201,6 +203,7 @@ impl OpenStream {
             queue,
             waiting: waiting.clone(),
             next_id: AtomicU64::new(0),
+            serves_units: false,
             _reader: JoinSet::new(),
         };
         let mut client = TikvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
@@ -226,10 +229,13 @@ impl OpenStream {
         let nothing = Asked::Empty(BatchCommandsEmptyRequest::default());
         let (reader, answered) = tokio::join!(opened, stream.call(nothing, pending()));
         stream._reader = reader?;
-        match answered {
-            Ok(_) => Ok(stream),
-            Err(_) => Err(Status::unavailable("the stream gave no answer")),
-        }
+        let answer = answered.map_err(|_| Status::unavailable("the stream gave no answer"))?;
+        stream.serves_units = matches!(answer, Answer::Empty(it) if it.serves_units);
+        Ok(stream)
+    }
+
+    pub(super) fn serves_units(&self) -> bool {
+        self.serves_units
     }
 
     /// Sends one request and waits for its response until `give_up` resolves. Dropping the

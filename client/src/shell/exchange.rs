@@ -65,6 +65,7 @@ pub(super) async fn exchange(
     let cluster = driver.placement.cluster_id();
     if pool.is_none()
         && let Some(stream) = connection.stream(cluster)
+        && messages.may_share(&stream)
         && let Some(asked) = messages.take_command()
     {
         let called = stream.call(asked, give_up).await;

@@ -14,7 +14,7 @@ use tinykv_proto::tikvpb::batch_commands_response::response::Cmd as Answer;
 use tinykv_tls::Channel;
 use tonic::{Request, Response, Status};
 
-use super::batch_stream::REQUEST_BYTES_MAX;
+use super::batch_stream::{OpenStream, REQUEST_BYTES_MAX};
 use super::connections::Connections;
 use super::rpc::{MakeRequest, Rpc};
 use crate::error::Error;
@@ -52,6 +52,11 @@ pub(super) trait Messages: Send {
     /// Builds the request of the next attempt. An error ends the call.
     fn prepare(&mut self, target: &Target, context: kvrpcpb::Context) -> Result<(), Error>;
 
+    /// Returns whether the request may be sent on this stream.
+    fn may_share(&self, _stream: &OpenStream) -> bool {
+        true
+    }
+
     /// Takes the prepared request as a command for a batch stream, if it can be sent as one.
     fn take_command(&mut self) -> Option<Asked>;
 
@@ -83,6 +88,8 @@ pub(super) struct MessagesOf<'a, R: Rpc> {
     response: Option<R::Response>,
     /// See [`Messages::overtime`].
     overtime: Option<Duration>,
+    /// See [`Messages::may_share`].
+    pub(super) may_share: fn(&OpenStream) -> bool,
 }
 
 impl<'a, R: Rpc> MessagesOf<'a, R> {
@@ -92,6 +99,7 @@ impl<'a, R: Rpc> MessagesOf<'a, R> {
             request: None,
             response: None,
             overtime,
+            may_share: |_| true,
         }
     }
 
@@ -115,6 +123,10 @@ impl<R: Rpc> Messages for MessagesOf<'_, R> {
         let request = self.request.insert((self.make)(target)?);
         request.set_context(context);
         Ok(())
+    }
+
+    fn may_share(&self, stream: &OpenStream) -> bool {
+        (self.may_share)(stream)
     }
 
     fn take_command(&mut self) -> Option<Asked> {

@@ -13,6 +13,7 @@ use tinykv_tls::Channel;
 use tonic::{Request, Response, Status};
 
 use super::Driver;
+use super::batch_stream::OpenStream;
 use super::messages::MessagesOf;
 use crate::error::Error;
 use crate::retry::{Access, Target};
@@ -86,15 +87,23 @@ pub(crate) trait Rpc: Ask {
 }
 
 impl Driver {
-    /// Sends Redis commands that only read. Once started, they may outlast `deadline` by `overtime`.
-    pub(crate) async fn read_units(
+    /// Sends Redis commands. Once started, a read may outlast `deadline` by `overtime`. A short call may
+    /// share a stream.
+    pub(crate) async fn call_units(
         &self,
+        access: Access,
+        is_short: bool,
         point: Point,
         (deadline, overtime): (Duration, Duration),
         request: MakeRequest<'_, store::RawUnitsRequest>,
     ) -> Result<store::RawUnitsResponse, Error> {
-        let mut messages = MessagesOf::new(request, Some(overtime));
-        self.call_traced("raw_units", Access::Read, point, deadline, &mut messages)
+        let mut messages = MessagesOf::new(request, (access == Access::Read).then_some(overtime));
+        messages.may_share = if is_short {
+            OpenStream::serves_units
+        } else {
+            |_| false
+        };
+        self.call_traced("raw_units", access, point, deadline, &mut messages)
             .await?;
         Ok(messages.into_response())
     }
@@ -109,6 +118,9 @@ macro_rules! rpc {
     (@overtime raw_units) => { None };
     (@overtime read_feed) => { None };
     (@overtime $method:ident) => { Some(Duration::ZERO) };
+    // Waits and fetches are long. The short calls go through `Driver::call_units`.
+    (@may_share raw_units) => { false };
+    (@may_share $method:ident) => { true };
     ($request:ty, $client:ident.$method:ident $(, command: $command:ident)?) => {
         impl Rpc for $request {
             fn drive<'a>(
@@ -120,6 +132,7 @@ macro_rules! rpc {
             ) -> CallFuture<'a, Self::Response> {
                 Box::pin(async move {
                     let mut messages = MessagesOf::new(request, rpc!(@overtime $method));
+                    messages.may_share = |_| rpc!(@may_share $method);
                     let name = stringify!($method);
                     let route = driver.call_traced(name, access, point, deadline, &mut messages).await?;
                     Ok((messages.into_response(), route))
@@ -186,7 +199,7 @@ rpc!(store::RawExpireRequest, StoreClient.raw_expire);
 rpc!(store::RawTransactRequest, StoreClient.raw_transact);
 rpc!(store::RawWriteRequest, StoreClient.raw_write);
 rpc!(store::RawLockingRequest, StoreClient.raw_locking);
-rpc!(store::RawUnitsRequest, StoreClient.raw_units);
+rpc!(store::RawUnitsRequest, StoreClient.raw_units, command: RawUnits);
 rpc!(feed::ReadFeedRequest, StoreClient.read_feed);
 rpc!(kvrpcpb::GetRequest, TikvClient.kv_get, command: Get);
 rpc!(kvrpcpb::BatchGetRequest, TikvClient.kv_batch_get, command: BatchGet);

@@ -17,7 +17,7 @@ pub mod batch_commands_request {
         /// The request, by type of call.
         #[prost(
             oneof = "request::Cmd",
-            tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 33, 34, 35, 36, 37, 38, 39, 40, 255"
+            tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 33, 34, 35, 36, 37, 38, 39, 40, 255, 2000"
         )]
         pub cmd: ::core::option::Option<request::Cmd>,
     }
@@ -135,6 +135,9 @@ pub mod batch_commands_request {
             /// Does nothing.
             #[prost(message, tag = "255")]
             Empty(super::super::BatchCommandsEmptyRequest),
+            /// Executes short Redis commands. It may be sent only to a store that has set `serves_units`.
+            #[prost(message, tag = "2000")]
+            RawUnits(super::super::super::tinykv::store::RawUnitsRequest),
         }
     }
 }
@@ -163,7 +166,7 @@ pub mod batch_commands_response {
         /// The response, by type of call.
         #[prost(
             oneof = "response::Cmd",
-            tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 33, 34, 35, 36, 37, 38, 39, 40, 255"
+            tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 33, 34, 35, 36, 37, 38, 39, 40, 255, 2000"
         )]
         pub cmd: ::core::option::Option<response::Cmd>,
     }
@@ -281,6 +284,9 @@ pub mod batch_commands_response {
             /// The response to a no-op call.
             #[prost(message, tag = "255")]
             Empty(super::super::BatchCommandsEmptyResponse),
+            /// The response to Redis commands.
+            #[prost(message, tag = "2000")]
+            RawUnits(super::super::super::tinykv::store::RawUnitsResponse),
         }
     }
 }
@@ -335,6 +341,9 @@ pub struct BatchCommandsEmptyResponse {
     /// Copied from the request.
     #[prost(uint64, tag = "1")]
     pub test_id: u64,
+    /// Whether the store accepts `RawUnits` on this stream.
+    #[prost(bool, tag = "1000")]
+    pub serves_units: bool,
 }
 /// Generated client implementations.
 pub mod tikv_client {

@@ -81,6 +81,8 @@ pub struct UnitOptions {
 pub struct UnitService {
     raw: RawService,
     state: Arc<State>,
+    /// Whether the calls share a stream, on which a large response would delay all others.
+    pub(crate) shares_stream: bool,
 }
 
 struct State {
@@ -188,7 +190,11 @@ impl UnitService {
             waiters: waiters::Waiters::default(),
             splitter,
         });
-        UnitService { raw, state }
+        UnitService {
+            raw,
+            state,
+            shares_stream: false,
+        }
     }
 
     /// Executes one of the store's own calls.
@@ -232,6 +238,10 @@ impl UnitService {
         );
         let mut keys = Vec::new();
         while platform.now() < to.deadline {
+            let is_long = pace == BudgetClass::Long || (only_reads && pace == BudgetClass::Quick);
+            if self.shares_stream && is_long {
+                return Ok(Response::TooLongForStream.encode());
+            }
             let Outcome {
                 step,
                 touched,
@@ -335,6 +345,7 @@ impl Service for UnitService {
         UnitService {
             raw: self.raw.on_behalf_of(session),
             state: Arc::clone(&self.state),
+            shares_stream: self.shares_stream,
         }
     }
 }

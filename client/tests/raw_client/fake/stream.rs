@@ -92,6 +92,7 @@ async fn serve(node: &Node, asked: Asked) -> Result<Answer, Status> {
         Asked::RawScan(it) => serve!(it, raw_scan, RawScan),
         Asked::RawDeleteRange(it) => serve!(it, raw_delete_range, RawDeleteRange),
         Asked::Empty(it) => Answer::Empty(BatchCommandsEmptyResponse {
+            serves_units: false,
             test_id: it.test_id,
         }),
         _ => return Err(Status::unimplemented("not here")),

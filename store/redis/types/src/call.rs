@@ -137,6 +137,8 @@ pub enum Response {
     Running,
     /// This copy has waited behind many other calls, and was not executed.
     Overloaded,
+    /// This copy was not executed, because the call is too long to share a stream with others.
+    TooLongForStream,
     /// A wait has ended. Holds whether a key may have changed; if not, it can be sent again.
     Woken(bool),
     /// The result of a check for missing keys.

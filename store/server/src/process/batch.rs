@@ -108,7 +108,7 @@ struct CompletedCall {
 impl Batch {
     pub(crate) fn new(services: Services, requests: Streaming<BatchCommandsRequest>) -> Batch {
         Batch {
-            services: Arc::new(services),
+            services: Arc::new(services.for_stream()),
             requests,
             open: true,
             closes_at: None,

@@ -103,6 +103,12 @@ impl Services {
         ]
     }
 
+    /// Returns the handle for calls that share a stream.
+    pub(super) fn for_stream(mut self) -> Services {
+        self.units.shares_stream = true;
+        self
+    }
+
     /// Serves a unary gRPC call.
     pub(super) fn serve<C: Call>(
         &self,

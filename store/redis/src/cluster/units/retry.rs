@@ -66,9 +66,15 @@ impl Sender {
         let (mut patience, time_max) = time_limits(&attempts.call);
         let began = Instant::now();
         let (mut until, mut amendments, mut counts) = (began + time_max, 0, 0);
+        let mut is_short = true;
         while amendments < AMENDMENTS_MAX {
             let start = Instant::now();
-            let response = match self.send(&attempts.call, patience.min(until - start)).await {
+            // A repeated copy may wait for a long first one, and get its response.
+            is_short &= !attempts.call.is_repeated;
+            let response = match self
+                .send(&attempts.call, is_short, patience.min(until - start))
+                .await
+            {
                 Ok(response) => response,
                 Err(error) => {
                     if matches!(error, SendError::Undetermined(_)) {
@@ -85,6 +91,7 @@ impl Sender {
             };
             match response {
                 Response::WrongDeadline(now) => self.observe_time(now),
+                Response::TooLongForStream => is_short = false,
                 Response::Running => until = began + CALL_TIMEOUT_MAX,
                 Response::Overloaded if began.elapsed() >= OVERLOAD_TIME_MAX => {
                     return Err(SendError::Unavailable(
@@ -121,7 +128,12 @@ impl Sender {
         )))
     }
 
-    async fn send(&self, call: &Call, patience: Duration) -> Result<Response, SendError> {
+    async fn send(
+        &self,
+        call: &Call,
+        is_short: bool,
+        patience: Duration,
+    ) -> Result<Response, SendError> {
         let request = call.encode();
         if request.len() > self.message_bytes_max {
             return Err(SendError::Refused(format!(
@@ -129,19 +141,16 @@ impl Sender {
                 self.message_bytes_max
             )));
         }
-        let (client, home) = (&self.client, call.home.clone());
-        let response = if call.may_write() {
-            client.units(home, request, Access::Write, patience).await?
+        let access = if call.may_write() {
+            Access::Write
         } else {
-            client
-                .read_units(
-                    home,
-                    request,
-                    patience,
-                    CALL_TIMEOUT_MAX.saturating_sub(patience),
-                )
-                .await?
+            Access::Read
         };
+        let times = (patience, CALL_TIMEOUT_MAX.saturating_sub(patience));
+        let response = self
+            .client
+            .call_units(call.home.clone(), request, access, is_short, times)
+            .await?;
         Response::decode(&response).map_err(|_| {
             let why = "the leader's response cannot be decoded";
             match call.may_write() {

@@ -84,7 +84,7 @@ impl Attempts {
                 call.id.deadline = now.plus_ms(CALL_LIFETIME_MS);
                 NextStep::Send
             }
-            Response::Running | Response::Overloaded => NextStep::Send,
+            Response::Running | Response::Overloaded | Response::TooLongForStream => NextStep::Send,
             _ => NextStep::Undetermined,
         }
     }

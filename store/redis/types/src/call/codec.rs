@@ -91,6 +91,7 @@ impl Response {
             Response::ResultsLost => out.put_u8(5),
             Response::Running => out.put_u8(8),
             Response::Overloaded => out.put_u8(9),
+            Response::TooLongForStream => out.put_u8(14),
             Response::Checked(checked) => put_tagged(out, 10, checked),
             Response::Written(hashes) => put_tagged(out, 11, hashes),
             Response::Locks(keys, next) => {
@@ -117,6 +118,7 @@ impl Response {
             5 => Some(Response::ResultsLost),
             8 => Some(Response::Running),
             9 => Some(Response::Overloaded),
+            14 => Some(Response::TooLongForStream),
             10 => input.get().map(Response::Checked),
             11 => input.get().map(Response::Written),
             12 => Some(Response::Locks(input.get()?, input.get()?)),

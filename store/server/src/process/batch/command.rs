@@ -56,13 +56,17 @@ impl Services {
                 self.respond_on_stream(request, Answer::RawDeleteRange)
             }
             Asked::RawBatchScan(request) => self.respond_on_stream(request, Answer::RawBatchScan),
+            Asked::RawUnits(request) => self.respond_on_stream(request, Answer::RawUnits),
             Asked::Empty(request) => Box::pin(async move {
                 let delay = Duration::from_millis(request.delay_time).min(DELAY_MAX);
                 if !delay.is_zero() {
                     tokio::time::sleep(delay).await;
                 }
                 let test_id = request.test_id;
-                Some(Answer::Empty(pb::BatchCommandsEmptyResponse { test_id }))
+                Some(Answer::Empty(pb::BatchCommandsEmptyResponse {
+                    test_id,
+                    serves_units: true,
+                }))
             }),
             other => ready(unsupported_response(&other)).boxed(),
         }
@@ -173,6 +177,7 @@ fn unsupported_response(asked: &Asked) -> Option<Answer> {
         | Asked::RawScan(_)
         | Asked::RawDeleteRange(_)
         | Asked::RawBatchScan(_)
+        | Asked::RawUnits(_)
         | Asked::Empty(_) => return None,
     })
 }
