@@ -45,6 +45,8 @@ pub struct Sender {
     /// Placement's time minus the wall clock in milliseconds, wrapping, as a leader last reported it. It
     /// is used while `clock` does not know placement's time.
     offset_ms: AtomicU64,
+    /// The nonce of the next call. It starts at a random number.
+    next_nonce: AtomicU64,
     message_bytes_max: usize,
 }
 
@@ -77,6 +79,7 @@ impl Sender {
         message_bytes_max: usize,
     ) -> Sender {
         Sender {
+            next_nonce: AtomicU64::new(env.random_u64()),
             client,
             env,
             clock,
@@ -136,7 +139,8 @@ impl Sender {
         units.truncate(neighbours.unwrap_or(units.len()));
         let start = |units| {
             let grants = attachments.grants.clone();
-            let mut attempts = Attempts::new(units, grants, self.now(), self.env.random_u64());
+            let nonce = self.next_nonce.fetch_add(1, Ordering::Relaxed);
+            let mut attempts = Attempts::new(units, grants, self.now(), nonce);
             attempts.call.recipients.may_ask = attachments.hub.is_some();
             attempts.call.waiter = attachments.waiter;
             attempts
