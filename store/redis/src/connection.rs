@@ -311,21 +311,32 @@ impl<'a> Connection<'a> {
                 }
                 _ => {}
             }
-            let size = answer.reply.size();
-            if size > CONNECTION_BYTES_MAX {
-                // A buffer that doubles would take three times the size.
-                self.out.reserve(size);
-            } else if self.out.capacity() == 0 {
-                let expected = size + self.pipeline.bytes();
-                self.out.reserve(expected.min(WRITE_RESERVE_BYTES_MAX));
-            }
             self.protocol = answer.new_protocol.unwrap_or(self.protocol);
-            answer.reply.encode(self.protocol, &mut self.out);
+            self.append(answer.reply);
         }
         self.encode_invalidations();
         self.timings.report(&self.pipeline, &self.executor.metrics);
         self.release_sent_replies();
         self.update_memory_usage();
+    }
+
+    /// Appends a reply to the output.
+    fn append(&mut self, reply: Reply) {
+        let size = reply.size();
+        if size > CONNECTION_BYTES_MAX {
+            if self.out.is_empty()
+                && let Reply::Encoded(bytes) = reply
+            {
+                self.out = bytes.into();
+                return;
+            }
+            // A buffer that doubles would take three times the size.
+            self.out.reserve(size);
+        } else if self.out.capacity() == 0 {
+            let expected = size + self.pipeline.bytes();
+            self.out.reserve(expected.min(WRITE_RESERVE_BYTES_MAX));
+        }
+        reply.encode(self.protocol, &mut self.out);
     }
 
     /// Returns whether reading has stopped and all replies have been sent.

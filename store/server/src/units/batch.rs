@@ -233,7 +233,7 @@ impl<'a> Evaluation<'a> {
             Ok(ran) => ran,
             Err(step) => return step,
         };
-        let response = Response::Ran(results).encode();
+        let response = Response::Ran(results).into_encoded();
         // Without a receipt, a delayed first copy could still write after this one has found nothing.
         let is_repeated = call.is_repeated && !planted(Mutant::RepeatWithoutReceipt);
         // A slow script may outlast its request, and the next copy should not run it again.

@@ -20,6 +20,12 @@ use crate::varint;
 
 const FORMAT: u8 = 1;
 
+/// The size above which a response reuses the buffer of its reply.
+const COPIED_BYTES_MAX: usize = 64 << 10;
+
+/// The offset of the length of a response's only reply. It follows the format, the tag and two counts.
+const ONLY_REPLY_AT: usize = 4;
+
 /// Maximum memory of a decoded message's lists. An item can take far more memory than input.
 const LIST_BYTES_MAX: usize = 128 << 20;
 
@@ -104,6 +110,28 @@ impl Response {
                 next.put(out);
             }
         })
+    }
+
+    /// Like [`Response::encode`], but encodes a single large reply in its own buffer.
+    pub fn into_encoded(mut self) -> Bytes {
+        let reply = if let Response::Ran(results) = &mut self
+            && let [result] = &mut results[..]
+            && let [reply] = &mut result.replies[..]
+            && reply.len() > COPIED_BYTES_MAX
+        {
+            std::mem::take(reply)
+        } else {
+            return self.encode();
+        };
+        let without_reply = self.encode();
+        let mut head = BytesMut::from(&without_reply[..ONLY_REPLY_AT]);
+        (reply.len() as u64).put(&mut head);
+        let tail = &without_reply[ONLY_REPLY_AT + 1..];
+        let mut encoded = Vec::from(reply);
+        encoded.reserve_exact(head.len() + tail.len());
+        encoded.splice(..0, head);
+        encoded.extend_from_slice(tail);
+        encoded.into()
     }
 
     /// Decodes a response. Its byte strings share the input's allocation.

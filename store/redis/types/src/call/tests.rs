@@ -52,6 +52,22 @@ fn the_fields_of_version_7_are_encoded_only_if_they_are_used() {
 }
 
 #[test]
+fn a_large_reply_is_encoded_in_its_own_buffer() {
+    let ran = |reply: Vec<u8>| {
+        Response::Ran(vec![UnitResult {
+            replies: vec![reply.into()],
+            ..UnitResult::default()
+        }])
+    };
+    let mut reply = Vec::with_capacity(1 << 20);
+    reply.extend((0..100_000).map(|it| it as u8));
+    let (buffer, expected) = (reply.as_ptr(), ran(reply.clone()).encode());
+    let encoded = ran(reply).into_encoded();
+    assert!(encoded == expected);
+    assert_eq!(encoded.as_ptr(), buffer);
+}
+
+#[test]
 fn the_format_of_receipts_is_stable() {
     let response = Response::Ran(vec![UnitResult {
         replies: vec![Bytes::from(":1\r\n")],
