@@ -16,6 +16,7 @@ pub mod descriptors;
 pub mod ending;
 pub mod failure;
 pub mod grpc_timeout;
+mod huge_pages;
 pub mod identity;
 pub mod logging;
 pub mod memory;

@@ -84,8 +84,7 @@ impl Shares {
         }
     }
 
-    /// Returns this process's shares of the `given` budget, or by default of the system's budget, and
-    /// adapts the allocator to it.
+    /// Returns this process's shares of the `given` budget, or by default of the system's budget.
     ///
     /// # Errors
     /// [`Failure::Configuration`] if `given` is less than [`BUDGET_MIN`].
@@ -109,7 +108,6 @@ impl Shares {
             );
         }
         let shares = Shares::from_budget(budget);
-        allocator::tune_huge_pages(shares.budget);
         tracing::info!("memory: {shares}");
         Ok(shares)
     }

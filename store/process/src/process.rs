@@ -84,6 +84,7 @@ where
     T: CommandFactory + FromArgMatches,
     F: Future<Output = Result<(), Failure>>,
 {
+    crate::huge_pages::suspend();
     let name = T::command().get_name().to_owned();
     let outcome = settings::load_from::<T>(&Sources {
         arguments: arguments.into_iter().collect(),

@@ -20,7 +20,17 @@ pub use threads::{Activity, Threads};
 /// # Errors
 /// The process is not running.
 pub fn proportional_bytes(process: u32) -> io::Result<u64> {
+    mapped_bytes(process, "Pss:")
+}
+
+/// Returns the resident memory of a process that no file backs, in bytes.
+pub fn anonymous_bytes(process: u32) -> io::Result<u64> {
+    mapped_bytes(process, "Anonymous:")
+}
+
+fn mapped_bytes(process: u32, field: &str) -> io::Result<u64> {
     let path = format!("/proc/{process}/smaps_rollup");
     let rollup = std::fs::read_to_string(&path)?;
-    crate::usage::bytes(&rollup, "Pss:").ok_or_else(|| io::Error::other(format!("{path}: no Pss")))
+    crate::usage::bytes(&rollup, field)
+        .ok_or_else(|| io::Error::other(format!("{path}: no {field}")))
 }

@@ -38,9 +38,6 @@ const PURGE_DELAY: mi_option_t = 15;
 /// under load, and must fit alongside the memory in use.
 const BYTES_PER_MILLISECOND: u64 = 12 << 20;
 
-/// The smallest budget with which transparent huge pages are used. Their unused parts take tens of MiB.
-const HUGE_PAGES_BUDGET_MIN: u64 = 1 << 30;
-
 /// Forwards to mimalloc, and counts the calls that allocate.
 struct CountingAllocator;
 
@@ -96,15 +93,6 @@ pub(super) fn purge_eagerly() {
     // SAFETY: releases only unused memory, which is allowed at any time.
     unsafe { mi_collect(true) };
     tune_purge_delay(0);
-}
-
-/// Turns transparent huge pages off for this process if `budget` has no room for them.
-pub(super) fn tune_huge_pages(budget: u64) {
-    if budget < HUGE_PAGES_BUDGET_MIN {
-        let [on, unused]: [libc::c_ulong; 2] = [1, 0];
-        // SAFETY: only sets a flag of the process. If the kernel refuses, nothing changes.
-        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, unused, unused, unused) };
-    }
 }
 
 /// Counts one allocation of the current thread.

@@ -16,6 +16,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
+use crate::huge_pages;
 use crate::process::Stop;
 use crate::spawn::Tasks;
 
@@ -95,6 +96,7 @@ impl MemoryMonitor {
                 statm = statm.or_else(|| File::open(STATM).ok());
                 if let Some(resident) = statm.as_ref().and_then(read_resident) {
                     memory.record_resident(resident);
+                    huge_pages::maybe_resume(resident, memory.shares.budget);
                 }
                 let reserved = memory.calls.used() as u64;
                 // Reserved memory may become resident before the next sample.

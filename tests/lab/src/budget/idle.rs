@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde::Deserialize;
-use tinykv_cluster::cost::{Threads, proportional_bytes};
+use tinykv_cluster::cost::{Threads, anonymous_bytes, proportional_bytes};
 use tinykv_cluster::free_ports;
 use tokio::time::sleep;
 
@@ -45,9 +45,17 @@ pub(super) async fn measure(settings: &Settings, report: &mut Report) -> Outcome
     let before = Threads::read(&processes)?;
     sleep(Duration::from_secs(settings.seconds.max(SECONDS_MIN))).await;
     let cores = Threads::read(&processes)?.since(&before).cores();
-    let sizes = processes.iter().map(|process| proportional_bytes(*process));
-    let mebibytes = sizes.sum::<io::Result<u64>>()? as f64 / f64::from(1 << 20);
+    let mebibytes = |size_of: fn(u32) -> io::Result<u64>| {
+        let total: io::Result<u64> = processes.iter().copied().map(size_of).sum();
+        total.map(|bytes| bytes as f64 / f64::from(1 << 20))
+    };
+    let (anonymous, proportional) = (mebibytes(anonymous_bytes)?, mebibytes(proportional_bytes)?);
+    report.record_limit(
+        "idle playground: anonymous memory, MiB",
+        Some(anonymous),
+        40.0,
+    );
     report.record_target("idle playground: % of a core", 100.0 * cores, 1.0);
-    report.record_target("idle playground: proportional set, MiB", mebibytes, 70.0);
+    report.record_target("idle playground: proportional set, MiB", proportional, 70.0);
     Ok(())
 }
