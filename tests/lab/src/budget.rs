@@ -7,6 +7,7 @@
 mod idle;
 mod load;
 mod meter;
+mod redis;
 mod report;
 
 use std::error::Error;
@@ -20,6 +21,7 @@ use tinykv_cluster::{Cluster, Node, bench, scenario};
 
 use load::Load;
 use meter::{Cost, is_shard};
+use redis::{Command, FOLLOWER, LEADER};
 use report::Report;
 
 pub(crate) type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -48,6 +50,8 @@ pub(crate) enum Row {
     RedisPipeline,
     /// Redis GETs in pipelines of 16, at another store
     RedisPipelineRemote,
+    /// Hashes against strings, and a follower against the leader
+    RedisRatios,
     /// Puts of one caller
     LonePut,
     /// Puts
@@ -100,6 +104,7 @@ pub(crate) async fn measure(settings: &Settings) -> Outcome<Report> {
     let report = Report::start();
     let mut run = Run { settings, report };
     let own_cluster = [
+        Row::RedisRatios,
         Row::Awake,
         Row::ColdGet,
         Row::Shards,
@@ -110,6 +115,9 @@ pub(crate) async fn measure(settings: &Settings) -> Outcome<Report> {
         let (cluster, mut layout) = start(Cluster::new(&settings.binary, 1, 3)?).await?;
         run.gets(&cluster).await?;
         run.puts(&cluster, &mut layout).await?;
+    }
+    if run.is_selected(Row::RedisRatios) {
+        run.redis_ratios().await?;
     }
     if run.is_selected(Row::Awake) {
         run.awake_regions().await?;
@@ -145,16 +153,11 @@ impl Run<'_> {
             self.bench("get", cluster, "get").await?;
             has_keys = true;
         }
-        for (row, name, store, depth) in [
-            (Row::RedisGet, "Redis GET, led here", 0, 1),
-            (Row::RedisGetRemote, "Redis GET, led elsewhere", 1, 1),
-            (Row::RedisPipeline, "16 pipelined, led here", 0, 16),
-            (
-                Row::RedisPipelineRemote,
-                "16 pipelined, led elsewhere",
-                1,
-                16,
-            ),
+        for (row, store, depth) in [
+            (Row::RedisGet, LEADER, 1),
+            (Row::RedisGetRemote, FOLLOWER, 1),
+            (Row::RedisPipeline, LEADER, 16),
+            (Row::RedisPipelineRemote, FOLLOWER, 16),
         ] {
             if !self.is_selected(row) {
                 continue;
@@ -162,8 +165,10 @@ impl Run<'_> {
             if !std::mem::replace(&mut has_keys, true) {
                 load::fill(cluster).await?;
             }
-            let load = Load::redis(&cluster.resp()[store], depth).await?;
-            let cost = self.cost(name, cluster, load).await?;
+            let load = Command::Get.at(store, depth);
+            let cost = self
+                .cost(&load.name(), cluster, load.start(cluster).await?)
+                .await?;
             self.check(row, &cost);
         }
         Ok(())
@@ -262,11 +267,7 @@ impl Run<'_> {
             ("put, 3 stores, 60 regions", &three, "put --callers 63"),
             ("put, 9 stores, 180 regions", &nine, "put --callers 189"),
         ];
-        let ratio = self
-            .compare(self.settings, loads, |[three, nine]| {
-                nine.micros_of(|_| true) / three.micros_of(|_| true)
-            })
-            .await?;
+        let ratio = self.compare(self.settings, loads, cpu_ratio).await?;
         let name = "CPU time of a put, 9 stores / 3";
         self.report.record_limit(name, Some(ratio), 1.2);
         Ok(())
@@ -278,30 +279,42 @@ impl Run<'_> {
         Ok(cluster)
     }
 
-    /// Alternates between two loads, each given by its name, cluster and workload. Prints the costs
-    /// of the pair with the median `figure`, and returns that figure.
+    /// Alternates between two loads, each given by its name, cluster and workload.
     async fn compare(
         &mut self,
         settings: &Settings,
         loads: [(&str, &Cluster, &str); 2],
         figure: fn(&[Cost; 2]) -> f64,
     ) -> Outcome<f64> {
-        let measure = async |(name, cluster, workload): (&str, &Cluster, &str)| {
+        let measure = async |at: usize| {
+            let (name, cluster, workload) = loads[at];
             // This also wakes the regions that hibernated during the other load.
             load::fill(cluster).await?;
             let load = Load::bench(cluster, &format!("{workload} --keys {KEYS}"))?;
             cost_of(name, cluster, load, settings).await
         };
+        self.alternate(loads.map(|(name, ..)| name), measure, figure)
+            .await
+    }
+
+    /// Measures the loads 0 and 1 in turn. Prints the costs of the pair with the median `figure`, and
+    /// returns that figure.
+    async fn alternate(
+        &mut self,
+        names: [&str; 2],
+        measure: impl AsyncFn(usize) -> Outcome<Cost>,
+        figure: fn(&[Cost; 2]) -> f64,
+    ) -> Outcome<f64> {
         let mut pairs = Vec::new();
         for _ in 0..PAIRS {
-            pairs.push([measure(loads[0]).await?, measure(loads[1]).await?]);
+            pairs.push([measure(0).await?, measure(1).await?]);
         }
         pairs.sort_by(|one, other| figure(one).total_cmp(&figure(other)));
         let median = &pairs[PAIRS / 2];
-        for ((name, ..), cost) in loads.iter().zip(median) {
+        for (name, cost) in names.iter().zip(median) {
             self.report.cost(name, cost);
         }
-        self.report.pairs(loads[1].0, pairs.iter().map(figure));
+        self.report.pairs(names[1], pairs.iter().map(figure));
         Ok(figure(median))
     }
 
@@ -338,6 +351,11 @@ impl Run<'_> {
     fn is_selected(&self, row: Row) -> bool {
         self.settings.rows.contains(&row)
     }
+}
+
+/// Returns the CPU time of the second load's calls, as a multiple of the first's.
+fn cpu_ratio([first, second]: &[Cost; 2]) -> f64 {
+    second.micros_of(|_| true) / first.micros_of(|_| true)
 }
 
 /// Measures a load. An error includes its name and the cluster's logs.
