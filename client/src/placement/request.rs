@@ -150,6 +150,7 @@ requests! { PlacementClient, AtLeastOnce, placement:
     scatter(ScatterRequest) -> ScatterResponse,
     label_store(LabelStoreRequest) -> LabelStoreResponse,
     keep_prefix(KeepPrefixRequest) -> KeepPrefixResponse,
+    change_rule(ChangeRuleRequest) -> ChangeRuleResponse,
     backups(BackupsRequest) -> BackupsResponse,
     export_configuration(ExportConfigurationRequest) -> ExportConfigurationResponse,
     restore_configuration(RestoreConfigurationRequest) -> RestoreConfigurationResponse,

@@ -50,6 +50,7 @@ impl placement::members_server::Members for Service {
             has_data: group.state().read().cluster_id().is_some(),
             cluster_version_max: versions.known,
             cluster_version_required: versions.required,
+            labels: Vec::new(),
         }))
     }
 

@@ -69,6 +69,7 @@ impl placement::placement_server::Placement for Service {
                 .filter(|it| cluster.lacks_majority(it))
                 .count() as u64,
             zones: zones(view, state.settings()),
+            rules: Vec::new(),
             refused_stores: refused_stores(&coordinator, now),
             operators: list_running(view, now),
             cluster_version: state.cluster_version(),

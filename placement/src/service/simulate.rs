@@ -70,6 +70,7 @@ impl Service {
                 Change::Operator(request) => {
                     return self.simulate_operator(request, &state, simulation);
                 }
+                Change::Rule(_) => return Err("there are no rules".to_owned()),
                 Change::RemoveStore(id) => vec![Command::SetStoreLife {
                     store: StoreId(id),
                     life: StoreLifecycle::Leaving,

@@ -76,5 +76,8 @@ pub const DISCOVERY_FROM: u32 = 7;
 /// The setting `move_kib_per_s`.
 pub const BANDWIDTH_FROM: u32 = 7;
 
+/// Placement rules.
+pub const PLACEMENT_RULES_FROM: u32 = 7;
+
 /// Large strings that are stored in pages.
 pub const PAGED_STRINGS_FROM: u32 = 7;

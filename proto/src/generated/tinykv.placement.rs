@@ -278,7 +278,7 @@ pub struct GreetRequest {
     pub cluster_version_wanted: u32,
 }
 /// The callee's identity and state.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GreetResponse {
     /// The random number generated when the callee's data directory was created.
     #[prost(uint64, tag = "1")]
@@ -302,6 +302,9 @@ pub struct GreetResponse {
     /// Whether the callee has data of the group.
     #[prost(bool, tag = "12")]
     pub has_data: bool,
+    /// The callee's location.
+    #[prost(message, repeated, tag = "13")]
+    pub labels: ::prost::alloc::vec::Vec<super::super::metapb::StoreLabel>,
 }
 /// Identifies a joining process.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -673,6 +676,9 @@ pub struct OverviewResponse {
     /// The latest refused registration of each store in the last ten minutes.
     #[prost(message, repeated, tag = "16")]
     pub refused_stores: ::prost::alloc::vec::Vec<RefusedStore>,
+    /// The placement rules, by prefix.
+    #[prost(message, repeated, tag = "17")]
+    pub rules: ::prost::alloc::vec::Vec<PlacementRuleStatus>,
 }
 /// The cluster's configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -926,7 +932,7 @@ pub struct Configuration {
     /// Users with the hashes of their secrets, roles, and whether authentication is enabled.
     #[prost(message, repeated, tag = "1")]
     pub users: ::prost::alloc::vec::Vec<super::super::pdpb::StateRow>,
-    /// Settings and kept prefixes.
+    /// Settings, kept prefixes and placement rules.
     #[prost(message, repeated, tag = "2")]
     pub settings: ::prost::alloc::vec::Vec<super::super::pdpb::StateRow>,
 }
@@ -1045,7 +1051,7 @@ pub struct SimulateRequest {
     /// The standard `pdpb` header.
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
-    #[prost(oneof = "simulate_request::Change", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "simulate_request::Change", tags = "2, 3, 4, 5, 6, 7")]
     pub change: ::core::option::Option<simulate_request::Change>,
 }
 /// Nested message and enum types in `SimulateRequest`.
@@ -1064,6 +1070,8 @@ pub mod simulate_request {
         /// Simulates only this operator.
         #[prost(message, tag = "6")]
         Operator(super::AddOperatorRequest),
+        #[prost(message, tag = "7")]
+        Rule(super::ChangeRuleRequest),
     }
 }
 /// The forecast, unless the header holds the error that the change itself would get.
@@ -1118,6 +1126,70 @@ pub struct RefusedStore {
     /// The time since the refusal, in milliseconds.
     #[prost(uint64, tag = "3")]
     pub age_ms: u64,
+}
+/// The placement of the keys with a prefix. An unset part is inherited from the rule of a shorter prefix.
+/// In a list of labels, those with the same key are alternatives.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlacementRule {
+    /// Empty for the whole cluster.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The number of replicas; 0 if unset.
+    #[prost(uint32, tag = "2")]
+    pub replicas: u32,
+    /// The labels of the stores that lead if they can.
+    #[prost(message, repeated, tag = "3")]
+    pub leaders: ::prost::alloc::vec::Vec<super::super::metapb::StoreLabel>,
+    /// The labels of the stores that may have replicas.
+    #[prost(message, repeated, tag = "4")]
+    pub required: ::prost::alloc::vec::Vec<super::super::metapb::StoreLabel>,
+}
+/// A placement rule, and how far it is met.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlacementRuleStatus {
+    /// The rule, including its inherited parts.
+    #[prost(message, optional, tag = "1")]
+    pub rule: ::core::option::Option<PlacementRule>,
+    /// The number of regions that hold its keys.
+    #[prost(uint64, tag = "2")]
+    pub regions: u64,
+    /// Those of them that need a split, or whose replicas differ from the rule.
+    #[prost(uint64, tag = "3")]
+    pub regions_pending: u64,
+    /// Those of them that have no leader on a preferred store.
+    #[prost(uint64, tag = "4")]
+    pub leaders_elsewhere: u64,
+    /// The reason why the cluster's stores cannot meet the rule; empty if they can.
+    #[prost(string, tag = "5")]
+    pub obstacle: ::prost::alloc::string::String,
+}
+/// Sets or removes a placement rule.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeRuleRequest {
+    /// The standard `pdpb` header.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
+    #[prost(oneof = "change_rule_request::Change", tags = "2, 3")]
+    pub change: ::core::option::Option<change_rule_request::Change>,
+}
+/// Nested message and enum types in `ChangeRuleRequest`.
+pub mod change_rule_request {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Change {
+        /// Replaces any rule with the same prefix.
+        #[prost(message, tag = "2")]
+        Set(super::PlacementRule),
+        /// Removes the rule with this prefix, if there is one.
+        #[prost(bytes, tag = "3")]
+        Remove(::prost::bytes::Bytes),
+    }
+}
+/// The change is in force, unless the header holds an error (INVALID_VALUE: nothing changed).
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeRuleResponse {
+    /// The standard `pdpb` header.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
 }
 /// The action of a drain request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -1621,6 +1693,31 @@ pub mod placement_client {
                 .insert(GrpcMethod::new("tinykv.placement.Placement", "KeepPrefix"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
+        /// Sets or removes a placement rule. `Overview` lists the rules.
+        pub async fn change_rule(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeRuleRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeRuleResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Codec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tinykv.placement.Placement/ChangeRule",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tinykv.placement.Placement", "ChangeRule"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
         /// Removes the records of stores that have left. Their IDs are retained, so that they can never
         /// rejoin.
         pub async fn remove_tombstones(
@@ -1950,6 +2047,16 @@ pub mod placement_server {
             request: tonic::Request<super::KeepPrefixRequest>,
         ) -> std::result::Result<
             tonic::Response<super::KeepPrefixResponse>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Sets or removes a placement rule. `Overview` lists the rules.
+        async fn change_rule(
+            &self,
+            request: tonic::Request<super::ChangeRuleRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeRuleResponse>,
             tonic::Status,
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
@@ -2589,6 +2696,51 @@ pub mod placement_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = KeepPrefixSvc(inner);
+                        let codec = crate::unary::Codec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tinykv.placement.Placement/ChangeRule" => {
+                    #[allow(non_camel_case_types)]
+                    struct ChangeRuleSvc<T: Placement>(pub Arc<T>);
+                    impl<
+                        T: Placement,
+                    > tonic::server::UnaryService<super::ChangeRuleRequest>
+                    for ChangeRuleSvc<T> {
+                        type Response = super::ChangeRuleResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ChangeRuleRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Placement>::change_rule(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ChangeRuleSvc(inner);
                         let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

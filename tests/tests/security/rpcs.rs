@@ -68,7 +68,7 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
         Administrator,
         "tinykv.placement.Placement",
         "AddOperator CancelOperator Configure Drain EvictLeaders Scatter LabelStore \
-     ChangeMembers KeepPrefix RemoveTombstones Backups Simulate ExportConfiguration RestoreConfiguration",
+     ChangeMembers KeepPrefix ChangeRule RemoveTombstones Backups Simulate ExportConfiguration RestoreConfiguration",
     ),
     (
         Process,
