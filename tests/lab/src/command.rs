@@ -22,6 +22,7 @@ mod overload;
 mod redis;
 mod regions;
 mod scaling;
+mod scheduler;
 mod sim;
 mod tls;
 mod verification;
@@ -55,6 +56,7 @@ pub(crate) enum Command {
     Redis(redis::Args),
     Regions(regions::Args),
     Scaling(scaling::Args),
+    Scheduler(scheduler::Args),
     Budget(budget::Args),
     Floor(floor::Args),
     #[command(hide = true)]
@@ -89,6 +91,7 @@ impl Command {
             Command::Redis(args) => redis::main(args),
             Command::Regions(args) => regions::main(args),
             Command::Scaling(args) => scaling::main(args),
+            Command::Scheduler(args) => scheduler::main(args),
             Command::Budget(args) => budget::main(args),
             Command::Floor(args) => floor::main(args),
             Command::FloorReplica(args) => floor::replica(args),

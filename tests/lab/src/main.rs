@@ -16,6 +16,7 @@ mod instructions;
 pub mod ledger;
 mod processes;
 mod program;
+mod scheduler;
 mod soak;
 mod watch;
 
