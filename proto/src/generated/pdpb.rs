@@ -923,6 +923,22 @@ pub struct StoreHeartbeatResponse {
     /// An upper bound on all timestamps so far, in milliseconds.
     #[prost(uint64, tag = "1022")]
     pub timestamp_bound_ms: u64,
+    /// The busy regions that the store should split. Each response replaces the previous list.
+    #[prost(message, repeated, tag = "1028")]
+    pub load_splits: ::prost::alloc::vec::Vec<LoadSplit>,
+}
+/// TinyKV: a request to split a region that has too large a share of the cluster's load.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoadSplit {
+    /// A region that the store leads.
+    #[prost(uint64, tag = "1")]
+    pub region_id: u64,
+    /// The request is void at any other version of the region.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    /// The number of parts, which should have equal load.
+    #[prost(uint32, tag = "3")]
+    pub parts: u32,
 }
 /// TinyKV, stored: placement's replicated state without its routes.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -997,6 +1013,9 @@ pub struct RegionHeartbeatRequest {
     /// The approximate bytes that this peer lacks.
     #[prost(uint64, tag = "1003")]
     pub lag_bytes: u64,
+    /// The length of `interval` in milliseconds; 0 from older releases.
+    #[prost(uint64, tag = "1009")]
+    pub interval_ms: u64,
 }
 /// An order to a region's leader; at most one order field is set. An error in the header means that
 /// the heartbeat of `region_id` was rejected.
