@@ -298,7 +298,10 @@ fn traffic_from_proto(request: &pdpb::RegionHeartbeatRequest) -> Option<TrafficS
             bytes: request.bytes_written,
             keys: request.keys_written,
         },
-        interval: Duration::from_secs(seconds),
+        interval: match request.interval_ms {
+            0 => Duration::from_secs(seconds),
+            ms => Duration::from_millis(ms),
+        },
     })
 }
 

@@ -70,9 +70,18 @@ fn per_s(count: u64, time: Duration) -> u64 {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FlowBaseline {
     reported: Option<(Flow, Duration)>,
+    /// The version of the region that served this traffic; 0 for a store.
+    version: u64,
 }
 
 impl FlowBaseline {
+    /// Drops the unreported traffic after a split or a merge, because it belongs to another range.
+    pub fn set_version(&mut self, version: u64) {
+        if std::mem::replace(&mut self.version, version) != version {
+            self.reported = None;
+        }
+    }
+
     /// Returns the traffic since the last report, or `None` if there was no report or it is too
     /// recent.
     pub fn unreported(&self, flow: Flow, now: Duration) -> Option<Interval> {
@@ -246,5 +255,16 @@ mod tests {
         assert_eq!((told.time, told.requests_per_s()), (SECOND * 2, 10));
         let proto = told.to_proto(Duration::from_millis(100_900));
         assert_eq!((proto.start_timestamp, proto.end_timestamp), (98, 100));
+    }
+
+    #[test]
+    fn traffic_from_before_a_split_is_not_reported() {
+        let mut baseline = FlowBaseline::default();
+        baseline.set_version(1);
+        baseline.mark_reported(Flow::default(), SECOND);
+        baseline.set_version(1);
+        assert!(baseline.unreported(Flow::default(), SECOND * 3).is_some());
+        baseline.set_version(2);
+        assert_eq!(baseline.unreported(Flow::default(), SECOND * 3), None);
     }
 }

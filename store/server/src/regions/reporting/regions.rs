@@ -207,6 +207,8 @@ impl Reporter {
         let Some(entry) = self.context.platform.directory().group(group) else {
             return baseline;
         };
+        let epoch = heartbeat.region.as_ref().and_then(|it| it.region_epoch);
+        baseline.set_version(epoch.map_or(0, |it| it.version));
         let flow = entry.traffic().flow();
         let told = baseline.unreported(flow, now);
         if let Some(told) = told {
@@ -215,6 +217,7 @@ impl Reporter {
             heartbeat.bytes_read = told.flow.bytes_read;
             heartbeat.keys_read = told.flow.keys_read;
             heartbeat.interval = Some(told.to_proto(self.context.platform.env().wall_clock()));
+            heartbeat.interval_ms = u64::try_from(told.time.as_millis()).unwrap_or(u64::MAX);
         }
         if told.is_some() || baseline.is_new() {
             baseline.mark_reported(flow, now);
