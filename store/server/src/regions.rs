@@ -36,6 +36,8 @@ pub struct RegionsContext {
     sizes: Arc<Sizes>,
     /// This store's read and write traffic.
     flows: Arc<Flows>,
+    /// The splits by load that placement requests.
+    split_requests: Arc<load_split::Requests>,
 }
 
 impl RegionsContext {
@@ -57,6 +59,7 @@ impl RegionsContext {
             splitter: Arc::new(splitter),
             sizes: Arc::default(),
             flows: Arc::default(),
+            split_requests: Arc::default(),
         }
     }
 }

@@ -8,9 +8,11 @@
 //!
 //! Not every load can be divided. A single hot key, scans that cross every boundary, or inserts of
 //! ascending keys would leave one part as busy as the whole region. In that case nothing is split,
-//! and the reason is counted (`tinykv_store_load_splits`) and logged once. After either outcome the
-//! region is ignored for a while ([`watch::COOLDOWN`]), because a split needs time to take effect
-//! and an indivisible load is unlikely to change within a second.
+//! and the reason is counted (`tinykv_store_load_splits`) and logged once. The region is then
+//! ignored for a while ([`watch::COOLDOWN`]), because such a load is unlikely to change within a second.
+//!
+//! The thresholds are fixed, and only placement knows whether other stores could take some of the load.
+//! Its `Requests` lower the thresholds for single regions, and give a number of parts.
 //!
 //! All decision logic is pure: the time, the rates and the reservoir's seed are passed in.
 //!
@@ -23,6 +25,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -31,6 +34,7 @@ use tinykv_keys::RoutingKey;
 use tinykv_machine::space;
 use tinykv_node::regions::directory::RegionEntry;
 use tinykv_node::regions::traffic::reservoir::{Reservoir, Sample};
+use tinykv_proto::pdpb::LoadSplit;
 use tinykv_raft::GroupId;
 use tinykv_replica::Region;
 
@@ -46,6 +50,24 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SAMPLES_MAX: usize = 512;
 /// Maximum number of splits started in one check. Other busy regions are watched for longer.
 const SPLITS_MAX: usize = 4;
+
+/// The splits that placement requested in its last heartbeat response.
+#[derive(Debug, Default)]
+pub(super) struct Requests(Mutex<Vec<LoadSplit>>);
+
+impl Requests {
+    /// Replaces the requests with the first `SPLITS_MAX` of these.
+    pub(super) fn replace(&self, requests: &[LoadSplit]) {
+        *self.0.lock() = requests.iter().take(SPLITS_MAX).copied().collect();
+    }
+
+    /// Returns the number of parts requested for this version of a region.
+    fn parts(&self, group: GroupId, version: u64) -> Option<usize> {
+        let is_meant = |it: &&LoadSplit| (it.region_id, it.version) == (group.0, version);
+        let requests = self.0.lock();
+        requests.iter().find(is_meant).map(|it| it.parts as usize)
+    }
+}
 
 /// Counters of load splits, and of the reasons why busy regions were not split.
 #[derive(Clone, Debug, Default)]
@@ -148,11 +170,19 @@ impl LoadSplitter {
             requests_per_s: found.added.requests_per_s(),
             bytes_per_s: found.added.bytes_per_s(),
         };
-        let is_over = entry.view().leads && self.thresholds.are_exceeded(rate);
+        let view = entry.view();
+        let version = view.state.as_ref().map_or(0, |it| it.region.epoch.version);
+        let parts = self.context.split_requests.parts(entry.group(), version);
+        let thresholds = match parts {
+            Some(_) => self.thresholds.on_request(),
+            None => self.thresholds,
+        };
+        let is_over = view.leads && thresholds.are_exceeded(rate);
         if !is_over && !self.watches.contains_key(&entry.group()) {
             return false;
         }
         let watch = self.watches.entry(entry.group()).or_default();
+        watch.set_version(version);
         match watch.observe(is_over, may_split, now) {
             Step::Nothing => false,
             Step::Begin => {
@@ -167,20 +197,36 @@ impl LoadSplitter {
             }
             Step::Choose => {
                 let samples = entry.traffic().unwatch().unwrap_or_default();
-                self.maybe_split(entry, &samples, rate)
+                self.maybe_split(entry, &samples, rate, parts)
             }
         }
     }
 
-    fn maybe_split(&self, entry: &RegionEntry, samples: &[Sample], rate: Rate) -> bool {
+    fn maybe_split(
+        &self,
+        entry: &RegionEntry,
+        samples: &[Sample],
+        rate: Rate,
+        parts: Option<usize>,
+    ) -> bool {
         let view = entry.view();
         let Some(state) = &view.state else {
             return false;
         };
         let region = Arc::new(state.region.clone());
         match divide::choose(&space::bounds(&region), samples) {
-            Ok(boundary) => {
-                self.split(region, boundary, rate);
+            Ok(middle) => {
+                let mut boundaries = parts.map_or_else(Vec::new, |parts| {
+                    self.uncrossed_quantiles(&region, samples, parts)
+                });
+                if boundaries.is_empty() {
+                    if !self.thresholds.are_exceeded(rate) {
+                        self.metrics.count(Outcome::ScansSpan);
+                        return false;
+                    }
+                    boundaries.push(middle);
+                }
+                self.split(region, boundaries, rate);
                 true
             }
             Err(reason) => {
@@ -191,13 +237,29 @@ impl LoadSplitter {
         }
     }
 
-    fn split(&self, region: Arc<Region>, boundary: RoutingKey, rate: Rate) {
+    /// Returns the boundaries of a requested split, without those that would slow down Redis units.
+    fn uncrossed_quantiles(
+        &self,
+        region: &Region,
+        samples: &[Sample],
+        parts: usize,
+    ) -> Vec<RoutingKey> {
+        let (units, now) = (
+            &self.context.splitter.unit_spans,
+            self.context.platform.now(),
+        );
+        let mut boundaries = divide::quantiles(&space::bounds(region), samples, parts);
+        boundaries.retain(|it| !units.is_often_crossed(region.id, it.as_bytes(), now));
+        boundaries
+    }
+
+    fn split(&self, region: Arc<Region>, boundaries: Vec<RoutingKey>, rate: Rate) {
         let splitter = Arc::clone(&self.context.splitter);
         let figures = self.metrics.clone();
         let split = async move {
             let group = region.id;
             tracing::info!(%group, ?rate, "the region is busy");
-            let places = SplitPoints::Near(boundary);
+            let places = SplitPoints::Near(boundaries);
             let split = splitter.split(group, Some(region.epoch), places, SplitReason::Load);
             match split.await {
                 Ok(_) => figures.count(Outcome::Split),

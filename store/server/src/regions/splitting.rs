@@ -46,8 +46,8 @@ pub const KEYS_MAX: usize = 64;
 pub enum SplitPoints {
     /// Before these routing keys, in any order.
     At(Vec<Bytes>),
-    /// Before this routing key or, if that would divide a tag, at the edge of the tag.
-    Near(RoutingKey),
+    /// Before each of these routing keys or, if that would divide a tag, at the edge of the tag.
+    Near(Vec<RoutingKey>),
     /// Near the middle of the region by size.
     Middle,
     /// Like `Middle`, but not if Redis units often cross that boundary.
@@ -210,7 +210,10 @@ impl Splitter {
         let avoids_units = places == SplitPoints::UncrossedMiddle;
         let keys = match places {
             SplitPoints::At(keys) => validate_keys(&region, keys)?,
-            SplitPoints::Near(key) => vec![align_to_tag(&region, key)?],
+            SplitPoints::Near(keys) => {
+                let edges = keys.into_iter().map(|key| align_to_tag(&region, key));
+                validate_keys(&region, edges.collect::<Result<_, _>>()?)?
+            }
             SplitPoints::Middle | SplitPoints::UncrossedMiddle => {
                 vec![align_to_tag(&region, self.middle(&region).await?)?]
             }

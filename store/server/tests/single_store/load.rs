@@ -145,3 +145,30 @@ async fn a_region_with_a_hot_key_is_not_split() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_busy_region_is_split_into_the_parts_that_placement_requests() {
+    in_time(async {
+        let dir = tempfile::tempdir().expect("temp dir");
+        let setting = Setting::new().await;
+        let regions = tinykv_keys::bootstrap_regions().len();
+        let lively = ["--region-split-qps=500"];
+        let running = setting.start_with(dir.path(), regions, &lively).await;
+        let keys: Vec<Bytes> = (0..40).map(|n| Bytes::from(format!("k{n:02}"))).collect();
+        let context = setting.context(&keys[0]).expect("the key has a region");
+        let request = pdpb::LoadSplit {
+            region_id: context.region_id,
+            version: context.region_epoch.expect("an epoch").version,
+            parts: 4,
+        };
+        let known = &setting.placement.0.known;
+        known.send_modify(|known| known.load_splits.push(request));
+        while known.borrow().reported.is_empty() {
+            running.read_all(&setting, &keys).await;
+        }
+        assert_eq!(known.borrow().reported[0].len(), 4);
+        running.end().await;
+        setting.end().await;
+    })
+    .await;
+}

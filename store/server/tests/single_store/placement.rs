@@ -46,6 +46,8 @@ pub(crate) struct Known {
     pub(crate) slow_score: u64,
     /// From which size, requests and bytes a second on it splits regions.
     pub(crate) splits: [u64; 3],
+    /// The splits by load that heartbeat responses request.
+    pub(crate) load_splits: Vec<pdpb::LoadSplit>,
 }
 
 #[derive(Debug)]
@@ -326,6 +328,7 @@ impl Pd for Placement {
             interval_ms: 100,
             version: self.0.version.load(Ordering::Relaxed),
             time_ms: self.0.time_ms.load(Ordering::Relaxed),
+            load_splits: self.0.known.borrow().load_splits.clone(),
             ..pdpb::StoreHeartbeatResponse::default()
         }))
     }

@@ -11,6 +11,8 @@ use tinykv_node::regions::traffic::reservoir::Sample;
 
 /// Minimum number of sampled requests needed to choose a boundary.
 pub const SAMPLES_MIN: usize = 100;
+/// Minimum number of sampled requests for each of several parts.
+const PART_SAMPLES_MIN: usize = 16;
 /// Maximum share of the load for the busier part.
 const SHARE_MAX: f64 = 0.75;
 /// Maximum share of the sample's newer half for the busier part. It is higher because there are
@@ -132,6 +134,22 @@ pub fn choose(bounds: &Bounds<'_>, samples: &[Sample]) -> Result<RoutingKey, Div
         true => Ok(boundary),
         false => Err(DivideError::MovingHotspot),
     }
+}
+
+/// Returns ascending boundaries that divide a load, which [`choose`] has accepted, into at most `parts`
+/// equal parts. A boundary is omitted if half of a part's requests would cross it.
+pub fn quantiles(bounds: &Bounds<'_>, samples: &[Sample], parts: usize) -> Vec<RoutingKey> {
+    let load = Load::new(samples.iter());
+    let parts = parts.min(samples.len() / PART_SAMPLES_MIN);
+    let keys = (1..parts).map(|part| load.firsts[part * samples.len() / parts].as_slice());
+    let mut keys: Vec<&[u8]> = keys.collect();
+    keys.dedup();
+    keys.retain(|key| {
+        let division = load.divided_at(key);
+        division.below > 0 && 2 * parts * division.across < samples.len()
+    });
+    let boundaries = keys.into_iter().map(RoutingKey::from_stored);
+    boundaries.filter(|it| bounds.can_split_at(it)).collect()
 }
 
 /// Diagnoses why even the best boundary leaves `share` of the load in one part.

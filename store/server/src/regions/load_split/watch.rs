@@ -4,8 +4,10 @@ use std::time::Duration;
 
 /// Time for which a region must stay busy before it is split. It is sampled during this time.
 pub const BUSY_TIME_MIN: Duration = Duration::from_secs(5);
-/// Time for which a region is ignored after it was split or found to be indivisible.
+/// Time for which a region is ignored after an attempt to split it has left it unchanged.
 pub const COOLDOWN: Duration = Duration::from_secs(20);
+/// Placement's request for a split applies from the thresholds divided by this.
+const REQUEST_DIVISOR: u64 = 10;
 
 /// Load thresholds for splitting a region. A threshold of 0 is disabled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +34,15 @@ impl Thresholds {
         exceeds(rate.requests_per_s, self.requests_per_s)
             || exceeds(rate.bytes_per_s, self.bytes_per_s)
     }
+
+    /// Returns the lower thresholds for a region whose split placement requests.
+    #[must_use]
+    pub fn on_request(self) -> Thresholds {
+        Thresholds {
+            requests_per_s: self.requests_per_s.div_ceil(REQUEST_DIVISOR),
+            bytes_per_s: self.bytes_per_s.div_ceil(REQUEST_DIVISOR),
+        }
+    }
 }
 
 /// The next action for a watched region.
@@ -53,9 +64,18 @@ pub struct Watch {
     busy_since: Option<Duration>,
     /// The end of the cooldown.
     cooldown_until: Duration,
+    /// The region's version at the last observation.
+    version: u64,
 }
 
 impl Watch {
+    /// Ends the cooldown if the region's range has changed.
+    pub fn set_version(&mut self, version: u64) {
+        if std::mem::replace(&mut self.version, version) != version {
+            self.cooldown_until = Duration::ZERO;
+        }
+    }
+
     /// Records whether the region is over a threshold, and returns the next action. A split that is
     /// due is deferred while `may_split` is false.
     pub fn observe(&mut self, is_over: bool, may_split: bool, now: Duration) -> Step {
@@ -126,6 +146,28 @@ mod tests {
         assert_eq!(watch.observe(true, true, at(10)), Step::Choose);
         assert!(!watch.is_idle(at(29)));
         assert!(watch.is_idle(at(30)));
+    }
+
+    #[test]
+    fn a_successful_split_ends_the_cooldown() {
+        let mut watch = Watch::default();
+        let steps = [(1, 1), (1, 6), (1, 7), (2, 8)].map(|(version, second)| {
+            watch.set_version(version);
+            watch.observe(true, true, Duration::from_secs(second))
+        });
+        assert_eq!(
+            steps,
+            [Step::Begin, Step::Choose, Step::Nothing, Step::Begin]
+        );
+    }
+
+    #[test]
+    fn a_request_lowers_a_threshold_but_does_not_enable_it() {
+        let of = |requests_per_s| Thresholds {
+            requests_per_s,
+            bytes_per_s: 0,
+        };
+        assert_eq!(of(2_500).on_request(), of(250));
     }
 
     #[test]

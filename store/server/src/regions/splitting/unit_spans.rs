@@ -47,7 +47,7 @@ impl UnitSpans {
     }
 
     /// Returns whether more than 1 % of the recent units have keys on both sides of a boundary.
-    pub(super) fn is_often_crossed(&self, region: GroupId, boundary: &[u8], now: Duration) -> bool {
+    pub(crate) fn is_often_crossed(&self, region: GroupId, boundary: &[u8], now: Duration) -> bool {
         let regions = self.0.lock();
         let recent = regions
             .get(&region)

@@ -163,3 +163,31 @@ fn a_split_needs_enough_samples_and_a_key_inside_the_region() {
     let outside = chosen_in(&bounds, REQUESTS, |number, _| point(number % 2 * 100));
     assert_eq!(outside, Err(DivideError::OneKey { percent: 100 }));
 }
+
+fn quantiles_of(parts: usize, request: impl Fn(u64) -> Span) -> Vec<String> {
+    let mut reservoir = Reservoir::new(400, 1);
+    (0..400).for_each(|number| reservoir.offer(request(number)));
+    let boundaries = quantiles(&Bounds::ALL, &reservoir.into_samples(), parts);
+    boundaries.iter().map(RoutingKey::to_string).collect()
+}
+
+#[test]
+fn several_parts_get_equal_load() {
+    assert_eq!(quantiles_of(4, point), ["k000100", "k000200", "k000300"]);
+    assert_eq!(quantiles_of(usize::MAX, point).len(), 24, "16 samples each");
+    assert_eq!(quantiles_of(0, point), [""; 0]);
+}
+
+#[test]
+fn hot_keys_and_scans_reduce_the_number_of_parts() {
+    assert_eq!(
+        quantiles_of(4, |it| point(it.min(150))),
+        ["k000100", "k000150"]
+    );
+    assert_eq!(quantiles_of(4, |it| point(it.max(250))), ["k000300"]);
+    let scans_below_200 = |number: u64| Span {
+        last: point(number.max(199)).last,
+        ..point(number)
+    };
+    assert_eq!(quantiles_of(4, scans_below_200), ["k000200", "k000300"]);
+}
