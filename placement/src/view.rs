@@ -25,7 +25,7 @@ use tinykv_replica::{Region, StoreId};
 use crate::state::{Settings, State, StoreLifecycle, StoreRecord};
 
 pub use addition_limit::AdditionLimit;
-pub use flow::{Amount, Flow, TrafficSample};
+pub use flow::{Amount, Flow, TrafficSample, Work};
 pub use integrity::{IntegrityStats, PassStats};
 pub use reachability::{Reachability, UnreachableReport};
 pub use regions::{RegionReport, RegionStats, RegionView, StaleTerm, UnsplittableReason};

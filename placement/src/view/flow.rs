@@ -3,6 +3,8 @@
 //! The weight of a heartbeat's counts grows with the length of its interval. At `MEMORY`, it equals
 //! the weight of all earlier reports. Without reports, the rate decays in the same way. All
 //! arithmetic uses integers, so that equal reports give equal rates on every machine.
+//!
+//! The scheduler uses [`Work`], a second estimate that follows changes within seconds.
 
 use std::time::Duration;
 
@@ -14,6 +16,52 @@ const DECAY_DELAY: Duration = Duration::from_secs(15);
 
 /// The fixed cost of serving one key, expressed in bytes.
 const KEY_COST: u64 = 256;
+
+/// The interval at which one report weighs at least as much as all earlier ones in [`Work`].
+const WORK_WINDOW: Duration = Duration::from_secs(9);
+
+/// A report of less work than this at the leader counts as a pause.
+const PAUSE_WORK_MAX: u64 = 16 << 10;
+
+/// The approximate cost of a write at the leader and at a follower, as a multiple of a read's.
+const LEADER_WRITE_COST: u64 = 4;
+const FOLLOWER_WRITE_COST: u64 = 2;
+
+/// The work that a region causes on its stores, as the bytes per second of an equally costly read load.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Work {
+    /// The work of the leader's store.
+    pub leader: u64,
+    /// The work of each other store with a peer; at most `leader`.
+    pub follower: u64,
+    /// The time that reports have covered since the last pause or split.
+    pub sustained_for: Duration,
+}
+
+impl Work {
+    /// Returns the estimate after a report. The first report after a pause or a split replaces it.
+    fn after(self, counted: TrafficSample) -> Work {
+        let average = |known: u64, weight: Duration, count: u64| {
+            let sum = u128::from(known) * weight.as_millis() + u128::from(count) * 1_000;
+            let millis = weight.as_millis() + counted.interval.as_millis().max(1);
+            u64::try_from(sum / millis).unwrap_or(u64::MAX)
+        };
+        let writes = |cost| counted.written.load().saturating_mul(cost);
+        let leader = writes(LEADER_WRITE_COST).saturating_add(counted.read.load());
+        let (weight, sustained_for) = match average(0, Duration::ZERO, leader) {
+            ..PAUSE_WORK_MAX => (Duration::ZERO, Duration::ZERO),
+            _ => (
+                self.sustained_for.min(WORK_WINDOW),
+                self.sustained_for.saturating_add(counted.interval),
+            ),
+        };
+        Work {
+            leader: average(self.leader, weight, leader),
+            follower: average(self.follower, weight, writes(FOLLOWER_WRITE_COST)),
+            sustained_for,
+        }
+    }
+}
 
 /// Bytes and keys, as a total or a rate per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,6 +105,8 @@ pub struct Flow {
     pub read: Amount,
     /// The write rate.
     pub written: Amount,
+    /// The work as of the last report.
+    work: Work,
     /// The time of the last report.
     heard_at: Duration,
 }
@@ -74,8 +124,22 @@ impl Flow {
         *self = Flow {
             read: before.read.combine(counted.read, weigh),
             written: before.written.combine(counted.written, weigh),
+            work: self.work(now).after(counted),
             heard_at: now,
         };
+    }
+
+    /// Returns the recent work, which is none if the reports have stopped.
+    pub fn work(&self, now: Duration) -> Work {
+        match now.saturating_sub(self.heard_at) <= DECAY_DELAY {
+            true => self.work,
+            false => Work::default(),
+        }
+    }
+
+    /// Restarts the estimate of work. Until the parts report, the old one stands for all of them.
+    pub(super) fn on_split(&mut self) {
+        self.work.sustained_for = Duration::ZERO;
     }
 
     /// Returns the rates at `now`, decayed by the time since the last report.
@@ -90,7 +154,7 @@ impl Flow {
         Flow {
             read: self.read.combine(self.read, fade),
             written: self.written.combine(self.written, fade),
-            heard_at: self.heard_at,
+            ..self
         }
     }
 
@@ -132,6 +196,34 @@ mod tests {
             flow.record(counted(0, 10), now);
         }
         assert!(flow.at(now).read.bytes < 1_000, "{flow:?}");
+    }
+
+    #[test]
+    fn work_is_measured_anew_after_a_pause_or_a_split() {
+        let mut flow = Flow::default();
+        let report = |flow: &mut Flow, kib: u64| {
+            let mut sample = counted((3 * kib) << 10, 3);
+            sample.read.keys = 0;
+            flow.record(sample, SECOND);
+            let work = flow.work(SECOND);
+            (work.leader >> 10, work.sustained_for.as_secs())
+        };
+        assert_eq!(
+            [100, 300, 200, 200, 600, 1, 900].map(|kib| report(&mut flow, kib)),
+            [
+                (100, 3),
+                (200, 6),
+                (200, 9),
+                (200, 12),
+                (300, 15),
+                (1, 0),
+                (900, 3)
+            ]
+        );
+        flow.on_split();
+        assert_eq!(flow.work(SECOND).leader >> 10, 900);
+        assert_eq!(report(&mut flow, 50), (50, 3));
+        assert_eq!(flow.work(17 * SECOND), Work::default());
     }
 
     #[test]

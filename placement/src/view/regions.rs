@@ -154,6 +154,7 @@ impl RegionView {
         let keeps_end = new.end.is_empty() || (!old.end.is_empty() && old.end <= new.end);
         if new.start > old.start || !keeps_end {
             self.split_at = Some(now);
+            self.flow.on_split();
         }
         self.region = region.clone();
     }
