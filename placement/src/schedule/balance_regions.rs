@@ -7,7 +7,7 @@
 //! - both stores have sent heartbeats without a gap for `leader_settle`;
 //! - the region has exactly its configured replicas, all healthy, so that the move never reduces
 //!   the voters that M10 relies on;
-//! - the region is not hot;
+//! - the peer is not hot;
 //! - the peer does not end up closer to the other replicas;
 //! - no repair is in progress anywhere, because repairs take priority.
 
@@ -91,13 +91,13 @@ impl<'a> Balancer<'a> {
             return;
         }
         let heat = HotThreshold::new(self.cluster);
-        let fits = |region: &&RegionView| !heat.is_hot(region) && self.can_move(region);
+        let fits = |region: &&RegionView| self.can_move(region);
         let regions: Vec<&RegionView> = self.cluster.view.regions.values().filter(fits).collect();
         for led in [false, true] {
             for region in &regions {
                 for peer in region.voters() {
                     let leads = region.leader.is_some_and(|leader| leader.id == peer.id);
-                    if leads == led {
+                    if leads == led && !heat.is_hot_peer(region, peer) {
                         let movable = self.movable.entry(peer.store).or_default();
                         movable.push((region, peer));
                     }

@@ -1,13 +1,15 @@
 //! Spreads hot regions, balancing stores by load instead of by region count.
 //!
-//! Every peer of a region executes its writes, but only the leader serves reads and replicates the
-//! writes. Peers of hot regions are therefore moved by write load, and then leaders by total load.
-//! They move one at a time from the most loaded store, and only if both stores end up at least a
-//! tenth below that store's previous load. As a result no move is undone by the next, and a single
-//! hot region stays in place. Balancing by count (`balance_regions`, `balance_leaders`) skips hot
-//! regions, because it would undo these moves.
+//! A store's load is the sum of its peers' [`Work`](crate::view::Work). Stores above the average give
+//! load away, the busiest first: by a leader transfer if possible, and otherwise by moving a peer,
+//! which keeps its leadership. The move that best equalizes the two stores is chosen.
 //!
-//! Among the eligible regions, the one that best equalizes the two stores is moved.
+//! The target must stay a tenth below the source's previous load. Every move therefore lowers the sum
+//! of the squared loads, so moves end, noise does not reverse them, and a single hot region stays in
+//! place. Balancing by count (`balance_regions`, `balance_leaders`) skips hot peers.
+//!
+//! A round examines each hot peer once, and those of a source again after each decision. It tries a
+//! bounded number of targets for each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,251 +25,256 @@ use super::store_loads::{PendingAdditions, StoreLoad, StoreLoads, collect_decisi
 use super::{Action, Decision, Step};
 use crate::view::RegionView;
 
-/// Minimum load of a source store, in KiB per second.
-const STORE_LOAD_MIN: u32 = 1_024;
+/// Time for which a region must have had load before it is moved.
+const SUSTAINED_MIN: Duration = Duration::from_secs(5);
 
-/// A move must reduce the higher load of the two stores by at least a tenth.
-const GAIN_DIVISOR: u32 = 10;
+/// The target must stay below the source's load by that load divided by this.
+const MARGIN_DIVISOR: u32 = 10;
+
+/// A peer is offered to this many of the least loaded stores, and to as many others.
+const TARGETS_MAX: usize = 16;
 
 /// Plans at most `room` moves and transfers, skipping the regions in `planned`.
 pub(super) fn spread(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> Vec<Decision> {
     let heat = HotThreshold::new(cluster);
-    let hot = cluster
-        .view
-        .regions
-        .values()
-        .filter(|region| heat.is_hot(region));
-    let hot: Vec<&RegionView> = hot.filter(|region| cluster.is_settled(region)).collect();
-    if hot.is_empty() {
+    if !heat.is_active() {
         return Vec::new();
     }
-    let planned = planned.iter().map(|decision| decision.region);
-    let mut spreader = HotBalancer {
-        cluster,
-        hot,
-        busy: planned.chain(cluster.view.operators.regions()).collect(),
-        locations: Locations::new(cluster),
-        additions: PendingAdditions::new(cluster),
-        peers: store_loads(cluster, Kind::Peer),
-        leaders: store_loads(cluster, Kind::Leader),
-    };
-    let max = cluster.settings.hot_limit as usize;
-    collect_decisions(cluster, Rule::HotRegion, max, room, || {
-        spreader
-            .next(Kind::Peer)
-            .or_else(|| spreader.next(Kind::Leader))
-    })
-}
-
-/// The unit that is moved, which determines the load measure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    /// A peer, weighted by write load.
-    Peer,
-    /// A leader, weighted by read and write load.
-    Leader,
-}
-
-impl Kind {
-    /// Returns the load that the region's peer or leader puts on its store, in KiB per second.
-    fn load(self, region: &RegionView, now: Duration) -> u32 {
-        let flow = region.flow.at(now);
-        let bytes = match self {
-            Kind::Peer => flow.written.load(),
-            Kind::Leader => flow.load(),
-        };
-        u32::try_from(bytes >> 10).unwrap_or(u32::MAX)
-    }
-}
-
-/// Returns the load of each eligible store as it will be once the running operators finish.
-fn store_loads(cluster: Cluster<'_>, kind: Kind) -> StoreLoads {
-    let mut loads: BTreeMap<StoreId, u32> = BTreeMap::new();
-    let mut add = |store: StoreId, load: u32| {
-        let sum = loads.entry(store).or_default();
-        *sum = sum.saturating_add(load);
-    };
-    for (id, region) in &cluster.view.regions {
-        let operator = cluster
-            .view
-            .operators
-            .get(id)
-            .filter(|operator| operator.region == *id);
-        let steps = operator
-            .map(|operator| operator.remaining_steps())
-            .unwrap_or_default();
-        let load = kind.load(region, cluster.now);
-        match kind {
-            Kind::Leader => {
-                let to = steps.iter().find_map(|step| match step {
-                    Step::TransferLeader { to, .. } => Some(*to),
-                    _ => None,
-                });
-                if let Some(store) = to.or(region.leader.map(|leader| leader.store)) {
-                    add(store, load);
-                }
-            }
-            Kind::Peer => {
-                let leaves = |peer: &Peer| {
-                    let gone = |step: &Step| matches!(step, Step::Remove { peer: id, .. } if *id == peer.id);
-                    steps.iter().any(gone)
-                };
-                let peers = region.region.peers.iter().filter(|peer| !leaves(peer));
-                let comes = steps.iter().filter_map(|step| match step {
-                    Step::AddLearner { peer, store } if region.region.peer(*peer).is_none() => {
-                        Some(*store)
-                    }
-                    _ => None,
-                });
-                for store in peers.map(|peer| peer.store).chain(comes) {
-                    add(store, load);
-                }
+    let mut sources: BTreeMap<StoreId, Vec<_>> = BTreeMap::new();
+    for region in cluster.view.regions.values() {
+        if heat.is_hot(region)
+            && region.flow.work(cluster.now).sustained_for >= SUSTAINED_MIN
+            && cluster.is_settled(region)
+        {
+            for peer in region.voters().filter(|it| heat.is_hot_peer(region, *it)) {
+                sources.entry(peer.store).or_default().push((region, peer));
             }
         }
     }
-    let mut scales = StoreLoads::new(cluster, |_| 0);
-    for (store, load) in &mut scales.counts {
-        *load = loads.get(store).copied().unwrap_or_default();
+    if sources.is_empty() {
+        return Vec::new();
     }
-    if kind == Kind::Leader {
-        scales.exclude_evicted(cluster.view);
+    let mut balancer = HotBalancer {
+        cluster,
+        sources,
+        busy: planned.iter().map(|decision| decision.region).collect(),
+        locations: Locations::new(cluster),
+        additions: PendingAdditions::new(cluster),
+        loads: store_loads(cluster),
+    };
+    let max = cluster.settings.hot_limit as usize;
+    collect_decisions(cluster, Rule::HotRegion, max, room, || balancer.next())
+}
+
+/// Returns the work of the region's leader and of each follower, in KiB per second.
+fn work_kib(region: &RegionView, now: Duration) -> [u32; 2] {
+    let work = region.flow.work(now);
+    [work.leader, work.follower].map(|bytes| u32::try_from(bytes >> 10).unwrap_or(u32::MAX))
+}
+
+/// Returns the load of each eligible store as it will be once the running operators finish.
+fn store_loads(cluster: Cluster<'_>) -> StoreLoads {
+    let mut loads = StoreLoads::from_counts(cluster, &BTreeMap::new(), |_| 0);
+    let mut stores = Vec::new();
+    for (id, region) in &cluster.view.regions {
+        let [leading, following] = work_kib(region, cluster.now);
+        if leading == 0 {
+            continue;
+        }
+        let mut leader = region.leader.map(|it| it.store);
+        stores.extend(region.region.peers.iter().map(|it| it.store));
+        let operator = cluster.view.operators.get(id).filter(|it| it.region == *id);
+        for step in operator.iter().flat_map(|it| it.remaining_steps()) {
+            match step {
+                Step::AddLearner { store, .. } if !stores.contains(store) => stores.push(*store),
+                Step::Remove { store, .. } => stores.retain(|it| it != store),
+                Step::TransferLeader { to, .. } => leader = Some(*to),
+                _ => {}
+            }
+        }
+        for store in stores.drain(..) {
+            if let Some(load) = loads.counts.get_mut(&store) {
+                let leads = leader == Some(store);
+                *load = load.saturating_add(if leads { leading } else { following });
+            }
+        }
     }
-    scales
+    loads
+}
+
+/// Returns the average load. Unlike counts, loads can add up to more than 32 bits.
+fn average_load(loads: &StoreLoads) -> u64 {
+    let total: u64 = loads.counts.values().copied().map(u64::from).sum();
+    total / loads.counts.len().max(1) as u64
 }
 
 struct HotBalancer<'a> {
     cluster: Cluster<'a>,
-    /// The hot regions that are eligible for a move.
-    hot: Vec<&'a RegionView>,
-    /// Regions with a running operator or a planned decision.
+    /// The movable hot peers of each store. A store is removed once it has no useful move.
+    sources: BTreeMap<StoreId, Vec<(&'a RegionView, Peer)>>,
+    /// Regions with a planned decision.
     busy: BTreeSet<GroupId>,
     locations: Locations<'a>,
     additions: PendingAdditions<'a>,
-    /// The write load of each store, in KiB per second.
-    peers: StoreLoads,
-    /// The read and write load of each store's leaders, in KiB per second.
-    leaders: StoreLoads,
+    /// The load of each store, in KiB per second.
+    loads: StoreLoads,
 }
 
-/// A candidate move: the source store, the target store, the region and its peer on the source.
-type CandidateMove<'a> = (StoreLoad, StoreLoad, &'a RegionView, Peer);
+/// A move of a peer, or only of its leadership if the target has a peer of the region.
+#[derive(Clone, Copy)]
+struct Move<'a> {
+    region: &'a RegionView,
+    peer: Peer,
+    from: StoreLoad,
+    to: StoreLoad,
+}
+
+impl Move<'_> {
+    fn is_transfer(&self) -> bool {
+        self.region.region.peer_on(self.to.0).is_some()
+    }
+
+    fn moves_leader(&self) -> bool {
+        self.region.leader.is_some_and(|it| it.id == self.peer.id)
+    }
+
+    /// Returns the load that passes from the source to the target.
+    fn load(&self, now: Duration) -> u32 {
+        let [leading, following] = work_kib(self.region, now);
+        match (self.moves_leader(), self.is_transfer()) {
+            (true, true) => leading - following,
+            (true, false) => leading,
+            (false, _) => following,
+        }
+    }
+
+    /// Returns the loads of the source and the target after the move.
+    fn loads_after(&self, now: Duration) -> [u32; 2] {
+        let load = self.load(now);
+        [
+            self.from.1.saturating_sub(load),
+            self.to.1.saturating_add(load),
+        ]
+    }
+
+    /// Returns half of the decrease in the sum of the squared loads, if the move keeps the margin.
+    fn gain(&self, now: Duration) -> Option<u64> {
+        let [_, target] = self.loads_after(now);
+        let margin = self.from.1.saturating_sub(target);
+        let gain = u64::from(margin) * u64::from(self.load(now));
+        (margin > self.from.1 / MARGIN_DIVISOR).then_some(gain)
+    }
+}
 
 impl<'a> HotBalancer<'a> {
-    fn next(&mut self, kind: Kind) -> Option<Decision> {
-        let scales = self.loads(kind);
-        let pairs = scales.imbalanced_pairs(0).into_iter();
-        let mut pairs = pairs.filter(|(from, _)| from.1 >= STORE_LOAD_MIN);
-        let choice = pairs.find_map(|(from, to)| self.choose(kind, from, to))?;
-        let decision = self.decide(kind, choice);
-        let (from, to, region, _) = choice;
-        let load = kind.load(region, self.cluster.now);
-        let scales = match kind {
-            Kind::Peer => &mut self.peers,
-            Kind::Leader => &mut self.leaders,
-        };
-        for (store, moved) in [(from.0, from.1 - load), (to.0, to.1.saturating_add(load))] {
-            scales.counts.insert(store, moved);
+    fn next(&mut self) -> Option<Decision> {
+        let mut stores = Vec::from_iter(self.loads.counts.iter().map(|(id, load)| (*id, *load)));
+        stores.sort_by_key(|(_, load)| *load);
+        let (average, targets) = (average_load(&self.loads), self.targets(&stores));
+        stores.retain(|(_, load)| u64::from(*load) > average);
+        let chosen = stores.into_iter().rev().find_map(|from| {
+            let chosen = self.choose(from, &targets);
+            if chosen.is_none() {
+                self.sources.remove(&from.0);
+            }
+            chosen
+        })?;
+        let decision = self.decide(chosen);
+        let [source, target] = chosen.loads_after(self.cluster.now);
+        self.loads
+            .counts
+            .extend([(chosen.from.0, source), (chosen.to.0, target)]);
+        if !chosen.is_transfer() {
+            self.additions.add(chosen.to.0);
         }
-        if kind == Kind::Peer {
-            self.additions.add(to.0);
-        }
-        self.busy.insert(region.region.id);
+        self.busy.insert(decision.region);
         Some(decision)
     }
 
-    fn loads(&self, kind: Kind) -> &StoreLoads {
-        match kind {
-            Kind::Peer => &self.peers,
-            Kind::Leader => &self.leaders,
-        }
+    /// Selects the targets for peers from stores in ascending order of load. Labels may rule out the
+    /// least loaded ones, so the others take turns from second to second.
+    fn targets(&self, stores: &[StoreLoad]) -> Vec<StoreLoad> {
+        let (least, others) = stores.split_at(stores.len().min(TARGETS_MAX));
+        let stride = others.len().div_ceil(TARGETS_MAX).max(1);
+        let turn = self.cluster.now.as_secs() as usize % stride;
+        let others = others.iter().skip(turn).step_by(stride);
+        least.iter().chain(others).copied().collect()
     }
 
-    /// Among the regions whose move gains enough, chooses the one that best equalizes the two
-    /// stores.
-    fn choose(&self, kind: Kind, from: StoreLoad, to: StoreLoad) -> Option<CandidateMove<'a>> {
-        let worst = |region: &RegionView| {
-            let load = kind.load(region, self.cluster.now);
-            let left = from.1.checked_sub(load)?;
-            let worst = left.max(to.1.saturating_add(load));
-            (worst <= from.1 - from.1 / GAIN_DIVISOR && worst < from.1).then_some(worst)
-        };
-        let fit = self.hot.iter().filter_map(|region| {
-            let peer = self.movable_peer(kind, region, from.0, to.0)?;
-            Some((worst(region)?, region.region.id, *region, peer))
+    /// Chooses the best transfer from a store or, if there is none, the best move of a peer.
+    fn choose(&self, from: StoreLoad, targets: &[StoreLoad]) -> Option<Move<'a>> {
+        let peers = self.sources.get(&from.0)?.iter().copied();
+        let peers = peers.filter(|(region, _)| !self.busy.contains(&region.region.id));
+        let moves = peers.flat_map(|(region, peer)| {
+            let voters = region.voters();
+            let voters =
+                voters.filter_map(|it| Some((it.store, *self.loads.counts.get(&it.store)?)));
+            let stores = voters.chain(targets.iter().copied());
+            stores.map(move |to| Move {
+                region,
+                peer,
+                from,
+                to,
+            })
         });
-        let (_, _, region, peer) = fit.min_by_key(|(worst, id, _, _)| (*worst, *id))?;
-        Some((from, to, region, peer))
-    }
-
-    /// Returns the region's peer on `from`, if that peer or its leadership can move to `to`.
-    fn movable_peer(
-        &self,
-        kind: Kind,
-        region: &RegionView,
-        from: StoreId,
-        to: StoreId,
-    ) -> Option<Peer> {
-        if self.busy.contains(&region.region.id) {
-            return None;
+        let (now, settle) = (self.cluster.now, self.cluster.settings.leader_settle());
+        let mut best = None;
+        for it in moves {
+            let Some(gain) = it.gain(now) else { continue };
+            let rank = (it.is_transfer(), gain);
+            if best.is_none_or(|(best, _)| rank > best)
+                && now.saturating_sub(it.region.leader_since) >= settle
+                && self.why_rejected(it).is_none()
+            {
+                best = Some((rank, it));
+            }
         }
-        let peer = region.region.peer_on(from)?;
-        let there = region.region.peer_on(to);
-        let can_go = match kind {
-            Kind::Leader => {
-                let leads = region.leader.is_some_and(|leader| leader.id == peer.id);
-                let led = self.cluster.now.saturating_sub(region.leader_since);
-                let follows = |peer| self.cluster.is_healthy(region, peer);
-                leads && led >= self.cluster.settings.leader_settle() && there.is_some_and(follows)
-            }
-            Kind::Peer => {
-                there.is_none()
-                    && !self.cluster.is_avoided(region.region.id, to)
-                    && !self.additions.is_at_limit(to)
-                    && !self.locations.is_closer(region, peer, to)
-            }
-        };
-        can_go.then_some(peer)
+        best.map(|(_, it)| it)
     }
 
-    fn decide(&self, kind: Kind, (from, to, region, peer): CandidateMove<'_>) -> Decision {
-        let losers = self
-            .loads(kind)
-            .rejected_stores(from.0, to.0, |store, load| {
-                match (kind, region.region.peer_on(store)) {
-                    (Kind::Peer, Some(_)) => Rejection::HasPeer,
-                    (Kind::Leader, None) => Rejection::NotCaughtUp,
-                    (Kind::Peer, None) if self.locations.is_closer(region, peer, store) => {
-                        Rejection::Isolation
-                    }
-                    _ => Rejection::Score(i64::from(load)),
-                }
-            });
-        let facts = [
-            ("from store", from.0.0),
-            ("KiB/s there", u64::from(from.1)),
-            ("KiB/s at the target", u64::from(to.1)),
+    /// Returns the reason why the target cannot take the peer or its leadership, whatever its load.
+    fn why_rejected(&self, it: Move<'_>) -> Option<Rejection> {
+        let (region, to) = (it.region, it.to.0);
+        if it.moves_leader() && self.cluster.view.evicted.contains(&to) {
+            Some(Rejection::Evicted)
+        } else if it.is_transfer() {
+            (!it.moves_leader()).then_some(Rejection::HasPeer)
+        } else if self.cluster.is_avoided(region.region.id, to) {
+            Some(Rejection::Avoided)
+        } else if self.locations.is_closer(region, it.peer, to) {
+            Some(Rejection::Isolation)
+        } else {
+            self.additions.why_at_limit(to)
+        }
+    }
+
+    fn decide(&self, chosen: Move<'_>) -> Decision {
+        let (from, to) = (chosen.from.0, chosen.to.0);
+        let losers = self.loads.rejected_stores(from, to, |store, load| {
+            let to = (store, load);
+            self.why_rejected(Move { to, ..chosen })
+                .unwrap_or(Rejection::Score(i64::from(load)))
+        });
+        let facts = Fact::list([
+            ("from store", from.0),
+            ("KiB/s there", u64::from(chosen.from.1)),
+            ("KiB/s at the target", u64::from(chosen.to.1)),
             (
                 "KiB/s of the region",
-                u64::from(kind.load(region, self.cluster.now)),
+                u64::from(chosen.load(self.cluster.now)),
             ),
-        ];
-        let action = match kind {
-            Kind::Peer => Action::ReplaceReplica {
-                old: peer.id,
-                from: from.0,
-                to: to.0,
-            },
-            Kind::Leader => Action::TransferLeader {
-                from: from.0,
-                to: to.0,
-            },
+        ]);
+        let old = chosen.peer.id;
+        let action = match chosen.is_transfer() {
+            true => Action::TransferLeader { from, to },
+            false => Action::ReplaceReplica { old, from, to },
         };
         Decision::new(
-            region,
+            chosen.region,
             action,
             Rule::HotRegion,
-            Fact::list(facts),
-            to,
+            facts,
+            chosen.to,
             losers,
         )
     }

@@ -106,7 +106,15 @@ impl Operator {
         if region.region.epoch != decision.epoch {
             return None;
         }
-        let steps = plan_steps(&decision.action, ids.peer, cluster, region)?;
+        let mut steps = plan_steps(&decision.action, ids.peer, cluster, region)?;
+        // A leader's load moves only with its leadership, which an exchange passes to a third peer.
+        if let Action::ReplaceReplica { old, to, .. } = decision.action
+            && decision.reason.rule == Rule::HotRegion
+            && settings.joint_changes
+            && region.leader.is_some_and(|leader| leader.id == old)
+        {
+            steps.push(Step::TransferLeader { to, peer: ids.peer });
+        }
         Some(Operator {
             id: ids.operator,
             region: decision.region,

@@ -53,8 +53,8 @@ fn leaders_of_read_hot_regions_move_to_less_loaded_stores() {
     let reason = world.plan()[0].reason.to_string();
     assert_eq!(
         reason,
-        "hot-region: from store 1, KiB/s there 5643, KiB/s at the target 0, KiB/s of the region \
-         1980; store 2 chosen (score 0); not store 3 (score 0)"
+        "hot-region: from store 1, KiB/s there 5700, KiB/s at the target 0, KiB/s of the region \
+         2000; store 2 chosen (score 0); not store 3 (score 0)"
     );
     world.admit();
     assert_eq!(
@@ -110,15 +110,32 @@ fn peers_of_write_hot_regions_move_to_less_loaded_stores() {
     for id in [1, 2, 3] {
         heat(&mut world, id, 0, 3_000);
     }
-    let lines = hot(&world);
-    let moves: Vec<&String> = lines.iter().filter(|line| line.contains("move")).collect();
     assert_eq!(
-        moves,
-        ["1: move 1 to 4 (hot-region)", "2: move 2 to 4 (hot-region)"]
+        hot(&world),
+        [
+            "3: move 3 to 4 (hot-region)",
+            "2: leader 2 to 3 (hot-region)"
+        ],
+        "a transfer is preferred to a second copy"
     );
     world.stats(4, |stats| stats.is_busy = true);
     let lines = hot(&world);
     assert!(!lines.iter().any(|line| line.contains("to 4")), "{lines:?}");
+}
+
+#[test]
+fn a_hot_leader_moves_to_a_store_without_a_peer_and_leads_there() {
+    let mut world = spread(4);
+    world.settings.hot_limit = 1;
+    for id in 1..=4 {
+        heat(&mut world, id, 2_000, 0);
+    }
+    let mut evicted = world.clone();
+    evicted.view.evicted.insert(StoreId(4));
+    assert_eq!(hot(&evicted), [""; 0]);
+    assert_eq!(hot(&world), ["1: move 1 to 4 (hot-region)"]);
+    world.admit();
+    assert_eq!(world.steps()[3], "transfer leader to 10001 on store 4");
 }
 
 #[test]
