@@ -29,11 +29,11 @@ use std::time::Duration;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Region, StoreId};
 
-use crate::schedule::ClusterModel;
 use crate::schedule::{
     Action, CancelCause, Decision, DrainBacklog, EndedOperator, ManualRefusal, ManualRequest,
     Operator, OperatorIds, OperatorOutcome, Order, Progress, Rule, Step, backlog, decide, plan,
 };
+use crate::schedule::{Cluster, ClusterModel, LoadSplit, LoadSplits};
 use crate::state::{Settings, State};
 use crate::view::{ClusterView, RegionReport, StaleTerm, StoreState, StoreStats};
 
@@ -65,6 +65,8 @@ pub struct Coordinator {
     replan: bool,
     /// The time of the last plan.
     planned_at: Duration,
+    /// The splits by load that the last plan requests.
+    load_splits: LoadSplits,
 }
 
 /// The result of processing a heartbeat or a split.
@@ -88,6 +90,7 @@ impl Coordinator {
             tombstones: TombstoneCollector::default(),
             replan: true,
             planned_at: now,
+            load_splits: LoadSplits::new(),
         }
     }
 
@@ -266,7 +269,13 @@ impl Coordinator {
         self.planned_at = now;
         let planned = plan(&self.view, settings, now);
         self.end_scattering(&planned, settings, now);
+        self.load_splits = Cluster::new(&self.view, settings, now).load_splits();
         planned
+    }
+
+    /// Returns the splits by load that a store should attempt.
+    pub(crate) fn load_splits(&self, store: StoreId) -> &[LoadSplit] {
+        self.load_splits.get(&store).map_or(&[], Vec::as_slice)
     }
 
     /// Starts an operator for a decision and returns its first order. Does nothing if the region

@@ -52,6 +52,7 @@ use store_loads::StoreLoad;
 pub use drain::{DrainBacklog, backlog};
 pub use evict::eviction_blockers;
 pub(crate) use forecast::{MoveSpeed, Simulation};
+pub(crate) use hot_regions::splits::{LoadSplit, LoadSplits};
 pub use manual::{ManualRefusal, ManualRequest, SPLIT_KEYS_MAX, check_available, decide};
 pub use merging::Merge;
 pub use model::ClusterModel;

@@ -11,6 +11,8 @@
 //! A round examines each hot peer once, and those of a source again after each decision. It tries a
 //! bounded number of targets for each.
 
+pub(super) mod splits;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use crate::convert::{
 };
 use crate::leadership::Leadership;
 use crate::readiness::{Process, SupportedVersions};
-use crate::schedule::Cluster;
+use crate::schedule::{Cluster, LoadSplit};
 use crate::state::{
     Command, IDS_PER_COMMAND_MAX, Refusal, Reply, STORE_HEARTBEAT_INTERVAL_MS, Settings, State,
     StoreLifecycle, StoreRecord,
@@ -289,6 +289,7 @@ impl Service {
         self.leader_loop().succession.confirm(group.now());
         let to_verify = Cluster::new(leadership.coordinator().view(), &settings, group.now())
             .regions_to_verify(id);
+        let load_splits = load_splits_to_proto(leadership.coordinator().load_splits(id));
         Ok(pdpb::StoreHeartbeatResponse {
             header: Some(header),
             cluster_version: env!("CARGO_PKG_VERSION").into(),
@@ -305,6 +306,7 @@ impl Service {
             feeds: Some(feed_settings_to_proto(&settings)),
             move_bytes_per_s: u64::from(settings.move_kib_per_s) << 10,
             verify_region_ids: to_verify.iter().map(|it| it.0).collect(),
+            load_splits,
             ..state_for_store(&group.state().read(), id, message.state_revision)
         })
     }
@@ -378,6 +380,15 @@ impl Service {
             stores: stores.collect(),
         })
     }
+}
+
+fn load_splits_to_proto(splits: &[LoadSplit]) -> Vec<pdpb::LoadSplit> {
+    let convert = |split: &LoadSplit| pdpb::LoadSplit {
+        region_id: split.region.0,
+        version: split.version,
+        parts: split.parts,
+    };
+    splits.iter().map(convert).collect()
 }
 
 /// Returns the part of a heartbeat response that comes from the state. It is read at one instant, so

@@ -153,3 +153,20 @@ fn leader_balancing_and_merging_skip_hot_regions() {
     world.settings.leader_difference_max = 100;
     assert_eq!(world.planned(), ["2: merge into 3 (merge-small)"]);
 }
+
+#[test]
+fn a_split_is_requested_only_if_further_stores_can_share_the_load() {
+    let parts = |stores, read, hot_limit| {
+        let mut world = spread(stores);
+        world.settings.hot_limit = hot_limit;
+        heat(&mut world, 1, read, 0);
+        let splits = Cluster::new(&world.view, &world.settings, NOW).load_splits();
+        splits.get(&StoreId(1)).map(|splits| splits[0].parts)
+    };
+    assert_eq!(parts(4, 50_000, 4), Some(16));
+    assert_eq!(parts(50, 50_000, 4), Some(32), "the limit of one split");
+    assert_eq!(parts(50, 1_024, 4), Some(8), "parts stay hot");
+    assert_eq!(parts(3, 50_000, 4), None);
+    assert_eq!(parts(4, 1_000, 4), None);
+    assert_eq!(parts(4, 50_000, 0), None);
+}
