@@ -150,7 +150,7 @@ impl Simulation {
         }
     }
 
-    fn advance(&mut self, to: Duration) {
+    pub(super) fn advance(&mut self, to: Duration) {
         let to = to.max(self.now);
         for store in self.view.stores.values_mut() {
             if matches!(

@@ -15,6 +15,7 @@ mod planning;
 mod reachability;
 mod safety;
 mod scattering;
+mod spreading;
 
 use std::collections::BTreeMap;
 
