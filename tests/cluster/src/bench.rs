@@ -75,6 +75,11 @@ impl Bench {
         Err(io::Error::other(problem))
     }
 
+    /// Returns the benchmark's process id, unless it has exited.
+    pub fn process_id(&self) -> Option<u32> {
+        self.child.id()
+    }
+
     /// Kills the benchmark and waits for it to exit.
     ///
     /// # Errors

@@ -40,6 +40,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+pub use group::ControlGroup;
 pub use ports::free_ports;
 pub use site::{Output, Site};
 pub use skip::skip;

@@ -21,6 +21,7 @@ mod locks;
 mod overload;
 mod redis;
 mod regions;
+mod scale_out;
 mod scaling;
 mod scheduler;
 mod sim;
@@ -57,6 +58,7 @@ pub(crate) enum Command {
     Regions(regions::Args),
     Scaling(scaling::Args),
     Scheduler(scheduler::Args),
+    ScaleOut(scale_out::Args),
     Budget(budget::Args),
     Floor(floor::Args),
     #[command(hide = true)]
@@ -92,6 +94,7 @@ impl Command {
             Command::Regions(args) => regions::main(args),
             Command::Scaling(args) => scaling::main(args),
             Command::Scheduler(args) => scheduler::main(args),
+            Command::ScaleOut(args) => scale_out::main(args),
             Command::Budget(args) => budget::main(args),
             Command::Floor(args) => floor::main(args),
             Command::FloorReplica(args) => floor::replica(args),
