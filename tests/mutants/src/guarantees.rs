@@ -137,6 +137,12 @@ impl Mutant {
             | Mutant::TailKeptOverSnapshot => "W4",
             Mutant::ResolvedWithoutCommits | Mutant::ResolvedWithoutLocks => "W5",
             Mutant::FirstKeyGranted => "W6",
+            Mutant::QuestionBeforeArrival
+            | Mutant::FollowerReadBeforeApplied
+            | Mutant::FollowerEpochUnchecked
+            | Mutant::LeaderReadsBehindFollower => "C8",
+            Mutant::StalenessExceeded => "C9",
+            Mutant::FollowerReadUnregistered => "T4",
         }
     }
 }

@@ -324,6 +324,18 @@ pub enum Mutant {
     AnnouncementIgnored,
     /// Heartbeats wait behind the entries on a slow link.
     HeartbeatBehindData,
+    /// A follower serves a read with the answer to a question that was sent before the read arrived.
+    QuestionBeforeArrival,
+    /// A follower reads as soon as its leader has answered, before it has applied that commit index.
+    FollowerReadBeforeApplied,
+    /// A follower checks a read's epoch and range only before it waits, and so misses a split.
+    FollowerEpochUnchecked,
+    /// A leader serves lease reads before it has applied entries that its followers already show.
+    LeaderReadsBehindFollower,
+    /// A follower serves reads that are up to four times as stale as their bound.
+    StalenessExceeded,
+    /// A follower serves an MVCC read without registering its timestamp at the leader.
+    FollowerReadUnregistered,
 }
 
 impl Mutant {
@@ -473,6 +485,12 @@ impl Mutant {
         Mutant::ClusterUnchecked,
         Mutant::AnnouncementIgnored,
         Mutant::HeartbeatBehindData,
+        Mutant::QuestionBeforeArrival,
+        Mutant::FollowerReadBeforeApplied,
+        Mutant::FollowerEpochUnchecked,
+        Mutant::LeaderReadsBehindFollower,
+        Mutant::StalenessExceeded,
+        Mutant::FollowerReadUnregistered,
     ];
 
     /// Returns the mutant with this name, ignoring case.
