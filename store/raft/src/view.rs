@@ -126,6 +126,11 @@ impl Raft {
         self.log.commit()
     }
 
+    /// Returns the entry at the commit index.
+    pub fn last_committed(&self) -> EntryId {
+        self.log.id(self.log.commit())
+    }
+
     /// Returns the last index that is durable in this peer's log.
     pub fn durable(&self) -> LogIndex {
         self.persistence.durable()

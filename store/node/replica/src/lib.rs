@@ -162,6 +162,7 @@ mod effect;
 mod effects;
 mod event;
 mod event_routing;
+mod follower_reads;
 mod lsm_reader;
 mod machine;
 mod peer_digest;
@@ -195,6 +196,9 @@ pub use event::{
     AdminAction, AdminRequest, BirthParams, Event, HibernationMessage, InstallError, LocalBody,
     LocalMessage, MergeMessage, MergeRequest, PeerBody, PeerMessage, Proposal, ReadRequest,
     ReceivedSnapshot, SourceStopped,
+};
+pub use follower_reads::{
+    Arrival, Freshness, NotFresh, QuestionId, Questions, ReadMessage, ReadState, ReplicaProgress,
 };
 pub use lsm_reader::{LsmReader, Retry, read_pairs};
 pub use machine::{

@@ -29,7 +29,7 @@ const HOLD_MIN: Duration = Duration::from_millis(250);
 pub(crate) const HOLD_MAX: Duration = Duration::from_millis(500);
 
 /// Maximum drift of each store's clock, in percent.
-const DRIFT_PERCENT: u32 = 20;
+pub(crate) const DRIFT_PERCENT: u32 = 20;
 
 /// Silence after which leaders resume their own heartbeats.
 const LOST_AFTER: Duration = Duration::from_millis(350);
