@@ -14,6 +14,7 @@ use crate::effects::{
     ObservedEntry, RegionChange, SnapshotHandle, SnapshotInstall, SnapshotSend, ValueFetch,
 };
 use crate::event::{LocalMessage, PeerMessage};
+use crate::follower_reads::ReplicaProgress;
 use crate::machine::ReadError;
 use crate::outcome::{Outcome, WaiterId};
 use crate::region::StoreId;
@@ -23,6 +24,10 @@ use crate::region::StoreId;
 pub enum Effect<'a, R> {
     /// Clear the group's lease cell.
     RevokeLease(GroupId),
+    /// Pass the progress to [`crate::ReadState::on_commit`].
+    PublishCommit(ReplicaProgress),
+    /// Pass the progress to [`crate::ReadState::on_applied`].
+    PublishApplied(ReplicaProgress),
     /// Route this group's events to this shard.
     Route(GroupId),
     /// Count a message that was not processed.
@@ -91,6 +96,8 @@ impl<R> Effects<R> {
 
         // Revoke leases before sending any message that may end them (C2).
         execute_each(self.lease_revocations.drain(..), Effect::RevokeLease, shell)?;
+        // Publish commits before any replica can show their entries (C8).
+        execute_each(self.progress.iter().copied(), Effect::PublishCommit, shell)?;
         // A store that learns of a child may write to it immediately.
         execute_each(regions, |region| Effect::Route(region.id), shell)?;
         execute_each(self.dropped.drain(..), Effect::CountDropped, shell)?;
@@ -109,6 +116,7 @@ impl<R> Effects<R> {
             shell(Effect::ReportDamage(group, peer, error))?;
         }
         execute_each(self.region_changes.drain(..), Effect::Publish, shell)?;
+        execute_each(self.progress.drain(..), Effect::PublishApplied, shell)?;
         for (waiter, outcome) in self.replies.drain(..) {
             shell(Effect::Reply(waiter, outcome))?;
         }

@@ -11,6 +11,7 @@ use tinykv_raft::{
 use tinykv_wal::Batch;
 
 use crate::event::{LocalMessage, PeerMessage};
+use crate::follower_reads::ReplicaProgress;
 use crate::machine::{KeyRange, Observation, ReadError, Write};
 use crate::outcome::{Outcome, WaiterId};
 use crate::region::{Peer, Region, RegionEpoch, RegionState, StoreId};
@@ -21,6 +22,8 @@ use crate::region::{Peer, Region, RegionEpoch, RegionState, StoreId};
 pub struct Effects<R> {
     /// Lease cells to clear.
     pub lease_revocations: Vec<GroupId>,
+    /// The replicas whose progress has changed, for reads at followers.
+    pub progress: Vec<ReplicaProgress>,
     /// Messages that were not processed, to be counted by reason.
     pub dropped: Vec<DroppedMessage>,
     /// Messages to send immediately. They may be lost.

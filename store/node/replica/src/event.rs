@@ -89,6 +89,8 @@ pub enum Event {
     /// although its shard saw no request. Posted when the lease is renewed. It does not wake the
     /// group.
     ReadInLease(GroupId),
+    /// A follower's question has found this leader without a lease. It wakes the group.
+    LeaseWanted(GroupId),
     /// The engine compacted these logs on its own, because they blocked log recycling. It never
     /// compacts beyond the flushed index.
     LogCut(Vec<(GroupId, EntryId)>),
@@ -123,7 +125,7 @@ pub enum Event {
     StoreLost(StoreId),
     /// The support between this store and another has changed ([`crate::StoreLiveness`]).
     Support(StoreId, SupportChange),
-    /// Committed entries that another store's heartbeat lists. The event may be lost.
+    /// Committed entries that another store's heartbeat or answer lists. The event may be lost.
     Committed(Vec<(GroupId, EntryId)>),
     /// Sets this store's priority for leadership
     /// ([`ShardConfig::leader_priority`](crate::ShardConfig)). A low-priority store transfers its

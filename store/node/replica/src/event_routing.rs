@@ -23,6 +23,7 @@ impl Event {
             | Event::SnapshotSent { group, .. }
             | Event::Destroyed { group, .. }
             | Event::ReadInLease(group)
+            | Event::LeaseWanted(group)
             | Event::Destroy { group, .. }
             | Event::ForgetTombstone { group, .. } => Some(*group),
             Event::Tick

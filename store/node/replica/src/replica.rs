@@ -33,6 +33,7 @@ use tinykv_raft::{
 
 use crate::apply::Overlay;
 use crate::effects::{LeaseCell, SnapshotHandle};
+use crate::follower_reads::ReplicaProgress;
 use crate::machine::StateMachine;
 use crate::record::SplitPoint;
 use crate::region::{Peer, Region, RegionEpoch, RegionState};
@@ -116,6 +117,10 @@ pub struct Replica<S: StateMachine> {
     is_commit_queued: bool,
     /// The last commit index that was listed.
     listed_commit: LogIndex,
+    /// A commit that another store has listed, until its entry arrives.
+    early_commit: Option<EntryId>,
+    /// The last published progress.
+    progress: ReplicaProgress,
     /// The time to campaign, set when the leader's store is dead.
     campaign_at: Option<Duration>,
     /// The time that this peer waits after its vote hold, so that the peers campaign in turns.

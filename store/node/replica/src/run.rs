@@ -105,6 +105,7 @@ impl<R> Default for Effects<R> {
     fn default() -> Effects<R> {
         Effects {
             lease_revocations: Vec::new(),
+            progress: Vec::new(),
             dropped: Vec::new(),
             messages: Vec::new(),
             apply: WriteBatch::new(),

@@ -319,7 +319,7 @@ impl<S: StateMachine> Shard<S> {
             finished.push(handle);
         }
         for handle in finished.drain(..) {
-            self.end_run(handle);
+            self.end_run(handle, &mut run.effects);
         }
         self.buffers.finished = finished;
         run.effects.watched_stores = self.hibernation.take_if_changed();
@@ -350,12 +350,15 @@ impl<S: StateMachine> Shard<S> {
     }
 
     /// Schedules a finished replica, unless the run has destroyed it.
-    fn end_run(&mut self, handle: Handle) {
+    fn end_run(&mut self, handle: Handle, effects: &mut Effects<S::Reply>) {
         let Some(replica) = self.replicas.at(handle) else {
             self.awaits_log = true;
             return;
         };
         replica.end_run();
+        if let Some(progress) = replica.take_progress() {
+            effects.progress.push(progress);
+        }
         self.awaits_log = self.awaits_log || !replica.ignores_log();
         let limit = self.config.hibernate_after_ticks;
         let pace = replica.tick_rate(limit);

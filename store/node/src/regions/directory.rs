@@ -14,11 +14,13 @@ use dashmap::DashMap;
 use parking_lot::Mutex;
 use tinykv_raft::{GroupId, PeerId, SupportEpoch, Term};
 use tinykv_replica::{
-    LeaseCell as Granted, Region, RegionChange, RegionState, StoreId, SupportRenewal, Supporters,
+    LeaseCell as Granted, Region, RegionChange, RegionState, ReplicaProgress, StoreId,
+    SupportRenewal, Supporters,
 };
 use tokio::sync::watch;
 
 use super::lease::{Expiry, Lease, LeaseCell, Support};
+use super::read_cell::ReadCell;
 use super::timeline::Timeline;
 use super::traffic::Traffic;
 
@@ -42,6 +44,7 @@ pub struct RegionView {
 pub struct RegionEntry {
     group: GroupId,
     lease: LeaseCell,
+    reads: ReadCell,
     traffic: Traffic,
     view: ArcSwap<RegionView>,
 }
@@ -55,6 +58,11 @@ impl RegionEntry {
     /// Returns the cell in which the group's lease is published.
     pub fn lease(&self) -> &LeaseCell {
         &self.lease
+    }
+
+    /// Returns the cell in which the replica's progress is published.
+    pub fn reads(&self) -> &ReadCell {
+        &self.reads
     }
 
     /// Returns the region's read and write counters on this node.
@@ -185,6 +193,22 @@ impl Directory {
         self.changes.send_replace(());
     }
 
+    /// Publishes a replica's progress before its run sends or writes anything.
+    pub fn publish_commit(&self, progress: ReplicaProgress) {
+        if let Some(entry) = self.group(progress.group) {
+            entry.reads.update(|it| it.on_commit(progress));
+        }
+    }
+
+    /// Publishes a replica's progress once its run's writes and regions are visible.
+    pub fn publish_applied(&self, progress: ReplicaProgress) {
+        if let Some(entry) = self.group(progress.group)
+            && entry.reads.update(|it| it.on_applied(progress))
+        {
+            entry.reads.wake_readers();
+        }
+    }
+
     /// Revokes a group's lease, so that later reads go through its shard.
     pub fn revoke_lease(&self, group: GroupId) {
         if let Some(entry) = self.group(group) {
@@ -293,6 +317,7 @@ impl Directory {
                 let entry = Arc::new(RegionEntry {
                     group,
                     lease: LeaseCell::new(),
+                    reads: ReadCell::default(),
                     traffic: Traffic::default(),
                     view: ArcSwap::from_pointee(view),
                 });
@@ -321,6 +346,14 @@ impl Directory {
             return;
         }
         entry.lease.publish(None);
+        // Readers may still hold the entry while its data is dropped.
+        entry.reads.update(|it| {
+            it.on_commit(ReplicaProgress {
+                version: None,
+                ..it.progress()
+            })
+        });
+        entry.reads.wake_readers();
         self.by_group.remove(&group);
         if let Some(state) = &view.state {
             self.by_start.remove(&(state.region.start.clone(), group));

@@ -252,6 +252,8 @@ impl<S: StateMachine> ShardThread<S> {
             Effect::RevokeLease(group) => {
                 self.directory.revoke_lease(group);
             }
+            Effect::PublishCommit(progress) => self.directory.publish_commit(progress),
+            Effect::PublishApplied(progress) => self.directory.publish_applied(progress),
             Effect::Route(group) => {
                 if self.shards.shard_map().set(group, self.number) {
                     self.balancer.on_child(group);

@@ -283,6 +283,8 @@ impl<S: StateMachine> Host<S> {
                 running.supported.remove(&group);
                 context.invariants.on_lease_released(self.id, group);
             }
+            Effect::PublishCommit(progress) => running.directory.publish_commit(progress),
+            Effect::PublishApplied(progress) => running.directory.publish_applied(progress),
             Effect::Route(group) => drop(running.shards.moved_groups.insert(group, number)),
             Effect::CountDropped(_) => {}
             Effect::Send(messages) => self.send(context, messages.as_slice())?,

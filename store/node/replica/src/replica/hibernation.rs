@@ -237,6 +237,14 @@ impl<S: StateMachine> Replica<S> {
         self.idle.is_used = true;
     }
 
+    /// Wakes a leader whose followers are read.
+    pub(crate) fn on_lease_wanted(&mut self, now: Duration) {
+        if self.is_leader() {
+            self.idle.is_used = true;
+            self.raft.wake(now);
+        }
+    }
+
     /// Wakes a hibernating follower and its leader. If the leader sends no heartbeat, the follower
     /// is free to elect another.
     pub(super) fn wake_with_leader(&mut self, run: &mut Run<'_, S::Reply>) {

@@ -19,6 +19,7 @@ use crate::apply::Overlay;
 use crate::config::ShardConfig;
 use crate::effects::RegionChange;
 use crate::event::BirthParams;
+use crate::follower_reads::ReplicaProgress;
 use crate::machine::{ReadError, StateMachine};
 use crate::outcome::{Outcome, Refusal, UndeterminedReason};
 use crate::record::{BirthRecord, SplitPoint, TombstoneRecord};
@@ -241,6 +242,8 @@ impl<S: StateMachine> Replica<S> {
             timer: Timer::default(),
             is_commit_queued: false,
             listed_commit: LogIndex(0),
+            early_commit: None,
+            progress: ReplicaProgress::default(),
             campaign_at: None,
             campaign_delay: Duration::ZERO,
             leaderless_ticks: 0,

@@ -9,6 +9,7 @@ use super::Replica;
 use super::life::LifecycleState;
 use crate::effects::{EntryFetch, LeaseCell, RegionChange};
 use crate::event::{HibernationMessage, PeerBody};
+use crate::follower_reads::ReplicaProgress;
 use crate::machine::StateMachine;
 use crate::outcome::{Answer, Outcome, ReadGrant};
 use crate::run::{AwaitedRecord, PersistWaiter, Run};
@@ -19,6 +20,9 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn finish(&mut self, run: &mut Run<'_, S::Reply>) {
         if !self.lifecycle.participates_in_raft() {
             return;
+        }
+        if let Some(commit) = self.early_commit.take() {
+            self.on_commit_listed(commit);
         }
         self.request_read_index(run);
         self.apply_committed(run);
@@ -52,6 +56,18 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn end_run(&mut self) {
         self.overlay.clear();
         self.is_being_checked = false;
+    }
+
+    /// Returns the progress to publish, if it has changed.
+    pub(crate) fn take_progress(&mut self) -> Option<ReplicaProgress> {
+        let is_active = matches!(self.lifecycle, LifecycleState::Active);
+        let progress = ReplicaProgress {
+            group: self.group,
+            commit: self.raft.last_committed(),
+            applied: self.applied.index,
+            version: is_active.then_some(self.region.epoch.version),
+        };
+        (std::mem::replace(&mut self.progress, progress) != progress).then_some(progress)
     }
 
     fn take_ready(&mut self, ready: &mut Ready, run: &mut Run<'_, S::Reply>) {

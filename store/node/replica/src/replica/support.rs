@@ -120,10 +120,11 @@ impl<S: StateMachine> Replica<S> {
         Some((commit, self.other_peers().map(|peer| peer.store)))
     }
 
-    /// Handles a commit that the leader's store has listed in a heartbeat.
+    /// Handles a commit that the leader's store has listed in a heartbeat or an answer.
     pub(crate) fn on_commit_listed(&mut self, commit: EntryId) {
         if matches!(self.lifecycle, LifecycleState::Active) {
             self.raft.learn_commit(commit);
+            self.early_commit = Some(commit).filter(|it| it.index > self.raft.last().index);
         }
     }
 

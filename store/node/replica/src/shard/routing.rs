@@ -20,6 +20,7 @@ use crate::store_support::SupportChange;
 use crate::tombstone::{Stage, Tombstone};
 
 impl<S: StateMachine> Shard<S> {
+    #[expect(clippy::too_many_lines, reason = "one flat match over all events")]
     pub(super) fn dispatch(&mut self, event: Event, run: &mut Run<'_, S::Reply>) {
         match event {
             Event::Tick => self.on_tick(run),
@@ -85,6 +86,11 @@ impl<S: StateMachine> Shard<S> {
             Event::ReadInLease(group) => {
                 if let Some(replica) = self.replicas.get_mut(group) {
                     replica.on_read_in_lease();
+                }
+            }
+            Event::LeaseWanted(group) => {
+                if let Some(replica) = self.touch(group) {
+                    replica.on_lease_wanted(run.now);
                 }
             }
             Event::LogCut(cuts) => {

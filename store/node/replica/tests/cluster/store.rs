@@ -298,8 +298,13 @@ impl Store {
     ) {
         let clock = self.clock(now);
         let Ok(()) = effects.execute(|effect| {
+            // This store keeps no progress, so a probe would see nothing new.
+            let is_progress =
+                matches!(effect, Effect::PublishCommit(_) | Effect::PublishApplied(_));
             self.execute_one(effect, now, out);
-            probe(self, clock);
+            if !is_progress {
+                probe(self, clock);
+            }
             Ok::<(), Infallible>(())
         });
     }
@@ -308,6 +313,8 @@ impl Store {
         match effect {
             Effect::RevokeLease(group) => drop(self.leases.remove(&group)),
             Effect::WantSupport(_)
+            | Effect::PublishCommit(_)
+            | Effect::PublishApplied(_)
             | Effect::ListCommits(_)
             | Effect::Withdraw(_)
             | Effect::Route(_)
