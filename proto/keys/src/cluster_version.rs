@@ -81,3 +81,6 @@ pub const PLACEMENT_RULES_FROM: u32 = 7;
 
 /// Large strings that are stored in pages.
 pub const PAGED_STRINGS_FROM: u32 = 7;
+
+/// Stores ask each other for commit indexes, to serve reads at followers.
+pub const FOLLOWER_READS_FROM: u32 = 7;

@@ -59,6 +59,9 @@ pub struct Context {
     /// The ID of the target cluster; 0 if unset.
     #[prost(uint64, tag = "35")]
     pub cluster_id: u64,
+    /// With `replica_read`, the age that the data of a raw read may have, in milliseconds.
+    #[prost(uint32, tag = "1010")]
+    pub staleness_ms_max: u32,
 }
 /// A range of keys.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

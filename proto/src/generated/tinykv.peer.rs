@@ -102,11 +102,33 @@ pub struct SupportPromise {
     #[prost(message, optional, tag = "3")]
     pub request: ::core::option::Option<SupportRequest>,
 }
+/// A question for the commit indexes of groups, or its answer. Sent from cluster version 7.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadMessage {
+    /// Identifies the process start of the store that asks.
+    #[prost(uint64, tag = "1")]
+    pub boot: u64,
+    /// Increases with each question of that start.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// The time of the question on that store's monotonic clock, in nanoseconds.
+    #[prost(uint64, tag = "3")]
+    pub sent_at_ns: u64,
+    /// In a question, the groups; empty in an answer.
+    #[prost(uint64, repeated, tag = "4")]
+    pub asked: ::prost::alloc::vec::Vec<u64>,
+    /// In an answer, the last committed entry of each group on which the sender has a lease.
+    #[prost(message, repeated, tag = "5")]
+    pub commits: ::prost::alloc::vec::Vec<Commit>,
+    /// In an answer, the other groups.
+    #[prost(uint64, repeated, tag = "6")]
+    pub refused: ::prost::alloc::vec::Vec<u64>,
+}
 /// One element of a stream of Raft messages.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeliverRequest {
     /// The kind of element.
-    #[prost(oneof = "deliver_request::Kind", tags = "1, 2, 3")]
+    #[prost(oneof = "deliver_request::Kind", tags = "1, 2, 3, 14")]
     pub kind: ::core::option::Option<deliver_request::Kind>,
 }
 /// Nested message and enum types in `DeliverRequest`.
@@ -123,6 +145,9 @@ pub mod deliver_request {
         /// The sending process's heartbeat.
         #[prost(message, tag = "3")]
         Heartbeat(super::Heartbeat),
+        /// A question or an answer for reads at followers.
+        #[prost(message, tag = "14")]
+        Read(super::ReadMessage),
     }
 }
 /// The stream has ended.

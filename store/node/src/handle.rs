@@ -225,6 +225,11 @@ impl<S: StateMachine> NodeHandle<S> {
         self.send_request(target.group, request).await
     }
 
+    /// Sends the questions of [`Directory::queue_question`] that are due. It never blocks.
+    pub fn send_questions(&self) {
+        self.inner.transport.send_questions(&self.inner.directory);
+    }
+
     /// Submits a membership change, a leadership transfer or a command of the driver to a group's
     /// leader, and waits for the outcome.
     pub async fn admin(

@@ -37,6 +37,8 @@ pub struct NodeMetrics {
     pub(crate) relayed: Counter,
     /// Campaigns of local replicas whose leader was missing.
     pub(crate) elections: Counter,
+    /// Questions that were sent for reads at followers.
+    pub(crate) read_questions: Counter,
 }
 
 /// A family of counters with one label.
@@ -56,6 +58,7 @@ impl Default for NodeMetrics {
             connections: Family::default(),
             relayed: Counter::default(),
             elections: Counter::default(),
+            read_questions: Counter::default(),
         }
     }
 }

@@ -59,6 +59,11 @@ pub fn register<S: StateMachine>(registry: &mut Registry, node: &NodeHandle<S>) 
         metrics.heartbeats.clone(),
     );
     registry.register(
+        "tinykv_peer_read_questions",
+        "Questions for commit indexes that were sent for reads at followers",
+        metrics.read_questions.clone(),
+    );
+    registry.register(
         "tinykv_peer_connections_opened",
         "Connections opened to other processes for Raft messages, by protocol",
         metrics.connections.clone(),

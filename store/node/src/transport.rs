@@ -3,8 +3,8 @@
 //! A process has one *lane* to another for each of its shards, up to eight. A group's id
 //! selects its lane, so its messages stay in order. A lane is a stream of frames, and a frame carries
 //! messages of many groups under one checksum. Heartbeats between the processes (`watch`) travel on
-//! one more lane, the *control lane*, and so do the messages that overtake a lane's `backlog`.
-//! Snapshots use separate gRPC streams (`snapshot`).
+//! one more lane, the *control lane*, and so do the messages that overtake a lane's `backlog`, and the
+//! questions for `reads` at followers. Snapshots use separate gRPC streams (`snapshot`).
 //!
 //! A lane is normally a *direct* TCP or TLS connection to the other process's port (`frames`). The
 //! sending thread writes to the socket (`outgoing`), and the receiving shard reads it (`incoming`), so
@@ -29,6 +29,7 @@ mod incoming;
 mod outgoing;
 mod queue;
 mod reachability;
+mod reads;
 mod refusal;
 mod roster;
 mod service;
@@ -50,8 +51,8 @@ use tinykv_process::identity::{Identity, StartHistory};
 use tinykv_process::spawn::Tasks;
 use tinykv_raft::{EntryId, GroupId, MessageBody, VoteKind};
 use tinykv_replica::{
-    LivenessConfig, PeerBody, PeerMessage, StoreId, StoreLiveness, SupportChange, SupportRenewal,
-    home_shard,
+    LivenessConfig, PeerBody, PeerMessage, ReadMessage, StoreId, StoreLiveness, SupportChange,
+    SupportRenewal, home_shard,
 };
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
@@ -68,6 +69,7 @@ pub use codec::{
 };
 pub use connection::frame_payload;
 pub use reachability::{Reachability, Unreachable};
+pub use reads::{read_message_from_proto, read_message_to_proto};
 pub use refusal::Rejection;
 pub use roster::{AdmittedStore, HelloOutcome, StoreRegistry, destination_of};
 pub use service::{PeerService, check, check_stream_message};
@@ -154,6 +156,17 @@ pub(crate) trait Sink: Send + Sync + 'static {
 
     /// Reports entries that another store's leaders have committed.
     fn on_committed(&self, _commits: Vec<(GroupId, EntryId)>) {}
+
+    /// Handles a store's question or answer, and returns the messages to send.
+    fn on_read_message(
+        &self,
+        _received: (StoreId, ReadMessage),
+        _boot: u64,
+        _env: &dyn Env,
+    ) -> Vec<(StoreId, ReadMessage)> {
+        Vec::new()
+    }
+
     /// Returns whether a shard has stopped processing its input.
     fn is_stuck(&self, _now: Duration) -> bool {
         false

@@ -3,6 +3,8 @@
 //! Shards publish changes. Services look up regions by group or key, and read their lease cells and
 //! leaders. An entry may be stale a moment after it is read, so it is only suitable for routing.
 
+mod questions;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use super::lease::{Expiry, Lease, LeaseCell, Support};
 use super::read_cell::ReadCell;
 use super::timeline::Timeline;
 use super::traffic::Traffic;
+use questions::SharedQuestions;
 
 /// The published state of one local Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +40,14 @@ pub struct RegionView {
     pub term: Term,
     /// Whether the local peer is the leader.
     pub leads: bool,
+}
+
+impl RegionView {
+    /// Returns the leader's store, if this peer follows a known leader.
+    pub fn followed_store(&self) -> Option<StoreId> {
+        let leader = self.leader.filter(|it| *it != self.peer)?;
+        Some(self.state.as_ref()?.region.peer(leader)?.store)
+    }
 }
 
 /// The directory's entry for one local Raft group.
@@ -99,6 +110,7 @@ pub struct Directory {
     write_lock: Mutex<()>,
     changes: watch::Sender<()>,
     timeline: Timeline,
+    questions: SharedQuestions,
     /// The newest epoch of each store that has supported this one, and the expiry of its promises.
     promises: Mutex<BTreeMap<StoreId, (SupportEpoch, Arc<Expiry>)>>,
 }

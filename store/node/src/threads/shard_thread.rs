@@ -178,6 +178,8 @@ impl<S: StateMachine> ShardThread<S> {
         }
         if self.number == 0 {
             self.transport.tick();
+            self.directory.queue_refreshes(now);
+            self.transport.send_questions(&self.directory);
         }
         let mut others = self
             .shards

@@ -9,9 +9,11 @@ use std::time::Duration;
 use std::vec::Drain;
 
 use parking_lot::RwLock;
+use tinykv_env::Env;
 use tinykv_raft::{EntryId, GroupId};
 use tinykv_replica::{
-    Event, PeerMessage, Shard, StateMachine, StoreId, SupportChange, SupportRenewal, WaiterId,
+    Event, PeerMessage, ReadMessage, Shard, StateMachine, StoreId, SupportChange, SupportRenewal,
+    WaiterId,
 };
 use tokio::sync::oneshot;
 
@@ -190,6 +192,16 @@ impl<S: StateMachine> Sink for Shards<S> {
 
     fn on_committed(&self, commits: Vec<(GroupId, EntryId)>) {
         self.post(Event::Committed(commits));
+    }
+
+    fn on_read_message(
+        &self,
+        received: (StoreId, ReadMessage),
+        boot: u64,
+        env: &dyn Env,
+    ) -> Vec<(StoreId, ReadMessage)> {
+        self.directory
+            .on_read_message(received, boot, || env.now(), |event| self.post(event))
     }
 
     fn on_store_fresh(&self, store: StoreId) {

@@ -248,9 +248,11 @@ async fn stream_frames(
             }
             let SendBatch {
                 heartbeats,
+                reads,
                 messages,
             } = queue.take().await;
             next = heartbeats.into_iter().map(Kind::Heartbeat).collect();
+            next.extend(reads.into_iter().map(Kind::Read));
             if !messages.is_empty() {
                 next.push(Kind::Frame(frame_payload(codec::encode_messages(
                     &messages,

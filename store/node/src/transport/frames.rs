@@ -1,9 +1,9 @@
 //! The format of a direct connection.
 //!
 //! ```text
-//! sender:   DIRECT_MARK, a hello frame, then frames of messages, heartbeats and pings
+//! sender:   DIRECT_MARK, a hello frame, then frames of messages, heartbeats, reads and pings
 //! frame:    length:u32 crc32c:u32 payload        (little-endian; both describe the payload)
-//! payload:  kind:u8, then the messages, or a lane:u8 and a Hello, or a Heartbeat, or nothing
+//! payload:  kind:u8, then the messages, or a lane:u8 and a Hello, a Heartbeat, a ReadMessage, or nothing
 //! receiver: ACCEPTED, then any number of ALIVE and PONG; or at any time REFUSED and a sentence
 //! ```
 //!
@@ -11,7 +11,7 @@
 
 use bytes::{BufMut, BytesMut};
 use prost::Message;
-use tinykv_proto::peer::{Heartbeat, Hello};
+use tinykv_proto::peer::{Heartbeat, Hello, ReadMessage};
 use tinykv_replica::FormatError;
 
 use super::{GRPC_BYTES_MAX, Rejection, codec};
@@ -22,6 +22,7 @@ pub(super) const HEADER_BYTES: usize = 8;
 const HELLO: u8 = 0x81;
 const HEARTBEAT: u8 = 0x82;
 const PING: u8 = 0x83;
+const READ: u8 = 0x84;
 
 /// The receiver has admitted the hello.
 pub(super) const ACCEPTED: u8 = 0xf7;
@@ -38,6 +39,7 @@ pub(super) enum Payload<'a> {
     Hello { lane: u8, hello: Hello },
     Messages(&'a [u8]),
     Heartbeat(Heartbeat),
+    Read(ReadMessage),
     Ping,
 }
 
@@ -52,6 +54,13 @@ pub(super) fn put_heartbeat(out: &mut BytesMut, heartbeat: &Heartbeat) {
     put_frame(out, |out| {
         out.put_u8(HEARTBEAT);
         heartbeat.encode_raw(out);
+    });
+}
+
+pub(super) fn put_read_message(out: &mut BytesMut, message: &ReadMessage) {
+    put_frame(out, |out| {
+        out.put_u8(READ);
+        message.encode_raw(out);
     });
 }
 
@@ -92,6 +101,7 @@ pub(super) fn decode_frame(frame: &[u8]) -> Result<Payload<'_>, Rejection> {
     let decoded = match payload {
         [codec::FORMAT, ..] => Some(Payload::Messages(payload)),
         [HEARTBEAT, rest @ ..] => Heartbeat::decode(rest).ok().map(Payload::Heartbeat),
+        [READ, rest @ ..] => ReadMessage::decode(rest).ok().map(Payload::Read),
         [PING] => Some(Payload::Ping),
         [HELLO, lane, rest @ ..] => Hello::decode(rest)
             .ok()

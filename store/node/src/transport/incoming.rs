@@ -222,6 +222,7 @@ impl IncomingConnection {
             match frames::decode_frame(&self.buffer[start..start + len])? {
                 Payload::Messages(payload) => transport.receive(&self.sender, payload, messages)?,
                 Payload::Heartbeat(heartbeat) => transport.on_heartbeat(&self.sender, heartbeat)?,
+                Payload::Read(message) => transport.on_read_message(&self.sender, message)?,
                 Payload::Ping => self.is_pinged = self.lane == CONTROL_LANE,
                 Payload::Hello { .. } => {
                     return Err(Rejection::OutOfOrder {

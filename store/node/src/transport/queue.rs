@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::BytesMut;
 use parking_lot::{Mutex, MutexGuard};
 use tinykv_env::Env;
-use tinykv_proto::peer::Heartbeat;
+use tinykv_proto::peer::{Heartbeat, ReadMessage};
 use tinykv_raft::MessageBody;
 use tinykv_replica::{PeerBody, PeerMessage, StoreId};
 use tokio::sync::Notify;
@@ -19,6 +19,9 @@ use super::{CONTROL_LANE, codec, frames};
 
 /// Size at which a frame is closed, in bytes.
 const FRAME_BYTES: usize = 1 << 20;
+
+/// Maximum number of queued questions and answers. Beyond it, the oldest is dropped.
+const READ_MESSAGES_MAX: usize = 64;
 
 /// The queue for one lane to one store. Shards and the log thread push, and then flush.
 pub(super) struct PeerQueue {
@@ -52,6 +55,7 @@ struct QueueState {
     /// The newest heartbeat call and the newest answer. Each supersedes earlier ones of its kind.
     heartbeat_request: Option<Heartbeat>,
     heartbeat_reply: Option<Heartbeat>,
+    reads: VecDeque<ReadMessage>,
     backlog: Backlog,
     /// Whether to connect even without anything to send.
     is_requested: bool,
@@ -60,6 +64,7 @@ struct QueueState {
 impl QueueState {
     fn is_empty(&self) -> bool {
         self.messages.is_empty()
+            && self.reads.is_empty()
             && self.heartbeat_request.is_none()
             && self.heartbeat_reply.is_none()
     }
@@ -89,6 +94,8 @@ impl QueueState {
 pub(super) struct SendBatch {
     /// Heartbeats of this process.
     pub(super) heartbeats: Vec<Heartbeat>,
+    /// Questions and answers for reads at followers.
+    pub(super) reads: Vec<ReadMessage>,
     /// The messages for one frame, possibly none.
     pub(super) messages: Vec<PeerMessage>,
 }
@@ -180,6 +187,9 @@ impl PeerQueue {
         for heartbeat in waiting.take_heartbeats() {
             frames::put_heartbeat(out, &heartbeat);
         }
+        while let Some(message) = waiting.reads.pop_front() {
+            frames::put_read_message(out, &message);
+        }
         let messages = waiting.take_messages();
         if messages.len() > 0 {
             frames::put_frame(out, |out| codec::append_messages(out, messages));
@@ -193,6 +203,14 @@ impl PeerQueue {
             true => waiting.heartbeat_request = Some(heartbeat),
             false => waiting.heartbeat_reply = Some(heartbeat),
         }
+    }
+
+    pub(super) fn push_read_message(&self, message: ReadMessage) {
+        let reads = &mut self.waiting.lock().reads;
+        if reads.len() == READ_MESSAGES_MAX {
+            reads.pop_front();
+        }
+        reads.push_back(message);
     }
 
     /// Records that the socket takes no more for now.
@@ -285,6 +303,7 @@ impl PeerQueue {
         let mut waiting = self.waiting.lock();
         SendBatch {
             heartbeats: waiting.take_heartbeats().collect(),
+            reads: waiting.reads.drain(..).collect(),
             messages: waiting.take_messages().collect(),
         }
     }

@@ -178,6 +178,7 @@ impl PeerService {
                         .receive(&guest, &frame.payload, &mut messages)
                 }),
                 Some(Kind::Heartbeat(heartbeat)) => self.transport.on_heartbeat(&guest, heartbeat),
+                Some(Kind::Read(message)) => self.transport.on_read_message(&guest, message),
                 Some(Kind::Hello(_)) | None => return Err(out_of_order("a frame")),
             };
             received.map_err(refuse)?;

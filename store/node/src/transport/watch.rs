@@ -125,22 +125,17 @@ pub fn heartbeat_from_proto(heartbeat: peer::Heartbeat) -> Heartbeat {
             request: request(it.request?),
         })
     };
-    let commit = |it: peer::Commit| {
-        (
-            GroupId(it.group),
-            EntryId {
-                term: Term(it.term),
-                index: LogIndex(it.index),
-            },
-        )
-    };
     Heartbeat {
         boot: heartbeat.boot,
         seq: heartbeat.seq,
         is_call: heartbeat.is_call,
         request: heartbeat.request.map(request),
         promise: heartbeat.promise.and_then(promise),
-        commits: heartbeat.commits.into_iter().map(commit).collect(),
+        commits: heartbeat
+            .commits
+            .into_iter()
+            .map(commit_from_proto)
+            .collect(),
     }
 }
 
@@ -156,11 +151,6 @@ pub fn heartbeat_to_proto(heartbeat: Heartbeat) -> peer::Heartbeat {
         boot: it.boot,
         request: Some(request(it.request)),
     };
-    let commit = |(group, entry): (GroupId, EntryId)| peer::Commit {
-        group: group.0,
-        term: entry.term.0,
-        index: entry.index.0,
-    };
     peer::Heartbeat {
         boot: heartbeat.boot,
         time_ms: 0,
@@ -168,6 +158,19 @@ pub fn heartbeat_to_proto(heartbeat: Heartbeat) -> peer::Heartbeat {
         is_call: heartbeat.is_call,
         request: heartbeat.request.map(request),
         promise: heartbeat.promise.map(promise),
-        commits: heartbeat.commits.into_iter().map(commit).collect(),
+        commits: heartbeat.commits.into_iter().map(commit_to_proto).collect(),
+    }
+}
+
+pub(super) fn commit_from_proto(commit: peer::Commit) -> (GroupId, EntryId) {
+    let (term, index) = (Term(commit.term), LogIndex(commit.index));
+    (GroupId(commit.group), EntryId { term, index })
+}
+
+pub(super) fn commit_to_proto((group, entry): (GroupId, EntryId)) -> peer::Commit {
+    peer::Commit {
+        group: group.0,
+        term: entry.term.0,
+        index: entry.index.0,
     }
 }
