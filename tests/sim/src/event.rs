@@ -9,10 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_env::Prng;
 use tinykv_node::transport::{
-    heartbeat_from_proto, heartbeat_to_proto, is_backlog, split_for_control_lane,
+    heartbeat_from_proto, heartbeat_to_proto, is_backlog, read_message_from_proto,
+    read_message_to_proto, split_for_control_lane,
 };
 use tinykv_raft::{GroupId, PeerId, Term};
-use tinykv_replica::{Event, Heartbeat, PeerMessage, SnapshotSend, StoreId};
+use tinykv_replica::{Event, Heartbeat, PeerMessage, ReadMessage, SnapshotSend, StoreId};
 
 use super::addresses::{Addresses, Listener};
 use super::client::{Packet, ProposedWrites};
@@ -55,6 +56,8 @@ pub(super) enum SimEvent {
         from: StoreId,
         heartbeat: Heartbeat,
     },
+    /// Work arrives for a process, in whichever lifetime it is by then.
+    Arrive { at: StoreId, work: Work },
     /// A client's request for the store `to` arrives at a listener.
     Call {
         to: StoreId,
@@ -378,6 +381,21 @@ impl Context {
                 heartbeat,
             };
             self.schedule.after(delay, hear);
+        }
+    }
+
+    /// Sends a store's questions and answers for reads at followers.
+    pub(super) fn send_read_messages(
+        &mut self,
+        from: StoreId,
+        messages: Vec<(StoreId, ReadMessage)>,
+    ) {
+        for (at, message) in messages {
+            let message = read_message_from_proto(round_trip(&read_message_to_proto(message)));
+            for delay in self.send_connected(from, at) {
+                let work = Work::ReadMessage(Box::new((from, message.clone())));
+                self.schedule.after(delay, SimEvent::Arrive { at, work });
+            }
         }
     }
 

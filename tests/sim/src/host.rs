@@ -9,6 +9,7 @@ mod clock;
 mod computer;
 mod log;
 mod outside;
+mod questions;
 mod recovery;
 mod shards;
 mod snapshot;
@@ -31,8 +32,8 @@ use tinykv_placement::core::MemberResolver;
 use tinykv_raft::{GroupId, LogIndex, PeerId, Term};
 use tinykv_replica::{
     DestroyRequest, EntryFetch, Event, Factory, LeaseCell, LogWrite, LsmReader, Outcome,
-    PersistToken, RegionEpoch, RegionState, ShardConfig, SnapshotInstall, StateMachine, StoreId,
-    StoreLiveness, ValueFetch, WaiterId,
+    PersistToken, ReadMessage, RegionEpoch, RegionState, ShardConfig, SnapshotInstall,
+    StateMachine, StoreId, StoreLiveness, ValueFetch, WaiterId,
 };
 use tinykv_store::feed::Tails;
 use tinykv_store::units::Recordings;
@@ -176,6 +177,8 @@ pub(super) enum Work {
     RetryLog,
     /// A delayed event is posted to the shard.
     Post(Box<Event>),
+    /// Another store's question or answer is read.
+    ReadMessage(Box<(StoreId, ReadMessage)>),
     /// The pool retries a read of log entries that the operating system failed.
     FetchEntries(EntryFetch),
     /// The pool retries a read of values that the operating system failed.

@@ -111,6 +111,7 @@ impl<S: StateMachine> Runtime<S> {
                 note(context, &event);
                 host.post(context, event);
             }
+            Syscall::SendQuestions => host.send_questions(context),
             Syscall::Inspect(look) => {
                 if let Some(running) = &host.running {
                     look(&running.shards);

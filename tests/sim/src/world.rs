@@ -332,6 +332,10 @@ impl World {
     fn on_event(&mut self, event: SimEvent) -> Result<(), String> {
         match event {
             SimEvent::Work { at, life, work } => self.work(at, life, work)?,
+            SimEvent::Arrive { at, work } => {
+                let life = self.host(at).life();
+                self.work(at, life, work)?;
+            }
             SimEvent::Deliver { envelope } => {
                 let (host, context) = self.host_and_context(envelope.to);
                 host.deliver(context, &envelope);

@@ -34,6 +34,8 @@ pub struct RegionView {
     pub peer: PeerId,
     /// The region's locally applied state; `None` while the peer waits for its first snapshot.
     pub state: Option<Arc<RegionState>>,
+    /// A copy of `state.region`, which readers share.
+    pub region: Option<Arc<Region>>,
     /// The leader, if known here.
     pub leader: Option<PeerId>,
     /// The term that this view refers to.
@@ -188,12 +190,12 @@ impl Directory {
                 term,
                 is_here,
             } => {
+                let before = self.group(*group).map(|entry| entry.view());
+                let before = before.filter(|view| view.peer == *peer);
                 let view = RegionView {
                     peer: *peer,
-                    state: self.group(*group).and_then(|entry| {
-                        let view = entry.view.load();
-                        view.state.clone().filter(|_| view.peer == *peer)
-                    }),
+                    state: before.as_ref().and_then(|it| it.state.clone()),
+                    region: before.and_then(|it| it.region.clone()),
                     leader: *leader,
                     term: *term,
                     leads: *is_here,
@@ -289,14 +291,17 @@ impl Directory {
         let group = state.region.id;
         let before = self.group(group).map(|entry| entry.view.load_full());
         let before = before.filter(|view| view.peer == peer);
+        let region = Some(Arc::new(state.region.clone()));
         let view = match before {
             Some(view) => RegionView {
                 state: Some(Arc::clone(state)),
+                region,
                 ..RegionView::clone(&view)
             },
             None => RegionView {
                 peer,
                 state: Some(Arc::clone(state)),
+                region,
                 leader: None,
                 term: Term(0),
                 leads: false,

@@ -13,6 +13,7 @@ use tinykv_redis::{LocalReads, WouldWait};
 use super::services::Services;
 use crate::raw::RawService;
 use crate::raw::keys::time_left;
+use crate::serve::read::Freshness;
 
 /// Serves reads inside a lease on the calling thread. Each is recorded like the request that the
 /// client would have sent for it.
@@ -32,18 +33,20 @@ impl fmt::Debug for LeaseReads {
 
 impl LocalReads for LeaseReads {
     fn get(&self, key: &Bytes) -> Result<Option<Bytes>, WouldWait> {
-        let found = self.0.get_at_once::<RawGetRequest>(key, Values::Included);
+        let found = self
+            .0
+            .get_at_once::<RawGetRequest>(key, Values::Included, Freshness::Leader);
         let found = found
-            .ok_or(WouldWait)?
+            .map_err(|_| WouldWait)?
             .map(|(value, _)| require_string(value));
         found.transpose().map_err(|_| WouldWait)
     }
 
     fn expiry(&self, key: &Bytes) -> Result<Expiry, WouldWait> {
-        let found = self
-            .0
-            .get_at_once::<RawGetExpiryRequest>(key, Values::Omitted);
-        match found.ok_or(WouldWait)?.map(time_left) {
+        let found =
+            self.0
+                .get_at_once::<RawGetExpiryRequest>(key, Values::Omitted, Freshness::Leader);
+        match found.map_err(|_| WouldWait)?.map(time_left) {
             None => Ok(Expiry::NotFound),
             Some(Ok(None)) => Ok(Expiry::Never),
             Some(Ok(Some(ms))) => Ok(Expiry::In(Duration::from_millis(ms))),
@@ -53,6 +56,8 @@ impl LocalReads for LeaseReads {
     }
 
     fn batch_get(&self, keys: &[Bytes]) -> Result<Vec<(Bytes, Bytes)>, WouldWait> {
-        self.0.batch_get_at_once(keys).ok_or(WouldWait)
+        self.0
+            .batch_get_at_once(keys, Freshness::Leader)
+            .map_err(|_| WouldWait)
     }
 }

@@ -19,7 +19,7 @@ use super::RawService;
 use crate::serve::blocked::Waiter;
 use crate::serve::call::{Call, Destination};
 use crate::serve::lanes::Lane;
-use crate::serve::read::FirstAttempt;
+use crate::serve::read::{FirstAttempt, Freshness, NotAtOnce};
 use crate::serve::routing::RegionError;
 use crate::serve::{ServeError, load};
 
@@ -62,13 +62,19 @@ impl RawService {
         .await
     }
 
-    /// Like [`RawService::get`] for a plain key, but returns `None` instead of waiting or failing.
+    /// Like [`RawService::get`] for a plain key, but never waits.
     /// The read is recorded as a call of type `C`.
-    pub(crate) fn get_at_once<C: Call>(&self, key: &Bytes, values: Values) -> Option<TimedValue> {
+    pub(crate) fn get_at_once<C: Call>(
+        &self,
+        key: &Bytes,
+        values: Values,
+        freshness: Freshness,
+    ) -> Result<TimedValue, NotAtOnce> {
         let space = Space::Plain;
-        space.check_key(key).ok()?;
+        space.check_key(key).map_err(|_| NotAtOnce::Other)?;
         self.read_at_once::<C, _>(
             key,
+            freshness,
             |region| check_in_region(space, region, [key]),
             |view| timed_value(view, space, key, values),
             |found, traffic| count_get(traffic, space, key, found),
@@ -97,13 +103,19 @@ impl RawService {
         .await
     }
 
-    /// Like [`RawService::batch_get`] for plain keys, but returns `None` instead of waiting or
-    /// failing, and if the keys are not all in one region.
-    pub(crate) fn batch_get_at_once(&self, keys: &[Bytes]) -> Option<Vec<(Bytes, Bytes)>> {
+    /// Like [`RawService::batch_get`] for plain keys, but never waits. The keys must be in one region.
+    pub(crate) fn batch_get_at_once(
+        &self,
+        keys: &[Bytes],
+        freshness: Freshness,
+    ) -> Result<Vec<(Bytes, Bytes)>, NotAtOnce> {
         let space = Space::Plain;
-        keys.iter().try_for_each(|key| space.check_key(key)).ok()?;
+        keys.iter()
+            .try_for_each(|key| space.check_key(key))
+            .map_err(|_| NotAtOnce::Other)?;
         self.read_at_once::<pb::RawBatchGetRequest, _>(
-            keys.first()?,
+            keys.first().ok_or(NotAtOnce::Other)?,
+            freshness,
             |region| check_in_region(space, region, keys),
             |view| view.batch_get(space, keys),
             |found, traffic| load::on_batch_get(traffic, space, keys, found),

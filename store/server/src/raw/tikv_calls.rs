@@ -27,7 +27,8 @@ impl Call for pb::RawGetRequest {
         calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawGetResponse, ServeError> {
-        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?
+            .at_any_replica(self.context.as_ref());
         let found = calls.get(&to, self.key, Values::Included).await?;
         let found = found.map(|(value, _)| require_string(value)).transpose()?;
         Ok(pb::RawGetResponse {
@@ -48,7 +49,8 @@ impl Call for pb::RawBatchGetRequest {
         calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawBatchGetResponse, ServeError> {
-        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?
+            .at_any_replica(self.context.as_ref());
         let found = calls.batch_get(&to, self.keys).await?;
         Ok(pb::RawBatchGetResponse {
             region_error: None,
@@ -67,7 +69,8 @@ impl Call for pb::RawScanRequest {
         calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawScanResponse, ServeError> {
-        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?
+            .at_any_replica(self.context.as_ref());
         let scanning = ScanParams {
             start: self.start_key,
             end: self.end_key,
@@ -101,7 +104,8 @@ impl Call for pb::RawBatchScanRequest {
         calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawBatchScanResponse, ServeError> {
-        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?
+            .at_any_replica(self.context.as_ref());
         let each = BatchScanOptions {
             order: scan_order(self.reverse),
             keys_max: limits::scan_keys_max(self.each_limit),
@@ -128,7 +132,8 @@ impl Call for pb::RawChecksumRequest {
         calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawChecksumResponse, ServeError> {
-        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let to = Destination::new(self.context.as_ref(), "", deadline)?
+            .at_any_replica(self.context.as_ref());
         if self.algorithm != pb::ChecksumAlgorithm::Crc64Xor as i32 {
             return Err(RequestError::ChecksumAlgorithm(self.algorithm).into());
         }
@@ -152,7 +157,8 @@ impl Call for pb::RawGetKeyTtlRequest {
         calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawGetKeyTtlResponse, ServeError> {
-        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?
+            .at_any_replica(self.context.as_ref());
         let found = calls.get(&to, self.key, Values::Omitted).await?;
         let left = found.map(time_left).transpose()?;
         Ok(pb::RawGetKeyTtlResponse {

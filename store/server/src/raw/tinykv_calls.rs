@@ -25,7 +25,8 @@ impl Call for pb::RawCountRequest {
         calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawCountResponse, ServeError> {
-        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?
+            .at_any_replica(self.context.as_ref());
         let range = Range {
             lower: self.start_key,
             upper: self.end_key,
@@ -166,7 +167,8 @@ impl Call for pb::RawGetExpiryRequest {
         calls: &RawService,
         deadline: Duration,
     ) -> Result<pb::RawGetExpiryResponse, ServeError> {
-        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?;
+        let to = Destination::new(self.context.as_ref(), &self.cf, deadline)?
+            .at_any_replica(self.context.as_ref());
         let found = calls.get(&to, self.key, Values::Omitted).await?;
         let left = found.map(time_left).transpose()?;
         Ok(pb::RawGetExpiryResponse {

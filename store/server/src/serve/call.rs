@@ -182,6 +182,14 @@ impl Destination {
             deadline,
         })
     }
+
+    /// Lets a follower serve the call, if its context allows that. The call must only read.
+    pub(crate) fn at_any_replica(mut self, context: Option<&Context>) -> Destination {
+        let context = context.filter(|it| it.replica_read || it.stale_read);
+        self.target.staleness_max =
+            context.map(|it| Duration::from_millis(it.staleness_ms_max.into()));
+        self
+    }
 }
 
 /// Implements `Message` for requests. A macro is needed because the messages share fields but no

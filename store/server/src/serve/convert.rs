@@ -26,6 +26,7 @@ pub fn request_target(context: Option<&kvrpcpb::Context>) -> Target {
         peer: PeerId(peer.id),
         store: StoreId(peer.store_id),
         term: Term(context.term),
+        staleness_max: None,
     }
 }
 

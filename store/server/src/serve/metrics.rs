@@ -9,6 +9,10 @@ use prometheus_client::registry::Registry;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics {
     calls: Family<Labels, Counter>,
+    /// Reads that a follower has served.
+    pub(super) follower_reads: Counter,
+    /// Waits for a leader's answer that ended without a readable follower.
+    pub(super) follower_fallbacks: Counter,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -41,6 +45,18 @@ impl Metrics {
     pub(crate) fn register(&self, registry: &mut Registry) {
         let help = "Calls of clients, by what they do and how they ended";
         registry.register("tinykv_store_calls", help, self.calls.clone());
+        let help = "Reads that were served by a follower";
+        registry.register(
+            "tinykv_store_follower_reads",
+            help,
+            self.follower_reads.clone(),
+        );
+        let help = "Times that a follower left reads to its leader, because it lagged or got no commit index";
+        registry.register(
+            "tinykv_store_follower_fallbacks",
+            help,
+            self.follower_fallbacks.clone(),
+        );
     }
 
     pub(crate) fn count(&self, call: Kind, outcome: CallOutcome) {

@@ -1,7 +1,8 @@
 //! The read path: reads are served locally under the leader's lease, or otherwise after a confirmed
-//! read index.
+//! read index. On request, a `follower` serves them too.
 
 mod at_once;
+mod follower;
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -9,10 +10,8 @@ use std::time::Duration;
 
 use tinykv_command::Operation;
 use tinykv_command::limits::Allowance;
-use tinykv_command::locking::Serial;
 use tinykv_command::value::PlacementTime;
 use tinykv_lsm::Snapshot;
-use tinykv_machine::apply::MachineState;
 use tinykv_machine::raw::read::{ReadTier, View, ViewError};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::regions::directory::RegionEntry;
@@ -28,6 +27,9 @@ use super::metrics::Kind;
 use super::routing::{LocalRegion, RegionError, Target, check_leader};
 use super::{Calls, ServeError};
 use crate::context::background::published_state;
+
+pub(crate) use at_once::NotAtOnce;
+pub(crate) use tinykv_replica::{Arrival, Freshness};
 
 /// Maximum number of times a read advances the region's time before it gives up. Once is enough
 /// unless the read also waits for a lock.
@@ -62,20 +64,17 @@ impl FirstAttempt {
 }
 
 /// A snapshot, and the region for which it may be read.
-struct LeaderSnapshot {
+struct RegionSnapshot {
     snapshot: Snapshot,
     region: Arc<Region>,
-    /// The serial of the latest raw lock that may have been acknowledged to its coordinator before
-    /// the snapshot was taken.
-    locked: Serial,
+    /// Whether the snapshot may contain a raw lock that the read has to respect.
+    may_have_locks: bool,
 }
 
-impl LeaderSnapshot {
-    /// Returns the view of the snapshot at time `now`. `cleared` is the serial up to which the
-    /// region had no raw locks, as published before the snapshot was taken.
+impl RegionSnapshot {
+    /// Returns the view of the snapshot at time `now`.
     fn view<'a>(
         &'a self,
-        cleared: Serial,
         now: PlacementTime,
         depth: ReadTier,
         memory: &'a dyn Allowance,
@@ -86,14 +85,15 @@ impl LeaderSnapshot {
             now,
             depth,
             memory: Some(memory),
-            may_have_locks: cleared < self.locked && !planted(Mutant::RawLockOverlooked),
+            may_have_locks: self.may_have_locks && !planted(Mutant::RawLockOverlooked),
         }
     }
 }
 
 impl Calls {
-    /// Reads a region as its leader. `inside` checks that the keys are in the region, `work`
-    /// performs the read, and `count` records the result in the region's traffic.
+    /// Reads a region as its leader, or as a follower if the target allows that. `inside` checks that
+    /// the keys are in the region, `work` performs the read, and `count` records the result in the
+    /// region's traffic.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         target: &Target,
@@ -127,28 +127,34 @@ impl Calls {
         while time_moves < TIME_ADVANCES_MAX {
             let start_by = latest_start(self.shared.platform.now(), deadline);
             if let (FirstAttempt::Queued(lane), None) = (first, &slot) {
-                self.check_local_leader(target)?;
+                self.check_local_replica(target)?;
                 slot = Some(Arc::new(Box::pin(self.acquire_slot(lane, start_by)).await?));
             }
             let memory = self.call_memory(refused_bytes, start_by).await?;
-            let entry = self.check_local_leader(target)?;
-            // Read this before taking the snapshot, which may contain a lock that is cleared a
-            // moment later.
-            let MachineState { cleared, time, .. } = published_state(&entry);
-            let granted = self
-                .leader_snapshot(&entry, target, deadline, &inside)
-                .await?;
+            let (entry, followed) = self.check_local_replica(target)?;
+            let time = published_state(&entry).time;
+            let granted = match &followed {
+                None => {
+                    self.leader_snapshot(&entry, target, deadline, &inside)
+                        .await?
+                }
+                Some(region) => {
+                    inside(region)?;
+                    Box::pin(self.confirmed_snapshot(&entry, region, target, deadline)).await?
+                }
+            };
             let now = advanced_to
                 .take()
                 .map_or_else(|| self.time(), |it| it.max(time));
             let (work, held) = (work.clone(), slot.clone());
             let look = move |depth, memory: &CallMemory| {
                 let _held_even_if_the_caller_leaves = &held;
-                work(&granted.view(cleared, now, depth, memory))
+                work(&granted.view(now, depth, memory))
             };
             let (answer, refused) = self.read_snapshot(first, memory, look).await;
             match answer {
                 Err(ViewError::NoMemory) => refused_bytes = refused,
+                Err(_) if followed.is_some() => return Err(self.redirect(target).into()),
                 Err(ViewError::TimeBehind(now)) => {
                     Box::pin(self.advance_time(target, now, deadline)).await?;
                     (advanced_to, time_moves) = (Some(now), time_moves + 1);
@@ -166,6 +172,9 @@ impl Calls {
                 answer => {
                     let answer = answer?;
                     count(&answer, entry.traffic());
+                    if followed.is_some() {
+                        self.count_follower_read();
+                    }
                     return Ok(answer);
                 }
             }
@@ -183,11 +192,14 @@ impl Calls {
         target: &Target,
         deadline: Duration,
         inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
-    ) -> Result<LeaderSnapshot, ServeError> {
-        if let Some(granted) = self.lease_snapshot(entry, target, inside) {
+    ) -> Result<RegionSnapshot, ServeError> {
+        let is_current = entry.reads().leader_barrier().is_none()
+            || Box::pin(self.pass_barrier(entry, deadline)).await;
+        if is_current && let Some(granted) = self.lease_snapshot(entry, target, inside) {
             return Ok(granted);
         }
         self.read_index(target, deadline).await?;
+        let cleared = published_state(entry).cleared;
         let snapshot = self.shared.platform.lsm().snapshot();
         // Check the region as published after the snapshot was taken. Any split, merge or peer
         // removal that changed the snapshot's data is visible here.
@@ -205,10 +217,10 @@ impl Calls {
             return Err(ServeError::Region(self.epoch_not_match(target, &region)));
         }
         inside(&region)?;
-        Ok(LeaderSnapshot {
+        Ok(RegionSnapshot {
             snapshot,
             region,
-            locked: published_state(entry).locked,
+            may_have_locks: cleared < published_state(entry).locked,
         })
     }
 
@@ -241,7 +253,10 @@ impl Calls {
         entry: &RegionEntry,
         target: &Target,
         inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
-    ) -> Option<LeaderSnapshot> {
+    ) -> Option<RegionSnapshot> {
+        // Read this before taking the snapshot, which may contain a lock that is cleared a moment
+        // later. A lock that is not published after the snapshot is not acknowledged yet.
+        let cleared = published_state(entry).cleared;
         let region = RefCell::new(None);
         let fits = |lease: &Lease| {
             let fits = lease.peer == target.peer
@@ -258,10 +273,10 @@ impl Calls {
         let snapshot = read_in_lease(entry.lease(), fits, snapshot, || platform.now());
         let region = region.into_inner()?;
         let snapshot = snapshot.ok()?;
-        Some(LeaderSnapshot {
+        Some(RegionSnapshot {
             snapshot,
             region,
-            locked: published_state(entry).locked,
+            may_have_locks: cleared < published_state(entry).locked,
         })
     }
 
@@ -307,6 +322,7 @@ impl Calls {
             peer: view.peer,
             store: self.shared.store,
             term: view.term,
+            staleness_max: None,
         })
     }
 

@@ -26,6 +26,8 @@ pub struct Target {
     pub store: StoreId,
     /// The term known to the client, or 0 if unknown.
     pub term: Term,
+    /// If a follower may serve this read, the age that its data may have. Zero means linearizable.
+    pub staleness_max: Option<Duration>,
 }
 
 /// This store's view of a region.
@@ -222,6 +224,7 @@ mod tests {
             peer: PeerId(11),
             store: STORE,
             term: Term(0),
+            staleness_max: None,
         }
     }
 

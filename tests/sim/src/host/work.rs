@@ -175,6 +175,7 @@ impl<S: StateMachine> Host<S> {
             Work::Persisted(number, token) => self.on_persisted(context, number, token),
             Work::Tick => {
                 self.post(context, Event::Tick);
+                self.refresh_followers(context);
                 self.poll_liveness(context);
                 let tick = self.computer.clock.true_time(self.config.tick);
                 context.after(tick, self.id, self.life, Work::Tick);
@@ -186,6 +187,7 @@ impl<S: StateMachine> Host<S> {
             Work::Synced => self.on_synced(context)?,
             Work::RetryLog => self.retry_log(context)?,
             Work::Post(event) => self.post(context, *event),
+            Work::ReadMessage(received) => self.on_read_message(context, *received),
             Work::FetchEntries(request) => self.fetch_entries(context, request),
             Work::FetchValues(fetch) => self.fetch_values(context, fetch),
             Work::Job(job) => self.flush_for(context, job)?,

@@ -22,6 +22,8 @@ pub(crate) enum Syscall<S: StateMachine> {
     Sleep(Duration, oneshot::Sender<()>),
     /// Posts an event to the shard.
     Post(Event),
+    /// Sends the queued questions for reads at followers.
+    SendQuestions,
     /// Inspects the shard.
     Inspect(Inspector<S>),
     /// Sends a request to the shard and awaits its response.

@@ -266,6 +266,10 @@ impl LocalNode for SimPlatform {
         })
     }
 
+    fn send_questions(&self) {
+        self.syscalls.push(Syscall::SendQuestions);
+    }
+
     fn admin(
         &self,
         group: GroupId,

@@ -116,6 +116,10 @@ impl LocalNode for NodePlatform {
         Box::pin(self.node.read(target, Some(epoch)))
     }
 
+    fn send_questions(&self) {
+        self.node.send_questions();
+    }
+
     fn admin(
         &self,
         group: GroupId,

@@ -8,46 +8,77 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tinykv_machine::raw::read::{ReadTier, View, ViewError};
 use tinykv_node::regions::traffic::Traffic;
-use tinykv_replica::Region;
+use tinykv_replica::{NotFresh, Region};
 
-use crate::context::background::published_state;
+use super::Freshness;
 use crate::serve::Calls;
 use crate::serve::call::{Call, call_guard};
 use crate::serve::memory::Unreserved;
 use crate::serve::metrics::Kind;
 use crate::serve::routing::RegionError;
 
+/// The reason a read did not finish at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NotAtOnce {
+    /// The replica may lack recent writes. The read is worth repeating after [`Calls::confirm`].
+    Unconfirmed,
+    /// The read needs the ordinary call.
+    Other,
+}
+
+impl From<NotFresh> for NotAtOnce {
+    fn from(reason: NotFresh) -> NotAtOnce {
+        match reason {
+            NotFresh::Unanswered | NotFresh::Unapplied => NotAtOnce::Unconfirmed,
+            NotFresh::Unavailable => NotAtOnce::Other,
+        }
+    }
+}
+
 impl Calls {
     /// Reads the region that contains a routing key, and records the read as a call of type `C`.
     /// The closures are those of [`Calls::read`].
     ///
-    /// Returns `None` if this store has no lease on the region, if the result is large, or if `work`
-    /// does not succeed from memory.
+    /// Fails if this store has neither a lease nor a follower that is fresh enough, if the result is
+    /// large, or if `work` does not succeed from memory.
     ///
     /// # Panics
     /// Panics if this handle acts for a client, because no grants are checked.
     pub(crate) fn read_at_once<C: Call, T>(
         &self,
         routing_key: &Bytes,
+        freshness: Freshness,
         inside: impl Fn(&Arc<Region>) -> Result<(), RegionError>,
         work: impl FnOnce(&View<'_>) -> Result<T, ViewError>,
         count: impl FnOnce(&T, &Traffic),
-    ) -> Option<T> {
+    ) -> Result<T, NotAtOnce> {
         assert!(self.session.is_none(), "a read at once checks no grants");
-        let entry = self.shared.platform.directory().find_nearest(routing_key)?;
-        let target = self.target_if_leader(&entry)?;
-        let begun = self.shared.platform.now();
-        // Read this before taking the snapshot, which may contain a lock that is cleared a moment
-        // later.
-        let cleared = published_state(&entry).cleared;
-        let granted = self.lease_snapshot(&entry, &target, &inside)?;
-        let answer =
-            work(&granted.view(cleared, self.time(), ReadTier::Memory, &Unreserved)).ok()?;
+        let entry = self.shared.platform.directory().find_nearest(routing_key);
+        let entry = entry.ok_or(NotAtOnce::Other)?;
+        let (led, begun) = (self.target_if_leader(&entry), self.shared.platform.now());
+        let granted = match &led {
+            Some(_) if entry.reads().leader_barrier().is_some() => {
+                return Err(NotAtOnce::Unconfirmed);
+            }
+            Some(target) => self
+                .lease_snapshot(&entry, target, &inside)
+                .ok_or(NotAtOnce::Other)?,
+            None => {
+                let view = entry.view();
+                let region = self.followed_region(&view).filter(|it| inside(it).is_ok());
+                self.follower_snapshot(&entry, region.ok_or(NotAtOnce::Other)?, freshness, begun)?
+            }
+        };
+        let answer = work(&granted.view(self.time(), ReadTier::Memory, &Unreserved));
+        let answer = answer.map_err(|_| NotAtOnce::Other)?;
+        if led.is_none() {
+            self.count_follower_read();
+        }
         count(&answer, entry.traffic());
         self.count(Kind::Read, &Ok(()));
-        if let Some(mut served) = call_guard::<C>(self, 0, target.region, begun) {
+        if let Some(mut served) = call_guard::<C>(self, 0, entry.group(), begun) {
             served.failure = None;
         }
-        Some(answer)
+        Ok(answer)
     }
 }

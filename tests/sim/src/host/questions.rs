@@ -1,0 +1,42 @@
+//! Carries the questions and answers for reads at followers, as the transport does.
+
+use tinykv_replica::{ReadMessage, StateMachine, StoreId};
+
+use super::Host;
+use crate::event::Context;
+
+impl<S: StateMachine> Host<S> {
+    pub(crate) fn send_questions(&self, context: &mut Context) {
+        if let Some(running) = &self.running {
+            let now = self.local_time(context);
+            context.send_read_messages(self.id, running.directory.take_questions(self.life, now));
+        }
+    }
+
+    /// Repeats the questions of regions that are read with bounded staleness.
+    pub(super) fn refresh_followers(&self, context: &mut Context) {
+        if let Some(running) = &self.running {
+            running.directory.queue_refreshes(self.local_time(context));
+        }
+        self.send_questions(context);
+    }
+
+    pub(super) fn on_read_message(
+        &mut self,
+        context: &mut Context,
+        received: (StoreId, ReadMessage),
+    ) {
+        let Some(running) = &self.running else {
+            return;
+        };
+        let (now, mut events) = (self.local_time(context), Vec::new());
+        let messages =
+            running
+                .directory
+                .on_read_message(received, self.life, || now, |it| events.push(it));
+        context.send_read_messages(self.id, messages);
+        for event in events {
+            self.post(context, event);
+        }
+    }
+}
