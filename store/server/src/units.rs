@@ -137,6 +137,10 @@ impl call::Call for RawUnitsRequest {
                     call.waiter = None;
                     call.id.nonce = caller_scoped_nonce(user, call.id.nonce);
                 }
+                let to = match call.may_write() || call.is_repeated || call.waiter.is_some() {
+                    true => to,
+                    false => to.at_any_replica(self.context.as_ref()),
+                };
                 match units.execute(to, Arc::new(call)).await {
                     // The deadline is only that of one copy, so missing it must not end the call.
                     Err(ServeError::Region(RegionError::Refused { .. }))
@@ -214,7 +218,7 @@ impl UnitService {
     }
 
     /// Executes a call, and returns its encoded response.
-    async fn execute(&self, to: Destination, mut call: Arc<Call>) -> Result<Bytes, ServeError> {
+    async fn execute(&self, mut to: Destination, mut call: Arc<Call>) -> Result<Bytes, ServeError> {
         self.check(&to, &call)?;
         if draft::is_step(&call.units[0]) {
             return Box::pin(self.run_draft(&to, &call)).await;
@@ -256,6 +260,7 @@ impl UnitService {
                 self.enqueue(to, &call).await?
             };
             keys.extend(touched);
+            self.maybe_require_leader(&mut to, &step, pace)?;
             if is_heavy && !only_reads {
                 costs.record(&call, BudgetClass::Quick, platform.now());
             }
@@ -310,7 +315,7 @@ impl UnitService {
         if !self.state.options.allows_scripts && call.units.iter().any(Unit::has_script) {
             return Err(RequestError::ScriptsOff.into());
         }
-        match &self.check_local_leader(&to.target)?.view().state {
+        match &self.check_local_replica(&to.target)?.0.view().state {
             Some(state) if !to.space.contains(&state.region, &call.home) => Ok(check_in_region(
                 to.space,
                 &Arc::new(state.region.clone()),
@@ -318,6 +323,24 @@ impl UnitService {
             )?),
             _ => Ok(()),
         }
+    }
+
+    /// Leaves a read at any replica to the leader, unless it only needs another turn of its own.
+    fn maybe_require_leader(
+        &self,
+        to: &mut Destination,
+        step: &Step,
+        pace: BudgetClass,
+    ) -> Result<(), RegionError> {
+        let runs_alone = match step {
+            Step::Answer(_) | Step::Later | Step::NeedsMemory => true,
+            Step::TooLong => pace < BudgetClass::Long,
+            _ => false,
+        };
+        if !runs_alone && to.target.staleness_max.take().is_some() {
+            self.check_local_leader(&to.target)?;
+        }
+        Ok(())
     }
 
     fn declares_other_region(&self, to: &Destination, unit: &Unit) -> Result<bool, RegionError> {
