@@ -70,6 +70,10 @@ impl LeaderCalls {
                 let answer = self.call_leader(key, request, patience).await;
                 answer.map(Answer::BatchRollback)
             }
+            Asked::Scan(request) => {
+                let answer = self.call_leader(key, request, patience).await;
+                answer.map(Answer::Scan)
+            }
             Asked::ScanLock(request) => {
                 let answer = self.call_leader(key, request, patience).await;
                 answer.map(Answer::ScanLock)

@@ -6,13 +6,14 @@
 //!
 //! For one-phase and asynchronous commits the store chooses the timestamp. `ordering` keeps that
 //! consistent with readers, using the open `commits` and `timestamps` from placement. `gc` removes
-//! versions that no reader needs.
+//! versions that no reader needs. A `follower` registers its readers at the leader.
 
 mod calls;
 pub(crate) mod commands;
 pub(crate) mod commits;
 pub(crate) mod deadlocks;
 pub(crate) mod errors;
+mod follower;
 pub(crate) mod gc;
 pub(crate) mod ordering;
 mod pessimistic;

@@ -32,7 +32,8 @@ impl Call for pb::GetRequest {
         calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::GetResponse, ServeError> {
-        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let to = Destination::new(self.context.as_ref(), "", deadline)?
+            .at_any_replica(self.context.as_ref());
         let reader = build_reader(self.context.as_ref(), self.version, true)?;
         let mut response = pb::GetResponse::default();
         match calls.read_key(&to, reader, self.key.clone()).await? {
@@ -57,7 +58,8 @@ impl Call for pb::BatchGetRequest {
         calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::BatchGetResponse, ServeError> {
-        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let to = Destination::new(self.context.as_ref(), "", deadline)?
+            .at_any_replica(self.context.as_ref());
         let reader = build_reader(self.context.as_ref(), self.version, false)?;
         let shown = calls.read_keys(&to, reader, self.keys).await?;
         Ok(pb::BatchGetResponse {
@@ -77,7 +79,8 @@ impl Call for pb::ScanRequest {
         calls: &MvccService,
         deadline: Duration,
     ) -> Result<pb::ScanResponse, ServeError> {
-        let to = Destination::new(self.context.as_ref(), "", deadline)?;
+        let to = Destination::new(self.context.as_ref(), "", deadline)?
+            .at_any_replica(self.context.as_ref());
         let reader = build_reader(self.context.as_ref(), self.version, false)?;
         if self.sample_step != 0 {
             return Err(RequestError::Unsupported("scans that leave out keys").into());

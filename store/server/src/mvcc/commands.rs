@@ -56,7 +56,7 @@ impl MvccService {
     ) -> Result<Vec<(Bytes, KeyRead)>, ServeError> {
         check_keys(to.space, &keys)?;
         let wanted = ReadKeys::Keys(keys.clone());
-        self.await_commits(to, reader.version, &wanted).await?;
+        let to = self.register_read(*to, reader.version, &wanted).await?;
         let asked = keys.clone();
         let progress = Progress::default();
         let read = move |view: &View<'_>| -> Result<Vec<_>, ViewError> {
@@ -89,7 +89,7 @@ impl MvccService {
         keys_max: usize,
     ) -> Result<Vec<(Bytes, KeyRead)>, ServeError> {
         let wanted = ReadKeys::Range(range.clone());
-        self.await_commits(to, reader.version, &wanted).await?;
+        let to = self.register_read(*to, reader.version, &wanted).await?;
         let read = move |view: &View<'_>| {
             view.check_version(reader.version)?;
             view.read_range(&reader, &range, order, keys_max)

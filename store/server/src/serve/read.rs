@@ -29,6 +29,7 @@ use super::{Calls, ServeError};
 use crate::context::background::published_state;
 
 pub(crate) use at_once::NotAtOnce;
+pub(crate) use follower::ANSWER_TIME_MAX;
 pub(crate) use tinykv_replica::{Arrival, Freshness};
 
 /// Maximum number of times a read advances the region's time before it gives up. Once is enough
