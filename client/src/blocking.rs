@@ -22,7 +22,7 @@ mod scan;
 mod watch;
 mod worker;
 
-use crate::{Error, Options};
+use crate::{Error, Options, ReadFrom};
 use worker::Worker;
 
 pub use scan::{ExpiryPages, Pairs};
@@ -68,6 +68,14 @@ impl RawClient {
     pub fn with_options(&self, options: Options) -> RawClient {
         RawClient {
             client: self.client.with_options(options),
+            worker: self.worker.clone(),
+        }
+    }
+
+    /// See [`crate::RawClient::reading_from`].
+    pub fn reading_from(&self, read_from: ReadFrom) -> RawClient {
+        RawClient {
+            client: self.client.reading_from(read_from),
             worker: self.worker.clone(),
         }
     }

@@ -100,6 +100,7 @@ pub use raw::{
 pub use raw::{EncodedSteps, Scope, StepsError};
 #[doc(hidden)]
 pub use route_fallback::{DirectStore, OwnStore, RouteFallback};
+pub use routing::nearest::ReadFrom;
 #[doc(inline)]
 pub use tinykv_tls::{Credentials, Timeouts, Tls, TlsError};
 pub use transaction::{

@@ -17,7 +17,6 @@ use tinykv_keys::{KeyView, check_key, check_value};
 use tinykv_proto::feed::Family;
 use tinykv_proto::kvrpcpb;
 
-use crate::Credentials;
 use crate::error::Error;
 use crate::range::Visit;
 use crate::retry::Target;
@@ -27,6 +26,7 @@ use crate::shell::{Driver, Rpc};
 use crate::simulation::Host;
 use crate::transaction::Keyspace;
 use crate::watch::Source;
+use crate::{Credentials, ReadFrom};
 
 pub use atomic::{Condition, PutOptions, Swap};
 pub use expiry::{Expired, Expiry};
@@ -67,6 +67,7 @@ impl Default for Options {
 pub struct RawClient {
     driver: Arc<Driver>,
     options: Options,
+    read_from: ReadFrom,
 }
 
 /// The region and the replicas that hold a key.
@@ -114,6 +115,7 @@ impl RawClient {
         RawClient {
             driver: Arc::new(Driver::new(placements, KeyView::Raw, None, credentials)),
             options,
+            read_from: ReadFrom::Leader,
         }
     }
 
@@ -144,6 +146,7 @@ impl RawClient {
                 credentials,
             )),
             options,
+            read_from: ReadFrom::Leader,
         }
     }
 
@@ -151,6 +154,7 @@ impl RawClient {
         RawClient {
             driver: Arc::new(Driver::simulated(host, KeyView::Raw, seed)),
             options: Options { deadline: limit },
+            read_from: ReadFrom::Leader,
         }
     }
 
@@ -162,8 +166,28 @@ impl RawClient {
     /// Returns a clone of the client with different options.
     pub fn with_options(&self, options: Options) -> RawClient {
         RawClient {
-            driver: self.driver.clone(),
             options,
+            ..self.clone()
+        }
+    }
+
+    /// Returns a clone of the client whose gets, scans, counts and checksums go to the replica that
+    /// `read_from` selects. A read that this replica cannot serve promptly goes to the leader.
+    ///
+    /// ```no_run
+    /// # async fn example(client: tinykv_client::RawClient) -> Result<(), tinykv_client::Error> {
+    /// use std::time::Duration;
+    /// use tinykv_client::ReadFrom;
+    ///
+    /// let nearby = client.reading_from(ReadFrom::NearestWithin(Duration::from_secs(1)));
+    /// let price = nearby.get("prices/tea").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn reading_from(&self, read_from: ReadFrom) -> RawClient {
+        RawClient {
+            read_from,
+            ..self.clone()
         }
     }
 
@@ -231,7 +255,12 @@ impl RawClient {
         request: impl FnMut(&Target) -> R + Send,
     ) -> Result<(R::Response, Arc<Route>), Error> {
         self.driver
-            .call(Point::At(key.clone()), self.deadline(), request)
+            .call_from(
+                self.read_from,
+                Point::At(key.clone()),
+                self.deadline(),
+                request,
+            )
             .await
     }
 
@@ -240,7 +269,9 @@ impl RawClient {
     where
         V: Visit<Request: Rpc> + Send + Sync,
     {
-        self.driver.visit_next(visit, self.deadline()).await
+        self.driver
+            .visit_next(self.read_from, visit, self.deadline())
+            .await
     }
 
     /// Makes all calls of a visit.

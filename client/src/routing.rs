@@ -6,6 +6,7 @@
 //! Any entry may be stale. A store rejects a request that was sent on a stale route, and returns a
 //! correction. Routes are therefore only hints: a wrong one costs a round trip and nothing else.
 
+pub(crate) mod nearest;
 mod route;
 mod routes;
 

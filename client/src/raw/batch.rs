@@ -27,7 +27,9 @@ impl RawClient {
             keys: keys.to_vec(),
             ..Default::default()
         };
-        let answers = self.driver.call_all(&keys, self.deadline(), request);
+        let answers = self
+            .driver
+            .call_all(self.read_from, &keys, self.deadline(), request);
         let pairs = answers
             .await?
             .into_iter()

@@ -74,6 +74,8 @@ pub struct Target {
     pub timeout: Duration,
     /// Whether the call was sent before.
     pub is_retry: bool,
+    /// If the peer may serve the read as a follower, the age that its data may have.
+    pub staleness_max: Option<Duration>,
 }
 
 /// The retry state machine of one request to one region. It ends at its deadline, and keeps a
@@ -96,6 +98,8 @@ pub struct Call {
     failed_route: Option<RouteVersion>,
     /// The leader that the last attempt assumed.
     assumed_leader: Option<PeerId>,
+    /// The store for the first attempt of a read, and the age that its data may have.
+    preferred: Option<(StoreId, Duration)>,
     /// Peers that failed to serve the request. They are skipped while others remain.
     skipped: BTreeMap<PeerId, SkipReason>,
     /// The attempt in flight.
@@ -166,6 +170,7 @@ impl Call {
             state: State::Ready,
             failed_route: None,
             assumed_leader: None,
+            preferred: None,
             skipped: BTreeMap::new(),
             sent: None,
             lookup_began: now,
@@ -180,6 +185,16 @@ impl Call {
     /// Sets the request ID that errors report. Stores log the call under this ID.
     pub(crate) fn set_request_id(&mut self, id: u64) {
         self.log.request_id = Some(id);
+    }
+
+    /// Sends the first attempt of a read to the replica on `store`, if there is one. Further attempts go to
+    /// the leader.
+    ///
+    /// # Panics
+    /// If the call writes.
+    pub fn prefer_replica(&mut self, store: StoreId, staleness_max: Duration) {
+        assert_eq!(self.access, Access::Read, "only a leader writes");
+        self.preferred = Some((store, staleness_max));
     }
 
     /// Returns the time by which the call must end.
@@ -224,7 +239,10 @@ impl Call {
                 timeout: lookup_timeout,
             };
         };
-        let peer = self.choose_peer(route);
+        let is_preferred =
+            |peer: &Peer| self.preferred.is_some_and(|(store, _)| store == peer.store);
+        let preferred = route.peers.iter().copied().find(is_preferred);
+        let peer = preferred.unwrap_or_else(|| self.choose_peer(route));
         let Some(address) = routes.address(peer.store) else {
             self.lookup_began = now;
             return Step::FindStore {
@@ -278,6 +296,7 @@ impl Call {
             Ok(address) => routes.set_address(store, &address),
             Err(failure) => {
                 // Skip this store's peers: another peer's address may be known.
+                self.preferred = None;
                 if let Some(route) = routes.find(&self.point) {
                     let there = route.peers.iter().filter(|peer| peer.store == store);
                     self.skipped
@@ -288,10 +307,12 @@ impl Call {
         }
     }
 
-    /// Handles the success of the attempt in flight, and caches its peer as the region's leader.
+    /// Handles the success of the attempt in flight, and caches its peer as the region's leader
+    /// unless any replica could serve it.
     pub fn on_success(&mut self, routes: &mut Routes) {
         if let Some(InFlight { route, peer, .. }) = self.sent.take()
             && route.leader != Some(peer.id)
+            && self.preferred.is_none()
         {
             routes.set_leader(route.region, Some(peer.id));
         }
@@ -311,6 +332,18 @@ impl Call {
         self.log.add(sent.at, now, asked, failure.to_string());
         self.log.is_conclusive &= failure.proves_not_applied();
         self.last_failure = Some(failure_reason(failure));
+        let was_at_follower =
+            self.preferred.take().is_some() && sent.route.leader != Some(sent.peer.id);
+        let corrects_route = matches!(
+            failure,
+            Failure::NotLeader { leader: Some(_) } | Failure::Misrouted { .. }
+        );
+        if was_at_follower && !corrects_route {
+            if matches!(failure, Failure::NotSent { .. }) {
+                routes.forget_address(sent.peer.store);
+            }
+            return self.retry_now(now);
+        }
         match table::decide(failure, self.access) {
             Decision::SwitchLeader(leader) => self.switch_leader(routes, &sent, leader, now),
             Decision::TakeRoutes(current) => {
@@ -360,6 +393,7 @@ impl Call {
             address,
             timeout,
             is_retry,
+            staleness_max: self.preferred.map(|(_, bound)| bound),
         })
     }
 

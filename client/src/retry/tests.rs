@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::attempts::{AttemptLog, Tried};
 use crate::error::{Doubt, Error, Reason};
+use crate::routing::nearest::Distances;
 use crate::routing::{Epoch, Peer, PeerId, Point, RegionId, Route, Routes, StoreId};
 
 const LIMIT: Duration = Duration::from_secs(5);
@@ -163,6 +164,53 @@ fn placement_silent() -> Result<Route, LookupFailure> {
     Err(LookupFailure::Unreachable {
         cause: "refused".to_owned(),
     })
+}
+
+#[test]
+fn a_follower_that_serves_a_read_is_not_cached_as_the_leader() {
+    let mut scene = Scene::warm(Access::Read);
+    scene.call.prefer_replica(StoreId(3), ms(0));
+    assert_eq!(scene.sends(), 3);
+    scene.call.on_success(&mut scene.routes);
+    let cached = scene.routes.region(RegionId(1)).expect("a route");
+    assert_eq!(cached.leader, Some(peer(1).id));
+}
+
+#[test]
+fn a_read_that_fails_at_a_follower_goes_to_the_leader_at_once() {
+    for failure in [
+        Failure::NotLeader { leader: None },
+        Failure::NotLeader {
+            leader: Some(peer(1)),
+        },
+        Failure::TimedOut { after: ms(700) },
+    ] {
+        let mut scene = Scene::warm(Access::Read);
+        scene.call.prefer_replica(StoreId(3), ms(100));
+        assert_eq!(scene.sends(), 3);
+        scene.fails(&failure);
+        let Step::Send(target) = scene.step() else {
+            panic!("no attempt follows {failure:?}");
+        };
+        assert_eq!((target.peer, target.staleness_max), (peer(1), None));
+    }
+}
+
+#[test]
+fn reads_spread_over_the_nearest_stores_that_answer() {
+    let (mut distances, route) = (Distances::default(), route(1, Some(1)));
+    let chosen = |it: &Distances| [0, 1, 2].map(|random| it.nearest(&route, random).map(|it| it.0));
+    assert_eq!(distances.take_due(&route, ms(0)).len(), 3);
+    assert_eq!(distances.take_due(&route, ms(1)), []);
+    assert_eq!(chosen(&distances), [None; 3]);
+    for (store, round_trip) in [(1, 150), (2, 10), (3, 11)] {
+        distances.on_measured(StoreId(store), ms(round_trip));
+    }
+    assert_eq!(chosen(&distances), [2, 3, 2].map(Some));
+    distances.on_silence(StoreId(2), ms(0));
+    assert_eq!(chosen(&distances), [Some(3); 3]);
+    assert_eq!(distances.take_due(&route, ms(4_500)), [1, 3].map(StoreId));
+    assert_eq!(distances.take_due(&route, ms(5_000)), [StoreId(2)]);
 }
 
 #[test]

@@ -5,6 +5,8 @@
 //! outcome is `ok`, `definitely_not` or `undetermined`, and is absent if the caller cancelled the
 //! call. Each failed attempt is an event in the span. Keys and values are never recorded.
 
+mod nearest;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +34,7 @@ use crate::error::{Error, Reason};
 use crate::placement::{self, CallError, Link, PlacementRequest};
 use crate::retry::{Access, Backoff, Call, LookupFailure, Random, Step, Target};
 use crate::route_fallback::{InProcess, RouteFallback};
+use crate::routing::nearest::{Distances, ReadFrom};
 use crate::routing::{Point, RegionId, Route, Routes, StoreId};
 use crate::simulation::Host;
 use crate::wire;
@@ -59,6 +62,7 @@ pub(crate) struct Driver {
     /// The store of this process, if there is one.
     pub(super) own: Option<InProcess>,
     routes: Mutex<Routes>,
+    distances: Mutex<Distances>,
     /// The last address that placement gave for each store, for when it does not answer.
     addresses: Mutex<BTreeMap<StoreId, String>>,
     /// The times of recent look-ups for [`Driver::has_other_leader`].
@@ -109,6 +113,7 @@ impl Driver {
             own: fallback.as_deref().and_then(InProcess::of),
             fallback,
             routes: Mutex::new(Routes::new()),
+            distances: Mutex::default(),
             addresses: Mutex::default(),
             leader_checks: Mutex::default(),
             seeds: Mutex::new(Random::new(random_seed())),
@@ -153,6 +158,18 @@ impl Driver {
         self.call_as(R::ACCESS, point, deadline, request).await
     }
 
+    /// Like `call`, but a read goes to the replica that `from` selects.
+    pub(crate) async fn call_from<R: Rpc>(
+        &self,
+        from: ReadFrom,
+        point: Point,
+        deadline: Duration,
+        mut request: impl FnMut(&Target) -> R + Send,
+    ) -> Result<(R::Response, Arc<Route>), Error> {
+        let mut request = |target: &Target| Ok(request(target));
+        R::drive(self, R::ACCESS, from, point, deadline, &mut request).await
+    }
+
     /// Like `call`, but overrides the request type's default `Access`. An error from `request` ends
     /// the call before that attempt is sent.
     pub(crate) async fn call_as<R: Rpc>(
@@ -162,7 +179,15 @@ impl Driver {
         deadline: Duration,
         mut request: impl FnMut(&Target) -> Result<R, Error> + Send,
     ) -> Result<(R::Response, Arc<Route>), Error> {
-        R::drive(self, access, point, deadline, &mut request).await
+        R::drive(
+            self,
+            access,
+            ReadFrom::Leader,
+            point,
+            deadline,
+            &mut request,
+        )
+        .await
     }
 
     /// Makes the call `name` inside its span, and returns the route on which it was served.
@@ -183,7 +208,12 @@ impl Driver {
             outcome = Empty
         );
         let mut last = LastAttempt::default();
-        let call = self.new_call(access, point, deadline);
+        let call = match (access, messages.read_from().staleness_max()) {
+            (Access::Read, Some(bound)) => {
+                Box::pin(self.new_nearest_read(point, bound, deadline)).await?
+            }
+            _ => self.new_call(access, point, deadline),
+        };
         let attempts = self.run_attempts(call, id, messages, &mut last);
         let called = attempts.instrument(span.clone()).await;
         let outcome = match &called {
@@ -238,6 +268,11 @@ impl Driver {
                     debug!(region = %last.region, store = %last.store, %failure, "an attempt failed");
                     if let Some(since) = waiting_since {
                         call.extend_deadline(wait.min(self.now().saturating_sub(since)));
+                    }
+                    if target.staleness_max.is_some() && !failure.is_answer() {
+                        self.distances
+                            .lock()
+                            .on_silence(target.peer.store, self.now());
                     }
                     call.on_failure(&mut self.routes.lock(), &failure, self.now());
                 }

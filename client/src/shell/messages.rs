@@ -17,6 +17,7 @@ use tonic::{Request, Response, Status};
 use super::batch_stream::{OpenStream, REQUEST_BYTES_MAX};
 use super::connections::Connections;
 use super::rpc::{MakeRequest, Rpc};
+use crate::ReadFrom;
 use crate::error::Error;
 use crate::retry::{Failure, Target};
 use crate::route_fallback::InProcess;
@@ -47,6 +48,11 @@ pub(super) trait Messages: Send {
     /// each attempt ends at its own timeout, which suits a request that waits on purpose.
     fn overtime(&self) -> Option<Duration> {
         None
+    }
+
+    /// Returns the replica that should serve the call if it only reads.
+    fn read_from(&self) -> ReadFrom {
+        ReadFrom::Leader
     }
 
     /// Builds the request of the next attempt. An error ends the call.
@@ -88,6 +94,8 @@ pub(super) struct MessagesOf<'a, R: Rpc> {
     response: Option<R::Response>,
     /// See [`Messages::overtime`].
     overtime: Option<Duration>,
+    /// See [`Messages::read_from`].
+    pub(super) read_from: ReadFrom,
     /// See [`Messages::may_share`].
     pub(super) may_share: fn(&OpenStream) -> bool,
 }
@@ -99,6 +107,7 @@ impl<'a, R: Rpc> MessagesOf<'a, R> {
             request: None,
             response: None,
             overtime,
+            read_from: ReadFrom::Leader,
             may_share: |_| true,
         }
     }
@@ -115,6 +124,10 @@ impl<'a, R: Rpc> MessagesOf<'a, R> {
 }
 
 impl<R: Rpc> Messages for MessagesOf<'_, R> {
+    fn read_from(&self) -> ReadFrom {
+        self.read_from
+    }
+
     fn overtime(&self) -> Option<Duration> {
         self.overtime
     }

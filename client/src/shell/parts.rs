@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::stream::{self, StreamExt, TryStreamExt};
 
 use super::{Driver, Rpc};
+use crate::ReadFrom;
 use crate::batch::{Item, Parts, part_len};
 use crate::error::Error;
 use crate::range::Visit;
@@ -22,7 +23,12 @@ const LOOKUPS_AT_ONCE: usize = 64;
 
 impl Driver {
     /// Makes the next call of a visit.
-    pub(crate) async fn visit_next<V>(&self, visit: &mut V, deadline: Duration) -> Result<(), Error>
+    pub(crate) async fn visit_next<V>(
+        &self,
+        from: ReadFrom,
+        visit: &mut V,
+        deadline: Duration,
+    ) -> Result<(), Error>
     where
         V: Visit<Request: Rpc> + Send + Sync,
     {
@@ -30,7 +36,7 @@ impl Driver {
             return Ok(());
         };
         let request = |target: &Target| visit.request(&target.route);
-        let (response, route) = self.call(point, deadline, request).await?;
+        let (response, route) = self.call_from(from, point, deadline, request).await?;
         visit.on_answer(&route, response);
         Ok(())
     }
@@ -95,6 +101,7 @@ impl Driver {
     /// order. The first failure cancels the calls in flight.
     pub(crate) async fn call_all<'a, T, R>(
         &self,
+        from: ReadFrom,
         items: &'a [T],
         deadline: Duration,
         request: impl Fn(&[T]) -> R + Send + Sync + Copy,
@@ -104,13 +111,13 @@ impl Driver {
         R: Rpc,
     {
         if items.len() == 1 {
-            return self.call_group(items, deadline, request).await;
+            return self.call_group(from, items, deadline, request).await;
         }
         let groups = Box::pin(self.group(items, deadline)).await?;
         // Collect eagerly: a lazy stream with a borrowing closure would not be `Send`.
         let calls: Vec<_> = groups
             .into_iter()
-            .map(|group| self.call_group(group, deadline, request))
+            .map(|group| self.call_group(from, group, deadline, request))
             .collect();
         let answers: Vec<Vec<_>> = stream::iter(calls)
             .buffered(PARTS_AT_ONCE)
@@ -123,6 +130,7 @@ impl Driver {
     /// the items were grouped.
     async fn call_group<'a, T, R>(
         &self,
+        from: ReadFrom,
         group: &'a [T],
         deadline: Duration,
         request: impl Fn(&[T]) -> R + Send + Sync + Copy,
@@ -137,7 +145,7 @@ impl Driver {
         let mut parts = Parts::new(group);
         while let Some(point) = parts.point() {
             let request = |target: &Target| request(parts.part(&target.route));
-            let (response, _) = match self.call(point, deadline, request).await {
+            let (response, _) = match self.call_from(from, point, deadline, request).await {
                 // An attempt before the split may have carried these items, too.
                 Err(error) if !answers.is_empty() => return Err(error.inconclusive()),
                 called => called?,

@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 use super::Driver;
 use super::batch_stream::OpenStream;
 use super::messages::MessagesOf;
+use crate::ReadFrom;
 use crate::error::Error;
 use crate::retry::{Access, Target};
 use crate::route_fallback::{DirectStore, OwnStore};
@@ -40,6 +41,7 @@ pub(crate) trait Rpc: Ask {
     fn drive<'a>(
         driver: &'a Driver,
         access: Access,
+        from: ReadFrom,
         point: Point,
         deadline: Duration,
         request: MakeRequest<'a, Self>,
@@ -126,12 +128,14 @@ macro_rules! rpc {
             fn drive<'a>(
                 driver: &'a Driver,
                 access: Access,
+                from: ReadFrom,
                 point: Point,
                 deadline: Duration,
                 request: MakeRequest<'a, Self>,
             ) -> CallFuture<'a, Self::Response> {
                 Box::pin(async move {
                     let mut messages = MessagesOf::new(request, rpc!(@overtime $method));
+                    messages.read_from = from;
                     messages.may_share = |_| rpc!(@may_share $method);
                     let name = stringify!($method);
                     let route = driver.call_traced(name, access, point, deadline, &mut messages).await?;

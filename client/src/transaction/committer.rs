@@ -12,6 +12,7 @@ use super::lock_resolver::LockResolver;
 use super::lock_status::Requester;
 use super::writes::Mutation;
 use super::{Timestamp, TransactionError, convert};
+use crate::ReadFrom;
 use crate::routing::Point;
 
 /// The last `1 / STATUS_CHECK_DIVISOR` of a commit's time is reserved for the status check.
@@ -105,7 +106,9 @@ impl Committer {
             .extend(unlocked.iter().map(|it| it.key.clone()));
         let (driver, this) = (&self.held.holder.cluster.driver, &*self);
         let request = |mutations: &[Mutation]| this.prewrite(mutations);
-        let answers = driver.call_all(&unlocked, self.deadline, request).await?;
+        let answers = driver
+            .call_all(ReadFrom::Leader, &unlocked, self.deadline, request)
+            .await?;
         self.held.keys.truncate(certain);
         let mut refusals = Vec::new();
         for (mutations, answer) in answers {

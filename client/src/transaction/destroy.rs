@@ -4,6 +4,7 @@ use bytes::Bytes;
 use tinykv_proto::kvrpcpb;
 
 use super::{TransactionClient, TransactionError, convert};
+use crate::ReadFrom;
 use crate::error::{Doubt, Error};
 use crate::range::Visit;
 use crate::routing::{Point, Route};
@@ -35,7 +36,10 @@ impl TransactionClient {
         };
         while destruction.point().is_some() {
             let deadline = cluster.deadline();
-            let removed = cluster.driver.visit_next(&mut destruction, deadline).await;
+            let removed = cluster
+                .driver
+                .visit_next(ReadFrom::Leader, &mut destruction, deadline)
+                .await;
             removed.map_err(maybe_undetermined)?;
             if !destruction.error.is_empty() {
                 let error = kvrpcpb::KeyError {

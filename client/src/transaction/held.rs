@@ -10,6 +10,7 @@ use tinykv_proto::kvrpcpb;
 use super::cluster::Cluster;
 use super::lock_status::{Fate, Lock};
 use super::{Timestamp, TransactionError};
+use crate::ReadFrom;
 use crate::routing::Point;
 
 /// Time for which locks stay valid after the client's last heartbeat.
@@ -132,7 +133,9 @@ impl Holder {
         match fate {
             Ok(Fate::Committed(at)) => {
                 let request = |keys: &[Bytes]| self.commit_request(at, keys);
-                let _may_stay = driver.call_all(&keys, deadline, request).await;
+                let _may_stay = driver
+                    .call_all(ReadFrom::Leader, &keys, deadline, request)
+                    .await;
             }
             Ok(Fate::RolledBack) => {
                 let request = |keys: &[Bytes]| kvrpcpb::BatchRollbackRequest {
@@ -140,7 +143,9 @@ impl Holder {
                     start_version: self.start.0,
                     keys: keys.to_vec(),
                 };
-                let _may_stay = driver.call_all(&keys, deadline, request).await;
+                let _may_stay = driver
+                    .call_all(ReadFrom::Leader, &keys, deadline, request)
+                    .await;
             }
             _ => {}
         }

@@ -9,6 +9,7 @@ use tinykv_proto::kvrpcpb;
 use super::cluster::Cluster;
 use super::lock_status::{Decision, Fate, Lock, Requester};
 use super::{Timestamp, TransactionClient, TransactionError, convert};
+use crate::ReadFrom;
 use crate::range::Visit;
 use crate::routing::{Point, Route};
 use crate::walk::{Direction, Walk, successor};
@@ -163,7 +164,10 @@ impl Pages {
     }
 
     async fn next(&mut self, cluster: &Cluster) -> Result<Vec<Lock>, TransactionError> {
-        cluster.driver.visit_next(self, cluster.deadline()).await?;
+        cluster
+            .driver
+            .visit_next(ReadFrom::Leader, self, cluster.deadline())
+            .await?;
         let answer = std::mem::take(&mut self.answer);
         match answer.error {
             Some(error) => Err(convert::refusal_from_proto(error).into()),

@@ -12,6 +12,7 @@ use super::commit::Refusal;
 use super::convert;
 use super::lock_status::{Decision, Fate, Lock, Requester};
 use super::{Timestamp, TransactionError};
+use crate::ReadFrom;
 use crate::retry::Backoff;
 use crate::routing::Point;
 
@@ -155,7 +156,10 @@ impl Cluster {
             keys: keys.to_vec(),
             ..kvrpcpb::ResolveLockRequest::default()
         };
-        let answers = self.driver.call_all(&keys, deadline, request).await?;
+        let answers = self
+            .driver
+            .call_all(ReadFrom::Leader, &keys, deadline, request)
+            .await?;
         let refused = answers.into_iter().find_map(|(_, answer)| answer.error);
         match refused.map(convert::refusal_from_proto) {
             Some(refusal) => Err(refusal.into()),

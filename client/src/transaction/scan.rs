@@ -7,6 +7,7 @@ use tinykv_proto::kvrpcpb;
 use super::snapshot::Snapshot;
 use super::writes::{MergedScan, Next, Writes};
 use super::{Timestamp, TransactionError};
+use crate::ReadFrom;
 use crate::range::{PAGE_BYTES, PAGE_PAIRS, Scan, Visit, check_bound};
 use crate::routing::{Point, Route};
 use crate::walk::{Direction, Walk, successor};
@@ -91,7 +92,10 @@ impl TransactionScan {
         loop {
             self.pages.context = resolver.context(&cluster);
             let deadline = resolver.deadline;
-            cluster.driver.visit_next(&mut self.pages, deadline).await?;
+            cluster
+                .driver
+                .visit_next(ReadFrom::Leader, &mut self.pages, deadline)
+                .await?;
             let answer = std::mem::take(&mut self.pages.answer);
             if let Some(error) = answer.error {
                 // Most likely the page was too long.

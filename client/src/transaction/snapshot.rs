@@ -11,6 +11,7 @@ use super::lock_resolver::{LockResolver, extract_locks};
 use super::lock_status::Requester;
 use super::scan::TransactionScan;
 use super::{Timestamp, TransactionError};
+use crate::ReadFrom;
 use crate::batch::sort_and_deduplicate;
 use crate::range::Scan;
 use crate::routing::Point;
@@ -83,7 +84,9 @@ impl Snapshot {
                 version: self.version.0,
             };
             let (driver, deadline) = (&self.cluster.driver, resolver.deadline);
-            let answers = driver.call_all(&left, deadline, request).await?;
+            let answers = driver
+                .call_all(ReadFrom::Leader, &left, deadline, request)
+                .await?;
             let mut errors = Vec::new();
             let mut locked = Vec::new();
             for (_, answer) in answers {

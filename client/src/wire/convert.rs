@@ -21,6 +21,10 @@ pub fn context(target: &Target, cluster_id: u64) -> kvrpcpb::Context {
         }),
         api_version: kvrpcpb::ApiVersion::V1 as i32,
         is_retry_request: target.is_retry,
+        replica_read: target.staleness_max.is_some(),
+        staleness_ms_max: target
+            .staleness_max
+            .map_or(0, |it| u32::try_from(it.as_millis()).unwrap_or(u32::MAX)),
         max_execution_duration_ms: target.timeout.as_millis() as u64,
         cluster_id,
         ..kvrpcpb::Context::default()
