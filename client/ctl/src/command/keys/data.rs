@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
 use tinykv_client::walk::Direction;
-use tinykv_client::{Condition, Options, PutOptions, RawClient, Scan as ScanRequest};
+use tinykv_client::{Condition, Options, PutOptions, RawClient, ReadFrom, Scan as ScanRequest};
 
 use crate::failure::Failure;
 use crate::global::Global;
@@ -98,6 +98,27 @@ impl Range {
     }
 }
 
+/// The replica that serves a read.
+#[derive(Debug, clap::Args)]
+struct Replica {
+    /// Read from the nearest replica instead of the leader
+    #[arg(long)]
+    nearest: bool,
+    /// Accept data that is this many seconds old; implies --nearest
+    #[arg(long, value_name = "SECONDS", value_parser = crate::global::seconds)]
+    max_staleness: Option<Duration>,
+}
+
+impl Replica {
+    fn connect(&self, global: &Global) -> RawClient {
+        connect(global).reading_from(match self.max_staleness {
+            Some(bound) => ReadFrom::NearestWithin(bound),
+            None if self.nearest => ReadFrom::Nearest,
+            None => ReadFrom::Leader,
+        })
+    }
+}
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Get {
     /// Keys, in the format of --format
@@ -118,12 +139,14 @@ pub(crate) struct Get {
     /// Print the number of keys only
     #[arg(long, conflicts_with_all = ["keys_only", "print_value_only"])]
     count_only: bool,
+    #[command(flatten)]
+    replica: Replica,
 }
 
 impl Get {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let keys = global.parse_keys(&self.keys)?;
-        let client = connect(global);
+        let client = self.replica.connect(global);
         let mut found = 0u64;
         let mut missing = 0u64;
         let mut array = JsonArray::default();
@@ -239,6 +262,8 @@ pub(crate) struct Scan {
     /// Print keys only
     #[arg(long)]
     keys_only: bool,
+    #[command(flatten)]
+    replica: Replica,
 }
 
 impl Scan {
@@ -264,7 +289,7 @@ impl Scan {
                 output::print_bytes(&format_scan_line(global.format, key, value));
             }
         };
-        scan_each(&connect(global), request, print).await?;
+        scan_each(&self.replica.connect(global), request, print).await?;
         if global.wants_json() {
             array.end();
         }
