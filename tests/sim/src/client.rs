@@ -13,6 +13,7 @@
 
 mod message;
 mod proposed_writes;
+mod replicas;
 mod task;
 mod together;
 
@@ -35,6 +36,7 @@ use super::workload::ClientOperation;
 
 pub(super) use self::message::{Asked, AttemptId, Method, Packet, StoreResponse};
 pub(super) use self::proposed_writes::ProposedWrites;
+pub(super) use self::replicas::ReplicaChoice;
 
 /// Total time limit of a call.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -86,6 +88,7 @@ pub(super) struct Client {
     random: Prng,
     keys: Vec<String>,
     routes: Routes,
+    pub(super) replicas: ReplicaChoice,
     attempt: u64,
     calls: u64,
     open: Option<ActiveTask>,
@@ -121,6 +124,7 @@ impl Client {
             random,
             keys,
             routes: Routes::new(),
+            replicas: ReplicaChoice::default(),
             attempt: 0,
             calls: 0,
             open: None,
@@ -231,6 +235,10 @@ impl Client {
                 self.advance(now)
             }
             Ok(told) => {
+                // A stale read must be linearizable as if it had begun earlier by its bound (C9).
+                open.begin = open
+                    .begin
+                    .saturating_sub(target.staleness_max.unwrap_or_default());
                 open.call.on_success(&mut self.routes);
                 self.on_success(now, &target, told)
             }
@@ -295,8 +303,13 @@ impl Client {
         };
         self.calls += 1;
         let seed = self.random.next_u64();
+        let mut call = Call::new(task.access(), point.clone(), now, DEADLINE, seed);
+        if task.access() == Access::Read {
+            let bound = self.replicas.bound();
+            self.replicas.direct(&mut call, &self.routes, &point, bound);
+        }
         self.open = Some(ActiveTask {
-            call: Call::new(task.access(), point, now, DEADLINE, seed),
+            call,
             task,
             begin: now,
             stage: Stage::Waiting,

@@ -28,6 +28,9 @@ const MUST_HIT: &[&str] = &[
     "leader_elected",
     "read_in_lease",
     "read_index",
+    "read_at_a_follower",
+    "read_with_bounded_staleness",
+    "follower_read_redirected",
     "flush",
     "compaction",
     "log_segment_recycled",
@@ -123,6 +126,8 @@ const MUST_HIT: &[&str] = &[
 /// Rarer code paths, which only a large batch must hit.
 const MUST_HIT_RARELY: &[&str] = &[
     "all_volumes_replaced",
+    "follower_registered_a_read",
+    "leader_waited_for_its_commit_index",
     "client_commit_undetermined",
     "outdated_order_ignored",
     "log_read_again",

@@ -100,6 +100,7 @@
 //! | C3 | `invariants/placement`: the rate at which timestamps advance |
 //! | C4 | the checker |
 //! | C7 | `invariants/support`: a bound peer does not vote, and a lease relies only on bound peers; M3 at each renewal |
+//! | C8, C9 | the checker, in which a stale read begins earlier by its bound; `units/history` |
 //! | D1 | `D::on_send`: an acknowledgement or a vote is durable before it is sent |
 //! | D3, L1 | `D::on_recovered` |
 //! | D4 | `World::on_work_result`: a process whose sync failed has exited; `Host::engine_failure`: no other error ends a process |

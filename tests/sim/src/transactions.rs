@@ -38,6 +38,7 @@ use tinykv_proto::store::{
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
 
+use super::client::ReplicaChoice;
 use super::feeds::{Feeds, Source};
 use super::runtime::Tasks;
 use super::units::Application;
@@ -188,6 +189,10 @@ impl Bank {
         self.net.set_time(now);
         self.tasks.run();
         self.net.take()
+    }
+
+    pub(super) fn set_replicas(&self, replicas: ReplicaChoice) {
+        self.net.set_replicas(replicas);
     }
 
     /// Makes a call on behalf of a store, because simulated stores have no client connections of

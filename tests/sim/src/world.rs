@@ -30,7 +30,7 @@ use tinykv_checker::{self as checker, Operation, Violation};
 
 use super::Outcome;
 use super::addresses::Listener;
-use super::client::{Client, Packet};
+use super::client::{Client, Packet, ReplicaChoice};
 use super::event::{Context, SimEvent};
 use super::faults::Plan;
 use super::feeds::Source;
@@ -211,7 +211,25 @@ impl World {
             healed: None,
         };
         let world = if has_units { world.with_units() } else { world };
-        world.with_feeds(seed).with_rot(rot_drill)
+        world
+            .with_feeds(seed)
+            .with_replica_reads(seed)
+            .with_rot(rot_drill)
+    }
+
+    /// Lets the clients read at followers if the seed does. Without placement, the cluster version is too
+    /// low for that.
+    fn with_replica_reads(mut self, seed: u64) -> World {
+        if focus::reads_at_followers(seed) && !self.members.is_empty() {
+            let mut random = Prng::new(!seed);
+            for client in &mut self.clients {
+                client.replicas = ReplicaChoice::new(random.fork());
+            }
+            if let Some(bank) = &self.bank {
+                bank.set_replicas(ReplicaChoice::new(random));
+            }
+        }
+        self
     }
 
     /// Adds watchers if the seed has any. Their writers may replace all other clients.
@@ -559,6 +577,10 @@ fn store_host(
     let mut host = Host::new(store_id(index), random);
     if focus == Some(Focus::SnapshotAfterSplit) {
         host.provoke_snapshots();
+    }
+    if focus == Some(Focus::LaggingFollower) && index == 0 {
+        // Slow enough to trail a split, and fast enough to be waited for.
+        host.computer.sync_time = Duration::from_millis(random.between(6, 20));
     }
     let mut host = host.restricted_to(setup);
     if setup.allows("sleep") {

@@ -136,6 +136,7 @@ methods!(
     Locking: store::RawLockingRequest => |_| StoreResponse::Done,
     Units: store::RawUnitsRequest => |_| StoreResponse::Done,
     TransactionGet: kvrpcpb::GetRequest => |_| StoreResponse::Done,
+    TransactionScan: kvrpcpb::ScanRequest => |_| StoreResponse::Done,
     Prewrite: kvrpcpb::PrewriteRequest => |_| StoreResponse::Done,
     Commit: kvrpcpb::CommitRequest => |_| StoreResponse::Done,
     CheckTxnStatus: kvrpcpb::CheckTxnStatusRequest => |_| StoreResponse::Done,

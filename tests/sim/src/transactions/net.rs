@@ -17,7 +17,7 @@ use tinykv_replica::StoreId;
 use tinykv_store::context::platform::{RegionAnswer, RegionCall};
 use tokio::sync::oneshot;
 
-use super::super::client::{Asked, AttemptId, Packet};
+use super::super::client::{Asked, AttemptId, Packet, ReplicaChoice};
 use crate::envelope::CLUSTER;
 
 /// Total time limit of a call.
@@ -53,6 +53,7 @@ struct State {
     syscalls: Vec<Syscall>,
     /// The route caches for transactional keys and for raw keys, in that order.
     routes: [Routes; 2],
+    replicas: ReplicaChoice,
     random: Prng,
     now: Duration,
     /// The number of the last call.
@@ -80,6 +81,7 @@ impl Net {
         let state = State {
             syscalls: Vec::new(),
             routes: [Routes::new(), Routes::new()],
+            replicas: ReplicaChoice::default(),
             random,
             now: Duration::ZERO,
             last: 0,
@@ -92,6 +94,10 @@ impl Net {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_replicas(&self, replicas: ReplicaChoice) {
+        self.state().replicas = replicas;
     }
 
     pub(super) fn set_time(&self, now: Duration) {
@@ -215,7 +221,14 @@ impl Net {
         let view = usize::from(key_view == KeyView::Raw);
         let point = Point::At(key.clone());
         let seed = self.state().random.next_u64();
-        let mut call = Call::new(access, point, self.now(), limit, seed);
+        let mut call = Call::new(access, point.clone(), self.now(), limit, seed);
+        // This includes idempotent writes, which a follower must refuse despite their context.
+        if access == Access::Read {
+            let State {
+                replicas, routes, ..
+            } = &mut *self.state();
+            replicas.direct(&mut call, &routes[view], &point, Duration::ZERO);
+        }
         loop {
             let (now, step) = {
                 let state = self.state();
@@ -286,6 +299,7 @@ impl Net {
             RegionCall::BatchRollback(it) => {
                 self.call(key, it).await.map(RegionAnswer::BatchRollback)
             }
+            RegionCall::Scan(it) => self.call(key, it).await.map(RegionAnswer::Scan),
             RegionCall::ScanLock(it) => self.call(key, it).await.map(RegionAnswer::ScanLock),
             RegionCall::PessimisticRollback(it) => {
                 let answer = self.call(key, it).await;

@@ -26,6 +26,8 @@ pub(super) enum Focus {
     HandOvers,
     /// Placement's only voter is removed while its successor is still joining.
     Succession,
+    /// A follower gets a read, and only then applies a split of its region.
+    LaggingFollower,
     /// Each store and member in turn loses its volume.
     Wipes,
 }
@@ -50,6 +52,11 @@ pub(super) fn may_add_watchers(seed: u64) -> bool {
     matches!(seed % 10, 1 | 3 | 6)
 }
 
+/// Returns whether the seed's clients also read at followers.
+pub(super) fn reads_at_followers(seed: u64) -> bool {
+    seed % 4 == 1 || seed % SEEDS_PER_FOCUS == 5
+}
+
 /// Returns whether the seed wipes volumes. Such a run is long, so the gate has few.
 fn has_wipes(seed: u64) -> bool {
     seed % if seed < GATE_SEEDS { 500 } else { 100 } == 94
@@ -61,6 +68,7 @@ impl Focus {
         match seed % SEEDS_PER_FOCUS {
             _ if !profile.expects_full_coverage() => None,
             12 | 37 if has_units(seed, profile) => Some(Focus::DeposedCoordinator),
+            5 => Some(Focus::LaggingFollower),
             8 | 38 => Some(Focus::HandOvers),
             20 => Some(Focus::CommitAfterMerge),
             40 => Some(Focus::SnapshotAfterSplit),
@@ -78,6 +86,7 @@ impl Focus {
             Focus::SnapshotAfterSplit => (0, 16),
             Focus::DeposedCoordinator => (1, 5),
             Focus::HandOvers => (1, 4),
+            Focus::LaggingFollower => (1, 4),
             Focus::Succession => (1, 1),
             Focus::Wipes => (3, 4),
         };
@@ -106,6 +115,15 @@ impl Focus {
                 "split", "split", "split", "merge", "merge", "merge", "merge", "merge",
             ],
             Focus::SnapshotAfterSplit => &["split", "split", "crash"],
+            Focus::LaggingFollower => &[
+                "split",
+                "split",
+                "split",
+                "merge",
+                "merge",
+                "merge",
+                "transfer_leader",
+            ],
             Focus::Wipes => &["split", "split", "merge", "transfer_leader", "crash"],
             Focus::Succession => &["add_member", "remove_member", "remove_member"],
             Focus::DeposedCoordinator => &[
