@@ -2,7 +2,8 @@
 //!
 //! The clients switch to fresh keys every few seconds, so that each key's history stays short
 //! enough to check. The keys are spread over several regions. Each part of the key space has
-//! registers, a list and a counter.
+//! registers, a list and a counter. Half of the reads go to the nearest replica, and some of those
+//! may be stale.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_client::{Error, Options, RawClient, Reason};
+use tinykv_client::{Error, Options, RawClient, ReadFrom, Reason};
 use tinykv_env::Prng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -33,6 +34,8 @@ const CALLS: u64 = 4;
 const PACE: Duration = Duration::from_millis(28);
 /// Timeout of one call.
 const DEADLINE: Duration = Duration::from_secs(2);
+/// The bound of the reads that may be stale.
+const STALENESS_MAX: Duration = Duration::from_millis(300);
 
 /// The record of all calls and their outcomes.
 #[derive(Debug)]
@@ -90,8 +93,27 @@ impl History {
         key: &str,
         action: Action,
     ) -> Outcome {
-        let begin = self.now();
-        let done = execute(client, key, &action).await;
+        self.call_from(ReadFrom::Leader, client, number, key, action)
+            .await
+    }
+
+    /// Like `call`, but with the choice of a replica. A stale read is recorded as if it had begun earlier
+    /// by its bound (C9).
+    async fn call_from(
+        &self,
+        from: ReadFrom,
+        client: &RawClient,
+        number: u64,
+        key: &str,
+        action: Action,
+    ) -> Outcome {
+        let begin = match (from, &action) {
+            (ReadFrom::NearestWithin(bound), Action::Get) => {
+                self.now().saturating_sub(bound.as_nanos() as u64)
+            }
+            _ => self.now(),
+        };
+        let done = execute(&client.reading_from(from), key, &action).await;
         let end = self.now();
         let outcome = match &done {
             Ok(outcome) => outcome.clone(),
@@ -286,9 +308,14 @@ impl Caller {
                 last_era = era;
             }
             let (key, action) = self.random_operation(era);
+            let from = match self.random.below(8) {
+                0 => ReadFrom::NearestWithin(STALENESS_MAX),
+                1..4 => ReadFrom::Nearest,
+                _ => ReadFrom::Leader,
+            };
             let outcome = self
                 .history
-                .call(&self.client, self.number, &key, action.clone())
+                .call_from(from, &self.client, self.number, &key, action.clone())
                 .await;
             self.remember(key, &action, outcome);
         }
