@@ -9,6 +9,7 @@ mod copies;
 mod damage;
 mod explain;
 mod feeds;
+mod followers;
 mod foreign;
 mod full_disk;
 mod hosts;

@@ -95,3 +95,24 @@ fn removing_a_peer_revokes_its_lease_and_keeps_a_newer_peer() {
     assert_eq!(found(&directory, "a"), Some(1));
     assert!(!directory.find(b"a").expect("known").view().leads);
 }
+
+#[test]
+fn a_reader_that_holds_a_removed_entry_may_not_use_its_snapshot() {
+    let (directory, group) = (Directory::default(), GroupId(1));
+    directory.apply(&region(1, 10, "", ""));
+    let progress = ReplicaProgress {
+        group,
+        version: Some(1),
+        ..ReplicaProgress::default()
+    };
+    directory.publish_applied(progress);
+    let entry = directory.group(group).expect("an entry");
+    assert!(entry.reads().with(|it| it.allows_snapshot(progress, 1)));
+    directory.apply(&RegionChange::Gone {
+        group,
+        peer: PeerId(10),
+    });
+    directory.apply(&region(1, 10, "", ""));
+    directory.publish_applied(progress);
+    assert!(!entry.reads().with(|it| it.allows_snapshot(progress, 1)));
+}

@@ -138,6 +138,17 @@ fn lease_reads_keep_a_group_awake() {
 }
 
 #[test]
+fn a_question_from_a_follower_restores_the_lease() {
+    let (mut cluster, group) = (Cluster::hibernating(), GroupId(1));
+    let leader = cluster.leader_store(group).expect("a hibernating leader");
+    cluster.until("its lease expires", |it| !it.holds_lease(leader, group));
+    cluster.stores[leader as usize - 1]
+        .inbox
+        .push(Event::LeaseWanted(group));
+    cluster.until("it has a lease", |it| it.holds_lease(leader, group));
+}
+
+#[test]
 fn a_request_to_a_follower_wakes_its_leader() {
     let mut cluster = Cluster::hibernating();
     let group = GroupId(1);
