@@ -34,6 +34,14 @@ thread_local! {
 /// `mimalloc.h`.
 const PURGE_DELAY: mi_option_t = 15;
 
+/// The option for whether a thread takes a page back when it frees a block in it:
+/// `mi_option_page_reclaim_on_free`.
+const RECLAIM_ON_FREE: mi_option_t = 35;
+
+/// The smallest budget with which threads take their pages back. That makes later frees faster, but no
+/// other thread can use or release such a page while its owner sleeps, which costs tens of MiB.
+const RECLAIM_BUDGET_MIN: u64 = 512 << 20;
+
 /// Bytes of budget needed per millisecond of purge delay. Freed memory accumulates during the delay
 /// under load, and must fit alongside the memory in use.
 const BYTES_PER_MILLISECOND: u64 = 12 << 20;
@@ -88,6 +96,14 @@ pub(super) fn tune_purge_delay(budget: u64) {
     unsafe { mi_option_set(PURGE_DELAY, delay) };
 }
 
+/// Leaves partly freed pages to all threads if `budget` is small.
+pub(super) fn tune_page_reclaim(budget: u64) {
+    if budget < RECLAIM_BUDGET_MIN {
+        // SAFETY: only sets an integer option, which is allowed at any time.
+        unsafe { mi_option_set(RECLAIM_ON_FREE, -1) };
+    }
+}
+
 /// Returns all freed memory to the system, and keeps doing so at once until [`tune_purge_delay`].
 pub(super) fn purge_eagerly() {
     // SAFETY: releases only unused memory, which is allowed at any time.
@@ -136,6 +152,15 @@ mod tests {
         let total = lines.find_map(|line| line.strip_prefix("tinykv_allocations_total "));
         let total: u64 = total.expect("a sample").parse().expect("a number");
         assert!(total >= before + 4 * ALLOCATIONS_PER_UPDATE, "{total}");
+    }
+
+    #[test]
+    fn the_reclaim_constant_selects_the_right_mimalloc_option() {
+        // SAFETY: only reads an option.
+        let read = |option| unsafe { mi_option_get(option) };
+        // Many options have the default 0, so its neighbours identify it.
+        let options = [RECLAIM_ON_FREE - 1, RECLAIM_ON_FREE, RECLAIM_ON_FREE + 1];
+        assert_eq!(options.map(read), [10_000, 0, 2]);
     }
 
     #[test]

@@ -89,6 +89,7 @@ impl MemoryMonitor {
     /// that calls leave for the block cache to `resize_cache`.
     pub fn watch(&self, tasks: &Tasks, stop: Stop, resize_cache: impl Fn(u64) + Send + 'static) {
         allocator::tune_purge_delay(self.shares.budget);
+        allocator::tune_page_reclaim(self.shares.budget);
         let memory = self.clone();
         tasks.spawn_long_running("memory", async move {
             let (mut statm, mut cache_bytes, mut was_tight) = (None, memory.shares.cache, false);
