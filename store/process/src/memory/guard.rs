@@ -184,7 +184,8 @@ impl MemoryMonitor {
     fn record_resident(&self, resident: u64) {
         self.resident.store(resident, Ordering::Relaxed);
         let is_short = self.is_low();
-        self.calls.set_restricted(is_short);
+        let room = self.shares.budget.saturating_sub(resident) as usize;
+        self.calls.restrict(is_short.then_some(room));
         self.is_low
             .send_if_modified(|was| std::mem::replace(was, is_short) != is_short);
     }

@@ -18,7 +18,8 @@ const RESTRICTED_FRACTION: usize = 4;
 
 /// A number of bytes that calls share. Clones share their state.
 ///
-/// A reservation that is alone in the pool is always granted, even above the capacity.
+/// A reservation that is alone in the pool is granted even above the capacity, unless the process is short
+/// of memory and has no room for it.
 #[derive(Clone, Debug)]
 pub struct MemoryPool {
     capacity: usize,
@@ -36,6 +37,8 @@ pub struct Reservation {
 struct State {
     /// The capacity, or less while the pool is restricted.
     limit: usize,
+    /// The limit for a reservation that is alone.
+    room: usize,
     used: usize,
     /// The sizes that callers wait for, in the order of their arrival.
     waiters: VecDeque<(usize, oneshot::Sender<Reservation>)>,
@@ -57,6 +60,7 @@ impl MemoryPool {
     pub fn new(capacity: usize) -> MemoryPool {
         let state = Arc::new(Mutex::new(State {
             limit: capacity,
+            room: usize::MAX,
             used: 0,
             waiters: VecDeque::new(),
         }));
@@ -107,14 +111,14 @@ impl MemoryPool {
             .expect("only abandoned waiters are dropped")
     }
 
-    /// Sets whether only a part of the capacity may be reserved.
-    pub(super) fn set_restricted(&self, is_restricted: bool) {
-        let fraction = if is_restricted {
-            RESTRICTED_FRACTION
-        } else {
-            1
+    /// Restricts the pool to a part of its capacity, or to one reservation within the `room` that is left
+    /// of the budget. `None` ends the restriction.
+    pub(super) fn restrict(&self, room: Option<usize>) {
+        let limits = match room {
+            Some(room) => (self.capacity / RESTRICTED_FRACTION, room),
+            None => (self.capacity, usize::MAX),
         };
-        self.update(|state| state.limit = self.capacity / fraction);
+        self.update(|state| (state.limit, state.room) = limits);
     }
 
     /// Changes the state, and serves the waiters that fit afterwards.
@@ -179,7 +183,9 @@ impl Reservation {
 impl State {
     /// Returns whether a reservation of `held` bytes can grow to `wanted`.
     fn fits(&self, held: usize, wanted: usize) -> bool {
-        self.used == held || (self.used - held).saturating_add(wanted) <= self.limit
+        // A large call may have used up the room itself, and must be able to finish.
+        let fits_alone = held > self.limit || wanted <= self.room;
+        (self.used == held && fits_alone) || (self.used - held).saturating_add(wanted) <= self.limit
     }
 }
 
@@ -239,13 +245,27 @@ mod tests {
     }
 
     #[test]
+    fn a_large_call_starts_only_with_room_and_then_finishes() {
+        let pool = MemoryPool::new(3_200);
+        pool.restrict(Some(0));
+        assert!(pool.charge(0).try_grow_to(800));
+        assert!(!pool.charge(800).try_grow_to(801));
+        let mut large = pool.reserve(2_000).boxed();
+        assert!((&mut large).now_or_never().is_none());
+        pool.restrict(Some(2_000));
+        let mut large = large.now_or_never().expect("there is room");
+        pool.restrict(Some(0));
+        assert!(large.try_grow_to(3_000));
+    }
+
+    #[test]
     fn a_restricted_pool_still_serves_one_large_call() {
         let pool = MemoryPool::new(3_200);
-        pool.set_restricted(true);
+        pool.restrict(Some(2_000));
         let _large = pool.reserve(2_000).now_or_never().expect("it is alone");
         let mut next = pool.reserve(1_000).boxed();
         assert!((&mut next).now_or_never().is_none());
-        pool.set_restricted(false);
+        pool.restrict(None);
         assert!(next.now_or_never().is_some());
     }
 }
