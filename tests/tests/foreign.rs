@@ -14,6 +14,7 @@ mod redis_python;
 mod redis_rust;
 mod resp;
 mod resp_clients;
+mod resp_followers;
 mod resp_load;
 mod resp_units;
 #[cfg(feature = "tikv-client")]

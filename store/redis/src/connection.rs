@@ -9,6 +9,7 @@
 mod calls;
 mod commands;
 mod large_replies;
+mod local_reads;
 mod memory;
 mod overdraft;
 mod pipeline;
@@ -227,6 +228,7 @@ struct Connection<'a> {
     ahead: ReadAhead,
     parser: RequestParser,
     pipeline: Pipeline,
+    deferred: local_reads::DeferredReads<'a>,
     timings: timings::Timings,
     large: LargeReplies,
     /// Encoded replies waiting to be written.
@@ -280,6 +282,7 @@ impl<'a> Connection<'a> {
             ahead: ReadAhead::default(),
             parser: RequestParser::default(),
             pipeline: Pipeline::default(),
+            deferred: local_reads::DeferredReads::default(),
             timings: timings::Timings::default(),
             large: LargeReplies::new(&memory.replies),
             out: BytesMut::new(),
@@ -404,7 +407,7 @@ impl<'a> Connection<'a> {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         let (mut stream, mut progress) = (Pin::new(stream), self.poll_pushes(context)?.map(Ok));
-        if self.poll_signals(context).is_ready() {
+        if self.poll_signals(context).is_ready() | self.poll_deferred_reads(context).is_ready() {
             progress = Poll::Ready(Ok(()));
         }
         while !self.out.is_empty()

@@ -1,7 +1,7 @@
 //! Authorizes and executes planned calls.
 //!
 //! * [`access`] handles logins and checks the grants that a call needs.
-//! * [`local`] answers point reads from this store's own regions while they are parsed.
+//! * [`local`] answers short reads from this store's own replicas while they are parsed.
 //! * [`jobs`] executes units, blocking commands and scripts.
 //! * [`calls`] executes the rest, through [`direct`], [`scan`], [`info`], [`clients`] and [`legacy`].
 
@@ -63,7 +63,7 @@ pub trait ClusterSettings: std::fmt::Debug + Send + Sync {
 pub struct ServerParts {
     /// The client that routes calls to any region of the cluster.
     pub client: RawClient,
-    /// The shortcut for reads of the regions that this store leads.
+    /// The shortcut for reads of this store's replicas.
     pub local: Arc<dyn LocalReads>,
     /// The access to the subscribers of all stores.
     pub hub: Hub,

@@ -5,10 +5,11 @@
 //! its own. A call that needs another region, keeps meeting conflicts or is too long for a turn runs
 //! under locks instead (`locked`), and reads other stores' records through `fetch` and `recordings`.
 //!
-//! `budget` limits each unit, and `costs` remembers the heavy ones.
+//! `at_once` is the shortcut for short reads. `budget` limits each unit, and `costs` remembers the heavy ones.
 //! `wait` and `waiters` serve blocked clients, and `garbage` removes the pages of deleted collections.
 //! `drafts` builds the long collections of imports and restores.
 
+mod at_once;
 mod batch;
 mod budget;
 mod costs;

@@ -11,7 +11,8 @@ use super::{PATIENCE, Secured};
 const TABLE: &[(Rank, &str)] = &[
     (
         User,
-        "client tracking off, slowlog len, role, wait 0 0, pubsub numpat, eval return 0, config get *, script load return, script exists 0, \
+        "client tracking off, client max-staleness 0, \
+         slowlog len, role, wait 0 0, pubsub numpat, eval return 0, config get *, script load return, script exists 0, \
          function list, function stats, function kill, fcall none 0, \
          script kill, client id, client getname, client setname n, client info, client list, acl whoami, \
          command count, command docs get, command info get, command list, command getkeys get k",

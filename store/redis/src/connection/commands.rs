@@ -9,8 +9,8 @@ use tinykv_types::reply::Reply;
 use tokio::time::Instant;
 
 use super::Connection;
-use crate::execute::{access, local};
-use crate::limits::{CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN};
+use crate::execute::access;
+use crate::limits::CONNECTION_BYTES_MAX;
 use crate::plan::{self, Action, Call, Mode, SUBSCRIBE, is_among, words_memory_bytes};
 
 /// The commands allowed before authentication.
@@ -203,11 +203,6 @@ impl Connection<'_> {
             Action::Quit(reply) => self.close_with_reply(reply),
             Action::Drop => self.reading = false,
             Action::Call(call) => match access::check(&call, &self.caller) {
-                Ok(()) if let Some(reply) = self.read_at_once(&call) => {
-                    self.reads_at_once += 1;
-                    self.executor.metrics.on_read(&call, &reply);
-                    self.pipeline.push_answer(reply, None);
-                }
                 Ok(()) => {
                     if matches!(call, Call::Clients(_)) {
                         self.update_client_info();
@@ -216,27 +211,11 @@ impl Connection<'_> {
                         Call::Job(job) => job.bytes(),
                         _ => words_memory_bytes(words),
                     };
-                    self.pipeline.push_call(call, size);
+                    self.submit(call, size);
                 }
                 Err(denial) => self.refuse(name, denial),
             },
         }
-    }
-
-    /// Returns the reply to a point read that needs no call. The read must not overtake a command
-    /// on one of its keys, and there must be room for another reply.
-    fn read_at_once(&self, call: &Call) -> Option<Reply> {
-        let keys = call.point_reads()?;
-        let bytes_max = match self.memory.has_room() {
-            true => CONNECTION_BYTES_MAX,
-            false => CONNECTION_BYTES_MIN,
-        };
-        // Only calls are timed.
-        let is_logged = self.executor.shared.clients.slow_log.threshold_us() == 0;
-        if is_logged || self.pending_bytes() >= bytes_max || !self.pipeline.is_free(keys) {
-            return None;
-        }
-        local::answer(self.executor.local.as_ref(), call).ok()
     }
 
     fn set_caller(&mut self, caller: Session) {

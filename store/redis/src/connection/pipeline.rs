@@ -65,6 +65,8 @@ struct Entry {
 
 #[derive(Debug)]
 enum State {
+    /// A read that will be [answered locally](super::local_reads) or become a call. No call follows it.
+    Deferred,
     Waiting(Call),
     Running(Access),
     Done(Answer),
@@ -132,6 +134,11 @@ impl Pipeline {
         self.barriers.is_empty() && !keys.iter().any(|key| self.keys.contains_key(key))
     }
 
+    /// Returns whether any call is unfinished.
+    pub(super) fn has_calls(&self) -> bool {
+        self.running > 0 || !self.ready.is_empty()
+    }
+
     /// Adds a command whose reply is already known.
     pub(super) fn push_answer(&mut self, reply: Reply, speak: Option<Protocol>) {
         let size = reply.size();
@@ -146,8 +153,30 @@ impl Pipeline {
 
     /// Adds a command that requires a call. `size` is the memory used by its words.
     pub(super) fn push_call(&mut self, call: Call, size: usize) {
+        let number = self.push_deferred(size);
+        self.queue_deferred(number, call);
+    }
+
+    /// Adds a command that must be answered or queued before any later call is.
+    pub(super) fn push_deferred(&mut self, size: usize) -> SequenceNumber {
+        self.push(State::Deferred, size)
+    }
+
+    /// Records the reply of a deferred command.
+    pub(super) fn answer_deferred(&mut self, number: SequenceNumber, reply: Reply) {
+        let (size, entry) = (reply.size(), self.entry(number));
+        entry.state = State::Done(Answer {
+            reply,
+            new_protocol: None,
+        });
+        let before = std::mem::replace(&mut entry.size, size);
+        self.bytes = self.bytes + size - before;
+    }
+
+    /// Turns a deferred command into a call.
+    pub(super) fn queue_deferred(&mut self, number: SequenceNumber, call: Call) {
         let access = call.access();
-        let number = self.push(State::Waiting(call), size);
+        self.entry(number).state = State::Waiting(call);
         let blockers = match &access {
             Access::Everything => {
                 self.barriers.push_back(number);
@@ -237,7 +266,7 @@ impl Pipeline {
     pub(super) fn waiting(&self) -> impl Iterator<Item = &Call> {
         self.entries.iter().filter_map(|entry| match &entry.state {
             State::Waiting(call) => Some(call),
-            State::Running(_) | State::Done(_) => None,
+            State::Deferred | State::Running(_) | State::Done(_) => None,
         })
     }
 
@@ -277,7 +306,7 @@ impl Pipeline {
         self.bytes -= entry.size;
         match entry.state {
             State::Done(answer) => Some(answer),
-            State::Waiting(_) | State::Running(_) => None,
+            State::Deferred | State::Waiting(_) | State::Running(_) => None,
         }
     }
 

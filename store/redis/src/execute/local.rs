@@ -1,59 +1,150 @@
-//! Answers point reads from this store's own regions, without a future.
+//! Answers short reads from this store's own replicas, without a future.
 //!
 //! This is only a shortcut. A read that cannot be answered here becomes an ordinary call, which
 //! routes it, waits and reports errors.
 
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tinykv_client::Expiry;
-use tinykv_types::reply::Reply;
+use tinykv_process::security::Session;
+use tinykv_types::commands::declared_keys;
+use tinykv_types::reply::{Protocol, Reply};
+use tinykv_types::unit::{Grants, Unit};
 
 use crate::execute::direct::{self, KEYS_AT_ONCE};
-use crate::plan::Call;
+use crate::execute::{Executor, access};
+use crate::plan::{Call, Job};
 
-/// Linearizable reads of raw keys that finish on the calling thread and never block it.
+/// Reads of raw keys that finish on the calling thread and never block it.
 ///
 /// The results are those of the [`RawClient`](tinykv_client::RawClient) methods with the same names.
-/// No grants are checked.
+/// Only units check grants.
 pub trait LocalReads: fmt::Debug + Send + Sync {
     /// Returns the value of a key, or `None` if the key does not exist.
-    fn get(&self, key: &Bytes) -> Result<Option<Bytes>, WouldWait>;
+    fn get(&self, key: &Bytes, freshness: Freshness) -> Result<Option<Bytes>, WouldWait>;
 
     /// Returns a key's remaining time to live.
-    fn expiry(&self, key: &Bytes) -> Result<Expiry, WouldWait>;
+    fn expiry(&self, key: &Bytes, freshness: Freshness) -> Result<Expiry, WouldWait>;
 
     /// Returns the keys that exist and their values, from one snapshot. Unlike in the client, they
     /// are in the order of `keys`, and a key that is listed twice is returned twice.
-    fn batch_get(&self, keys: &[Bytes]) -> Result<Vec<(Bytes, Bytes)>, WouldWait>;
+    fn batch_get(
+        &self,
+        keys: &[Bytes],
+        freshness: Freshness,
+    ) -> Result<Vec<(Bytes, Bytes)>, WouldWait>;
+
+    /// Returns the encoded reply to a unit of one command that only reads the region of `home`.
+    fn unit(
+        &self,
+        home: &Bytes,
+        unit: &Unit,
+        grants: Option<&Grants>,
+        freshness: Freshness,
+    ) -> Result<Bytes, WouldWait>;
+
+    /// Returns a key's region, if this store has a replica of it.
+    fn region(&self, key: &Bytes) -> Option<RegionVersion>;
+
+    /// Waits briefly until the replicas with these keys have all writes from before this call. Returns
+    /// the freshness for the reads that had arrived by then.
+    fn confirm(&self, keys: Vec<Bytes>) -> BoxFuture<'_, Freshness>;
 }
 
-/// The error of a read that needs an ordinary call, for example because another store leads the
-/// region, the key is locked or holds a collection, or its block is on the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the read cannot be answered at once")]
-pub struct WouldWait;
+/// The writes that a read must see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    /// All writes so far.
+    Latest,
+    /// All writes before a call of [`LocalReads::confirm`], which the number identifies.
+    Confirmed(u64),
+    /// All writes that are older than this.
+    Within(Duration),
+}
 
-/// Returns the reply to a call, if it is a point read that `local` can answer.
-pub(crate) fn answer(local: &dyn LocalReads, call: &Call) -> Result<Reply, WouldWait> {
-    Ok(match call {
-        Call::Get(key) => Reply::optional(local.get(key)?),
-        Call::Length(key) => direct::strlen_reply(local.get(key)?),
-        Call::GetRange { key, start, end } => direct::substring(local.get(key)?, *start, *end),
-        Call::Property { key, about } => direct::property(key, local.get(key)?, *about),
-        Call::Kind(key) => direct::type_reply(local.get(key)?),
-        Call::TimeLeft { key, unit } => direct::ttl_reply(local.expiry(key)?, *unit),
-        Call::Exists(keys) if keys.len() == 1 => {
-            Reply::flag(local.expiry(&keys[0])? != Expiry::NotFound)
+/// A region, for as long as it keeps its range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RegionVersion {
+    /// The region's id.
+    pub id: u64,
+    /// The version of its range.
+    pub version: u64,
+}
+
+/// The error of a read that cannot be answered at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WouldWait {
+    /// The read may succeed after [`LocalReads::confirm`].
+    #[error("the replica is not known to be up to date")]
+    Unconfirmed,
+    /// For example, this store has no replica, the key is locked, or its block is on the disk.
+    #[error("the read needs an ordinary call")]
+    NeedsCall,
+}
+
+/// Returns the first key of a read that may be answered at once, and `None` for any other call.
+pub(crate) fn home_key(call: &Call) -> Option<Bytes> {
+    match call {
+        Call::Job(job) if let Job::Command(command) = &**job => {
+            let is_short_read = job.only_reads()
+                && command.words.len() <= KEYS_AT_ONCE
+                && command.script.is_none()
+                && !command.is_any_of(&["fcall_ro"]);
+            let mut keys =
+                is_short_read.then(|| declared_keys(&command.words, command.database))?;
+            keys.next().map(|(key, _)| key)
         }
-        Call::Exists(keys) if keys.len() <= KEYS_AT_ONCE => {
-            Reply::count(local.batch_get(keys)?.len() as u64)
-        }
-        Call::GetMany(keys) if keys.len() <= KEYS_AT_ONCE => {
-            let mut found = local.batch_get(keys)?.into_iter().peekable();
-            let pairs = keys.iter().map(|key| found.next_if(|(it, _)| it == key));
-            Reply::Array(pairs.map(|pair| Reply::optional(pair.unzip().1)).collect())
-        }
-        _ => return Err(WouldWait),
-    })
+        _ => call
+            .point_reads()
+            .filter(|keys| keys.len() <= KEYS_AT_ONCE)?
+            .first()
+            .cloned(),
+    }
+}
+
+impl Executor {
+    /// Returns the reply to an authorized call with this [home key](home_key).
+    pub(crate) fn read_at_once(
+        &self,
+        (home, call): (&Bytes, &Call),
+        caller: &Session,
+        protocol: Protocol,
+        freshness: Freshness,
+    ) -> Result<Reply, WouldWait> {
+        let local = self.local.as_ref();
+        let (get, expiry) = (
+            || local.get(home, freshness),
+            || local.expiry(home, freshness),
+        );
+        Ok(match call {
+            Call::Get(_) => Reply::optional(get()?),
+            Call::Length(_) => direct::strlen_reply(get()?),
+            Call::GetRange { start, end, .. } => direct::substring(get()?, *start, *end),
+            Call::Property { key, about } => direct::property(key, get()?, *about),
+            Call::Kind(_) => direct::type_reply(get()?),
+            Call::TimeLeft { unit, .. } => direct::ttl_reply(expiry()?, *unit),
+            Call::Exists(keys) if keys.len() == 1 => Reply::flag(expiry()? != Expiry::NotFound),
+            Call::Exists(keys) => Reply::count(local.batch_get(keys, freshness)?.len() as u64),
+            Call::GetMany(keys) => {
+                let mut found = local.batch_get(keys, freshness)?.into_iter().peekable();
+                let pairs = keys.iter().map(|key| found.next_if(|(it, _)| it == key));
+                Reply::Array(pairs.map(|pair| Reply::optional(pair.unzip().1)).collect())
+            }
+            Call::Job(job) if let Job::Command(command) = &**job => {
+                let grants = access::grants(caller).map_err(|_| WouldWait::NeedsCall)?;
+                let unit = Unit {
+                    commands: vec![command.words.clone()],
+                    database: command.database,
+                    protocol,
+                    times: self.shared.clock.read(),
+                    ..Unit::default()
+                };
+                Reply::Encoded(local.unit(home, &unit, grants.as_ref(), freshness)?)
+            }
+            _ => return Err(WouldWait::NeedsCall),
+        })
+    }
 }

@@ -1,5 +1,7 @@
 //! `CLIENT`, `SLOWLOG` and `MONITOR`.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::connection::{checked_name, plan_reply};
@@ -34,6 +36,15 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
             if let (Some(at), Ok(value)) = (at, checked_name(value)) {
                 session.library[at] = value;
             }
+            plan_reply(Reply::OK)
+        }
+        ("max-staleness", [_]) if session.is_queueing() => Err(Reply::error(
+            "CLIENT MAX-STALENESS is not allowed inside a transaction",
+        )),
+        ("max-staleness", [_]) => {
+            let ms = u64::try_from(arguments.number(1)?);
+            let ms = ms.map_err(|_| Reply::error("the staleness must not be negative"))?;
+            session.staleness_max = Duration::from_millis(ms);
             plan_reply(Reply::OK)
         }
         // Nothing is evicted, and clients are never paused.
@@ -73,6 +84,8 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
             "    Close the matching connections of all stores.",
             "LIST [<filter> ...]",
             "    Describe them. Filters: ID, TYPE, USER, ADDR, LADDR, MAXAGE and SKIPME.",
+            "MAX-STALENESS <milliseconds>",
+            "    Let reads miss the writes of this time, so that followers need not ask. 0 turns it off.",
             "SETNAME <name>",
             "    Set the name of the connection.",
             "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> ...] [OPTIN] [OPTOUT] [NOLOOP]",
@@ -81,7 +94,7 @@ pub(super) fn client(arguments: &Arguments<'_>, session: &mut Session) -> Plan {
         (
             "id" | "getname" | "setname" | "setinfo" | "no-evict" | "no-touch" | "info" | "unpause"
             | "getredir" | "trackinginfo" | "tracking" | "caching" | "reply" | "kill" | "pause"
-            | "unblock" | "help",
+            | "unblock" | "max-staleness" | "help",
             _,
         ) => Err(arguments.wrong_subcommand_arity()),
 

@@ -1,6 +1,7 @@
 //! The state that a connection's commands have set.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_keys::Database;
@@ -27,6 +28,8 @@ pub(crate) struct Session {
     /// Whether the user has all grants, as of the latest `CLIENT` or `MONITOR` command.
     pub(crate) is_administrator: bool,
     pub(crate) is_monitor: bool,
+    /// The bound from `CLIENT MAX-STALENESS`; zero for linearizable reads.
+    pub(crate) staleness_max: Duration,
     pub(crate) tracking: Option<Box<TrackingOptions>>,
     /// The name and the version of the client's library.
     pub(crate) library: [Bytes; 2],

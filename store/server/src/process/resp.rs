@@ -23,7 +23,7 @@ use tinykv_types::time::Times;
 use super::bus::{self, BusService};
 use super::config::{Settings, Switch};
 use super::hooks::StoreHooks;
-use super::local_reads::LeaseReads;
+use super::local_reads::OwnReplicas;
 use super::local_routes::OwnRegions;
 use super::placement_addresses;
 use super::services::Services;
@@ -97,7 +97,7 @@ impl RespHost<'_> {
             hub: pubsub::Hub::new(origin, bytes_max),
             discovery: self.discovery(bound),
             is_cluster_mode: settings.resp_cluster == Switch::On,
-            local: Arc::new(LeaseReads::new(self.services)),
+            local: Arc::new(OwnReplicas::new(self.services)),
             clock: Clock::new(times),
             store: identity.member_id,
             cluster: identity.cluster_id,
