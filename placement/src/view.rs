@@ -11,6 +11,7 @@ mod addition_limit;
 mod flow;
 mod integrity;
 mod reachability;
+mod region_table;
 mod regions;
 mod stores;
 #[cfg(test)]
@@ -28,6 +29,7 @@ pub use addition_limit::AdditionLimit;
 pub use flow::{Amount, Flow, TrafficSample, Work};
 pub use integrity::{IntegrityStats, PassStats};
 pub use reachability::{Reachability, UnreachableReport};
+pub use region_table::RegionTable;
 pub use regions::{RegionReport, RegionStats, RegionView, StaleTerm, UnsplittableReason};
 pub use stores::{FeedStats, NetworkStats, SplitThresholds, StoreState, StoreStats, StoreView};
 
@@ -57,7 +59,7 @@ pub struct ClusterView {
     /// are preferred. Dropped when the leadership ends.
     pub avoided: BTreeMap<(GroupId, StoreId), Duration>,
     /// All regions in the routes.
-    pub regions: BTreeMap<GroupId, RegionView>,
+    pub regions: RegionTable,
     /// The regions being scattered, each with its remaining operator budget. Dropped when the
     /// leadership ends.
     pub scattering: BTreeMap<GroupId, u32>,
@@ -79,13 +81,16 @@ impl ClusterView {
     pub fn new(state: &State, now: Duration) -> ClusterView {
         let mut view = ClusterView {
             since: now,
+            regions: state
+                .routes()
+                .regions()
+                .cloned()
+                .map(RegionView::from_route)
+                .collect(),
             ..ClusterView::default()
         };
         view.sync_stores(state, now);
-        for region in state.routes().regions() {
-            view.regions
-                .insert(region.id, RegionView::from_route(region.clone()));
-        }
+
         view
     }
 
@@ -123,9 +128,13 @@ impl ClusterView {
         for id in removed {
             self.regions.remove(id);
         }
-        match self.regions.get_mut(&region.id) {
+        match self.regions.get(&region.id) {
             Some(known) if region.epoch.is_behind(known.region.epoch) => {}
-            Some(known) => known.update_region(region, now),
+            Some(known) if known.region == *region => {}
+            Some(_) => {
+                self.regions
+                    .update(region.id, |it| it.update_region(region, now));
+            }
             None => {
                 let born = RegionView {
                     split_at: Some(now),
@@ -179,12 +188,16 @@ impl ClusterView {
     ) -> Result<(), StaleTerm> {
         let id = report.region.id;
         let store = report.leader.store;
-        let unheard = || RegionView::from_route(report.region.clone());
-        let known = self.regions.entry(id).or_insert_with(unheard);
+        if !self.regions.contains_key(&id) {
+            self.regions
+                .insert(id, RegionView::from_route(report.region.clone()));
+        }
         let silent = report.down.clone();
-        known.on_heartbeat(report, now)?;
+        self.regions
+            .update(id, |it| it.on_heartbeat(report, now))
+            .transpose()?;
         for (peer, silence) in silent {
-            let peer = known.region.peer(peer);
+            let peer = self.regions[&id].region.peer(peer);
             if let Some(store) = peer.and_then(|peer| self.stores.get_mut(&peer.store)) {
                 store.on_peer_down(silence, now);
             }
@@ -202,8 +215,8 @@ impl ClusterView {
         if let Some(known) = self.stores.get_mut(&store) {
             known.on_stream_ended();
         }
-        for region in self.regions.values_mut() {
-            region.forget_leader_on(store);
+        for id in Vec::from_iter(self.regions.on_store(store).map(|it| it.region.id)) {
+            self.regions.update(id, |it| it.forget_leader_on(store));
         }
     }
 
@@ -257,7 +270,9 @@ impl ClusterView {
 
     /// Returns the number of peers and leaders on each store.
     pub fn store_counts(&self) -> BTreeMap<StoreId, Counts> {
-        self.store_counts_for(self.regions.values())
+        let mut counts = self.store_counts_for(std::iter::empty());
+        counts.extend(self.regions.counts());
+        counts
     }
 
     /// Like [`ClusterView::store_counts`], but only for these regions.

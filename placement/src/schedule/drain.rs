@@ -44,10 +44,10 @@ pub fn backlog(
     let moving = operators
         .filter(|operator| leaves(&operator.action))
         .count();
-    let held = view.regions.values();
-    let idle = held.filter(|known| {
-        known.region.peer_on(store).is_some() && !view.operators.contains_key(&known.region.id)
-    });
+    let idle = view
+        .regions
+        .on_store(store)
+        .filter(|known| !view.operators.contains_key(&known.region.id));
     DrainBacklog {
         regions: counts.regions,
         leaders: counts.leaders,

@@ -55,7 +55,7 @@ pub fn eviction_blockers(
     now: Duration,
 ) -> Vec<String> {
     let evictor = Evictor::new(Cluster::new(view, settings, now));
-    let led = view.regions.values().filter(|region| {
+    let led = view.regions.on_store(store).filter(|region| {
         region.leader.is_some_and(|leader| leader.store == store)
             && !view.operators.contains_key(&region.region.id)
     });

@@ -146,7 +146,7 @@ impl Simulation {
                 let first = region.voters().next();
                 region.leader = region.leader.or(first);
             }
-            self.view.regions.insert(id, region);
+            self.view.regions.update(id, |it| *it = region);
         }
     }
 
@@ -179,7 +179,7 @@ impl Simulation {
     }
 
     fn apply_step(&mut self, id: GroupId, step: &Step) {
-        let Some(region) = self.view.regions.get_mut(&id) else {
+        let Some(mut region) = self.view.regions.remove(&id) else {
             return;
         };
         let peers = &mut region.region.peers;
@@ -207,17 +207,17 @@ impl Simulation {
                 (region.leader, region.leader_since) = (Some(Peer::voter(*peer, *to)), self.now)
             }
             Step::Merge(merge) => {
-                if let Some(source) = self.view.regions.remove(&id)
-                    && let Some(target) = self.view.regions.get_mut(&merge.target)
-                {
-                    target.stats.size_bytes += source.stats.size_bytes;
-                    target.stats.keys += source.stats.keys;
-                    match source.region.start < target.region.start {
-                        true => target.region.start = source.region.start,
-                        false => target.region.end = source.region.end,
+                self.view.regions.update(merge.target, |target| {
+                    target.stats.size_bytes += region.stats.size_bytes;
+                    target.stats.keys += region.stats.keys;
+                    match region.region.start < target.region.start {
+                        true => target.region.start = region.region.start,
+                        false => target.region.end = region.region.end,
                     }
-                }
+                });
+                return;
             }
         }
+        self.view.regions.insert(id, region);
     }
 }

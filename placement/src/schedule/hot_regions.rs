@@ -78,7 +78,7 @@ fn work_kib(region: &RegionView, now: Duration) -> [u32; 2] {
 fn store_loads(cluster: Cluster<'_>) -> StoreLoads {
     let mut loads = StoreLoads::from_counts(cluster, &BTreeMap::new(), |_| 0);
     let mut stores = Vec::new();
-    for (id, region) in &cluster.view.regions {
+    for (id, region) in cluster.view.regions.iter() {
         let [leading, following] = work_kib(region, cluster.now);
         if leading == 0 {
             continue;

@@ -51,10 +51,9 @@ impl Merge {
     /// Returns whether the merge has completed. Only a merge moves a region's first key to another
     /// region.
     pub(super) fn is_done(&self, view: &ClusterModel) -> bool {
-        let elsewhere = |known: &RegionView| {
-            known.region.contains(&self.range.0) && known.region.epoch.version > self.version
-        };
-        !view.regions.contains_key(&self.source) && view.regions.values().any(elsewhere)
+        let holder = view.regions.containing(&self.range.0);
+        !view.regions.contains_key(&self.source)
+            && holder.is_some_and(|it| it.region.epoch.version > self.version)
     }
 
     /// Returns the reason to cancel the merge, if there is one. `source` still exists.

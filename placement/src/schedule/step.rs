@@ -285,20 +285,19 @@ fn successor(cluster: Cluster<'_>, region: &RegionView, peer: PeerId) -> Option<
 
 /// Returns whether a region starts at each of the keys.
 fn regions_start_at(view: &ClusterModel, keys: &[Bytes]) -> bool {
-    let found = view
-        .regions
-        .values()
-        .filter(|known| keys.contains(&known.region.start))
-        .count();
-    found >= keys.len()
+    keys.iter().all(|key| {
+        view.regions
+            .containing(key)
+            .is_some_and(|it| it.region.start == *key)
+    })
 }
 
 /// Handles a split whose parts are not all known. The region that contains a key either has not
 /// reported since the split, or resulted from a different split.
 fn after_split(view: &ClusterModel, version: u64, keys: &[Bytes]) -> Progress {
-    let elsewhere = view.regions.values().find(|known| {
-        let inside = |key: &Bytes| known.region.start != *key && known.region.contains(key);
-        known.region.epoch.version > version && keys.iter().any(inside)
+    let elsewhere = keys.iter().find_map(|key| {
+        let holder = view.regions.containing(key);
+        holder.filter(|it| it.region.epoch.version > version && it.region.start != *key)
     });
     match elsewhere {
         Some(known) => cancelled(CancelCause::SplitElsewhere {

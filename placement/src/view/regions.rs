@@ -157,6 +157,8 @@ impl RegionView {
             self.flow.on_split();
         }
         self.region = region.clone();
+        // The index by store would no longer find this leader when its stream ends.
+        self.leader = self.leader.filter(|it| region.peer_on(it.store).is_some());
     }
 
     pub(super) fn forget_leader_on(&mut self, store: StoreId) {

@@ -224,7 +224,8 @@ proptest! {
                 leave_joint(&mut world, id);
             }
         }
-        // Any operator still running waits for peers that never catch up in this world.
+        prop_assert_eq!(world.view.store_counts(), world.view.store_counts_for(world.view.regions.values()));
+// Any operator still running waits for peers that never catch up in this world.
         for operator in world.view.operators.values() {
             let waits = operator.remaining_steps().iter().any(|step| match step {
                 Step::AddLearner { peer, .. }
@@ -241,7 +242,7 @@ proptest! {
         }
         // Every region that could be completed is complete.
         let up = seed.stores.iter().filter(|(silence, leaving)| *silence == 0 && !leaving).count();
-        for (id, region) in &world.view.regions {
+        for (id, region) in world.view.regions.iter() {
             let busy = world.view.operators.contains_key(id);
             if up >= seed.wanted as usize && !busy {
                 prop_assert!(voters(&region.region) >= seed.wanted as usize, "{region:?}");

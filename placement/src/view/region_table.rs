@@ -1,0 +1,194 @@
+//! The regions of the view, indexed by store and by key, so that no heartbeat or plan visits them all.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::sync::OnceLock;
+
+use bytes::Bytes;
+use tinykv_raft::GroupId;
+use tinykv_replica::StoreId;
+
+use super::{Counts, RegionView};
+
+/// All regions. It is read as a map by id, and changed only by methods that maintain its indexes.
+#[derive(Clone, Debug, Default)]
+pub struct RegionTable {
+    by_id: BTreeMap<GroupId, RegionView>,
+    /// Built at the first use.
+    indexes: OnceLock<Indexes>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Indexes {
+    by_start: BTreeSet<(Bytes, GroupId)>,
+    by_store: BTreeMap<StoreId, BTreeSet<GroupId>>,
+    leader_counts: BTreeMap<StoreId, u32>,
+}
+
+/// The indexed fields of a region.
+#[derive(PartialEq, Eq)]
+struct Entry {
+    start: Bytes,
+    stores: Vec<StoreId>,
+    leader: Option<StoreId>,
+}
+
+impl RegionTable {
+    /// Adds or replaces a region.
+    pub fn insert(&mut self, id: GroupId, region: RegionView) {
+        self.remove(&id);
+        if let Some(indexes) = self.indexes.get_mut() {
+            indexes.add(id, Entry::of(&region));
+        }
+        self.by_id.insert(id, region);
+    }
+
+    /// Removes and returns a region.
+    pub fn remove(&mut self, id: &GroupId) -> Option<RegionView> {
+        let region = self.by_id.remove(id)?;
+        if let Some(indexes) = self.indexes.get_mut() {
+            indexes.remove(*id, Entry::of(&region));
+        }
+        Some(region)
+    }
+
+    /// Changes a region. Returns `None` if it is unknown.
+    pub fn update<T>(
+        &mut self,
+        id: GroupId,
+        change: impl FnOnce(&mut RegionView) -> T,
+    ) -> Option<T> {
+        let region = self.by_id.get_mut(&id)?;
+        let before = Entry::of(region);
+        let result = change(region);
+        let after = Entry::of(region);
+        if let Some(indexes) = self.indexes.get_mut().filter(|_| before != after) {
+            indexes.remove(id, before);
+            indexes.add(id, after);
+        }
+        Some(result)
+    }
+
+    /// Returns the regions with a peer on the store, by id.
+    pub fn on_store(&self, store: StoreId) -> impl Iterator<Item = &RegionView> {
+        self.on_store_from(store, GroupId(0))
+    }
+
+    /// Like [`RegionTable::on_store`], but starts at `first` and wraps around.
+    pub fn on_store_from(
+        &self,
+        store: StoreId,
+        first: GroupId,
+    ) -> impl Iterator<Item = &RegionView> {
+        let ids = self.indexes().by_store.get(&store).into_iter();
+        ids.flat_map(move |ids| ids.range(first..).chain(ids.range(..first)))
+            .map(|id| &self.by_id[id])
+    }
+
+    /// Returns the region that contains a routing key.
+    pub fn containing(&self, key: &Bytes) -> Option<&RegionView> {
+        let last = self.last_before((key.clone(), GroupId(u64::MAX)));
+        last.filter(|it| it.region.contains(key))
+    }
+
+    /// Returns the regions before and after this one in key order. There may be gaps between them.
+    pub fn neighbours(&self, region: &RegionView) -> impl Iterator<Item = &RegionView> {
+        let position = (region.region.start.clone(), region.region.id);
+        let next = self.indexes().by_start.range(&position..).nth(1);
+        self.last_before(position)
+            .into_iter()
+            .chain(next.map(|(_, id)| &self.by_id[id]))
+    }
+
+    /// Returns the counts of every store that has a peer or a leader.
+    pub(super) fn counts(&self) -> impl Iterator<Item = (StoreId, Counts)> {
+        let indexes = self.indexes();
+        let all = indexes.by_store.iter().map(|(store, ids)| {
+            let leaders = indexes.leader_counts.get(store).copied().unwrap_or(0);
+            (
+                *store,
+                Counts {
+                    regions: u32::try_from(ids.len()).unwrap_or(u32::MAX),
+                    leaders,
+                },
+            )
+        });
+        all.filter(|(_, counts)| *counts != Counts::default())
+    }
+
+    fn last_before(&self, position: (Bytes, GroupId)) -> Option<&RegionView> {
+        let (_, id) = self.indexes().by_start.range(..position).next_back()?;
+        Some(&self.by_id[id])
+    }
+
+    fn indexes(&self) -> &Indexes {
+        self.indexes.get_or_init(|| {
+            let mut indexes = Indexes::default();
+            for (id, region) in &self.by_id {
+                indexes.add(*id, Entry::of(region));
+            }
+            indexes
+        })
+    }
+}
+
+impl FromIterator<RegionView> for RegionTable {
+    fn from_iter<I: IntoIterator<Item = RegionView>>(regions: I) -> RegionTable {
+        let table = RegionTable {
+            by_id: regions.into_iter().map(|it| (it.region.id, it)).collect(),
+            indexes: OnceLock::new(),
+        };
+        // The first plan would otherwise build them, and block heartbeats meanwhile.
+        table.indexes();
+        table
+    }
+}
+
+impl Deref for RegionTable {
+    type Target = BTreeMap<GroupId, RegionView>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.by_id
+    }
+}
+
+/// Tests change regions freely, at the cost of new indexes.
+#[cfg(test)]
+impl std::ops::DerefMut for RegionTable {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        self.indexes.take();
+        &mut self.by_id
+    }
+}
+
+impl Indexes {
+    fn add(&mut self, id: GroupId, entry: Entry) {
+        self.by_start.insert((entry.start, id));
+        for store in entry.stores {
+            self.by_store.entry(store).or_default().insert(id);
+        }
+        if let Some(store) = entry.leader {
+            *self.leader_counts.entry(store).or_default() += 1;
+        }
+    }
+
+    fn remove(&mut self, id: GroupId, entry: Entry) {
+        self.by_start.remove(&(entry.start, id));
+        for store in entry.stores {
+            self.by_store.entry(store).or_default().remove(&id);
+        }
+        if let Some(store) = entry.leader {
+            *self.leader_counts.entry(store).or_default() -= 1;
+        }
+    }
+}
+
+impl Entry {
+    fn of(known: &RegionView) -> Entry {
+        Entry {
+            start: known.region.start.clone(),
+            stores: known.region.peers.iter().map(|it| it.store).collect(),
+            leader: known.leader.map(|it| it.store),
+        }
+    }
+}
