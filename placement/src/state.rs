@@ -22,11 +22,13 @@ mod kept_prefixes;
 mod labels;
 mod levels;
 mod members;
+mod placement_rules;
 mod records;
 mod replacement;
 mod reply;
 mod routes;
 mod rows;
+mod selector;
 mod settings;
 mod stores;
 #[cfg(test)]
@@ -52,10 +54,12 @@ pub use history::History;
 pub use kept_prefixes::KeptPrefixes;
 pub use levels::{LEVELS_MAX, Level, Levels};
 pub use members::MEMBERS_MAX;
+pub use placement_rules::{PlacementRule, PlacementRules};
 pub use records::{MemberRecord, StoreLifecycle, StoreRecord};
 pub use reply::{Refusal, Reply};
 pub use routes::{InsertOutcome, Routes};
 pub use rows::{DecodeError, RestoreError, Row, RowChange};
+pub use selector::Selector;
 pub use settings::{STORE_HEARTBEAT_INTERVAL_MS, Settings};
 
 /// The lowest id that is allocated. Smaller ids are reserved for members of the placement group.
@@ -92,6 +96,7 @@ pub struct State {
     replaced: BTreeSet<StoreId>,
     /// Prefixes whose keys stay in one region.
     kept_prefixes: KeptPrefixes,
+    placement_rules: Arc<PlacementRules>,
     /// The safe point and the holds for transactional keys.
     history: History,
     /// Users, roles and grants.
@@ -124,6 +129,7 @@ impl Default for State {
             evicted: BTreeSet::new(),
             replaced: BTreeSet::new(),
             kept_prefixes: KeptPrefixes::default(),
+            placement_rules: Arc::default(),
             history: History::default(),
             policy: Arc::default(),
             backups: Backups::default(),
@@ -217,7 +223,7 @@ impl State {
         regions.find(|region| region.peer_on(store).is_some())
     }
 
-    /// Returns the number of voters that every region should have: the configured count, or fewer
+    /// Returns the number of voters of a region without a rule: the configured count, or fewer
     /// if there are not enough serving stores.
     pub fn replicas_wanted(&self) -> u32 {
         let serving = u32::try_from(self.serving_stores().count()).unwrap_or(u32::MAX);
@@ -293,6 +299,8 @@ impl State {
             Command::ForgetStore { store } => self.forget_store(store, changes),
             Command::KeepPrefix { prefix } => self.keep_prefix(prefix, changes),
             Command::ReleasePrefix { prefix } => Ok(self.release_prefix(&prefix, changes)),
+            Command::SetRule(rule) => self.set_rule(rule, changes),
+            Command::RemoveRule { prefix } => Ok(self.remove_rule(&prefix, changes)),
             Command::RaiseSafePoint { safe_point, now_ms } => {
                 Ok(self.raise_safe_point(safe_point, now_ms, changes))
             }

@@ -83,6 +83,10 @@ fn the_newest_copy_and_policy_are_written_wherever_they_were() {
     apply(&mut new, Command::KeepPrefix { prefix: "k".into() });
     apply(
         &mut new,
+        Command::SetRule(crate::state::PlacementRule::parse("p", 1, "", "")),
+    );
+    apply(
+        &mut new,
         Command::EvictLeaders {
             store: StoreId(1_001),
         },
@@ -106,6 +110,7 @@ fn the_newest_copy_and_policy_are_written_wherever_they_were() {
         let written = State::restore(rows).expect("valid rows");
         assert_eq!(written, plan.state);
         assert_eq!(written.kept_prefixes(), new.kept_prefixes());
+        assert_eq!(written.placement_rules().resolved()[0].replicas, Some(1));
         assert_eq!(written.evicted_stores(), new.evicted_stores());
         assert!(written.policy().is_enabled && written.has_removed_member(PeerId(1)));
     }

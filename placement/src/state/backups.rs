@@ -73,8 +73,8 @@ impl State {
         Reply::Done
     }
 
-    /// Returns the initial rows of a cloned cluster. They omit the backup schedule, and also stores
-    /// and regions, which register themselves.
+    /// Returns the initial rows of a cloned cluster. They omit the backup schedule, placement rules,
+    /// and also stores and regions, which register themselves.
     pub(crate) fn rows_of_clone(&self, cluster_id: u64) -> [RowChange; 6] {
         let mut clone = State {
             cluster_id,

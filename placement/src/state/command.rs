@@ -16,6 +16,7 @@ use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 
 use super::access::decode_policy;
 use super::backups::Backups;
+use super::placement_rules::PlacementRule;
 use super::records::{MemberRecord, StoreLifecycle, StoreRecord, decode_labels, encode_labels};
 use super::rows::DecodeError;
 use super::settings::Settings;
@@ -142,6 +143,13 @@ pub enum Command {
         /// A prefix of raw keys.
         prefix: Bytes,
     },
+    /// Adds a placement rule, or replaces the one with its prefix. Needs cluster version 7.
+    SetRule(PlacementRule),
+    /// Removes a placement rule. Needs cluster version 7.
+    RemoveRule {
+        /// The rule's prefix.
+        prefix: Bytes,
+    },
     /// Raises the safe point, below which transactional keys cannot be read. Needs cluster
     /// version 4.
     RaiseSafePoint {
@@ -241,7 +249,10 @@ impl Command {
                 encode_labels(labels, &mut out);
             }
             Command::UpdateRegions { regions } => out.list(regions, Encoder::region),
-            Command::KeepPrefix { prefix } | Command::ReleasePrefix { prefix } => {
+            Command::SetRule(rule) => rule.encode(&mut out),
+            Command::KeepPrefix { prefix }
+            | Command::RemoveRule { prefix }
+            | Command::ReleasePrefix { prefix } => {
                 out.bytes(prefix);
             }
             Command::RaiseSafePoint { safe_point, now_ms } => {
@@ -358,6 +369,10 @@ impl Command {
                 lag_ms: from.u64()?,
                 time_ms: from.u64()?,
             },
+            29 => Command::SetRule(PlacementRule::decode(&mut from)?),
+            30 => Command::RemoveRule {
+                prefix: from.bytes()?,
+            },
             _ => return Err(from.error("unknown kind of command").into()),
         };
         from.end()?;
@@ -397,6 +412,8 @@ impl Command {
             Command::SetPolicy(_) => 26,
             Command::SetBackups(_) => 27,
             Command::RecordClockLag { .. } => 28,
+            Command::SetRule(_) => 29,
+            Command::RemoveRule { .. } => 30,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Users and settings in backups: their rows, and the commands that apply them to another cluster.
 //!
-//! A restore only adds and replaces. It removes no user, role or kept prefix, never disables
+//! A restore only adds and replaces. It removes no user, role, rule or kept prefix, never disables
 //! authentication, and never locks out its caller (B4).
 
 use std::collections::BTreeMap;
@@ -42,6 +42,7 @@ impl State {
             policy,
             settings,
             kept_prefixes,
+            placement_rules,
             cluster_id: _,
             next_id: _,
             timestamp_bound_ms: _,
@@ -65,6 +66,7 @@ impl State {
             vec![
                 RowChange::put_settings(settings),
                 RowChange::put_kept_prefixes(kept_prefixes),
+                RowChange::put_placement_rules(placement_rules),
             ],
         ]
     }
@@ -121,6 +123,14 @@ impl Restoration {
                     .push(format!("keep prefix `{}`", prefix.escape_ascii()));
                 self.commands.push(Command::KeepPrefix { prefix });
             }
+        }
+        for (prefix, rule) in saved.placement_rules.declared() {
+            match current.placement_rules.declared().get(prefix) {
+                Some(old) if old == rule => continue,
+                Some(_) => self.overwrites.push(format!("replace {}", rule.name())),
+                None => self.additions.push(format!("add {}", rule.name())),
+            }
+            self.commands.push(Command::SetRule(rule.clone()));
         }
     }
 

@@ -62,7 +62,7 @@ impl KeptPrefixes {
 }
 
 /// Returns the first key after all keys with the prefix, or `None` if there is none.
-fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
     let mut key = prefix[..=last].to_vec();
     key[last] += 1;
@@ -80,6 +80,7 @@ impl State {
         prefix: Bytes,
         changes: &mut Vec<RowChange>,
     ) -> Result<Reply, Refusal> {
+        self.check_no_rule_divides(&prefix)?;
         let kept = &mut self.kept_prefixes.0;
         if !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()) {
             let what = format!("a prefix must have 1 to {PREFIX_BYTES_MAX} bytes");

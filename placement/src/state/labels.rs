@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tinykv_replica::StoreId;
 
-use super::levels::check_value;
+use super::levels::{Level, check_value};
 use super::records::StoreRecord;
 use super::rows::RowChange;
 use super::settings::Settings;
@@ -48,7 +48,7 @@ impl State {
         Ok(())
     }
 
-    fn check_labels<'a>(
+    pub(super) fn check_labels<'a>(
         &self,
         labels: impl Iterator<Item = (&'a String, &'a String)>,
     ) -> Result<(), Refusal> {
@@ -72,25 +72,31 @@ impl State {
         if self.settings.isolation_level == Some(level) {
             return Ok(());
         }
-        let domains: BTreeSet<Vec<&String>> = self
-            .serving_stores()
-            .filter_map(|store| {
-                let above = settings.location_labels.iter();
-                let narrowest = above.take_while(|other| *other != level).chain([level]);
-                let domain = narrowest.map(|level| store.labels.get(level.name()));
-                domain.collect::<Option<Vec<_>>>()
-            })
-            .collect();
+        let domains = count_domains(self.serving_stores(), settings, level);
         let wanted = self.replicas_wanted() as usize;
-        if domains.len() < wanted {
+        if domains < wanted {
             return Err(Refusal::BadSettings {
                 what: format!(
                     "isolation_level {level} needs stores in {wanted} locations at that level, \
-                     but their labels name only {}: label them with `store label` first",
-                    domains.len()
+                     but their labels name only {domains}: label them with `store label` first"
                 ),
             });
         }
         Ok(())
     }
+}
+
+/// Counts the locations of the stores down to `level`. A store that lacks one of those labels has none.
+pub(super) fn count_domains<'a>(
+    stores: impl Iterator<Item = &'a StoreRecord>,
+    settings: &Settings,
+    level: Level,
+) -> usize {
+    let domains = stores.filter_map(|store| {
+        let above = settings.location_labels.iter();
+        let narrowest = above.take_while(|other| *other != level).chain([level]);
+        let domain = narrowest.map(|level| store.labels.get(level.name()));
+        domain.collect::<Option<Vec<_>>>()
+    });
+    BTreeSet::from_iter(domains).len()
 }

@@ -14,6 +14,7 @@
 //! | `l` | the lag of placement's time behind the wall clock; no row: 0 |
 //! | `m` + member id | a member |
 //! | `n` | the revision of the stores' copy; no row: 0 |
+//! | `p` | placement rules; no row: none |
 //! | `r` + region id | a region |
 //! | `s` + store id | a store |
 //! | `v` | the active cluster version; no row: 1 |
@@ -23,6 +24,8 @@
 //!
 //! Stores keep a copy of all rows except the regions. A new kind of row is therefore copied, and
 //! survives a rebuild, without any further code.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -36,7 +39,7 @@ use super::history::History;
 use super::kept_prefixes::KeptPrefixes;
 use super::records::{MemberRecord, StoreRecord};
 use super::settings::Settings;
-use super::{Backups, FIRST_ID, State};
+use super::{Backups, FIRST_ID, PlacementRule, PlacementRules, State};
 
 const VERSION: u8 = 1;
 
@@ -52,6 +55,7 @@ const KEPT_PREFIXES: u8 = b'k';
 const CLOCK_LAG: u8 = b'l';
 const MEMBER: u8 = b'm';
 const REVISION: u8 = b'n';
+const PLACEMENT_RULES: u8 = b'p';
 const REGION: u8 = b'r';
 const STORE: u8 = b's';
 const CLUSTER_VERSION: u8 = b'v';
@@ -110,6 +114,12 @@ impl RowChange {
 
     pub(super) fn put_kept_prefixes(kept: &KeptPrefixes) -> RowChange {
         put(KEPT_PREFIXES, None, |out| kept.encode(out))
+    }
+
+    pub(super) fn put_placement_rules(rules: &PlacementRules) -> RowChange {
+        put(PLACEMENT_RULES, None, |out| {
+            out.list(rules.declared().values(), |out, it| it.encode(out))
+        })
     }
 
     pub(super) fn put_history(history: &History) -> RowChange {
@@ -297,6 +307,7 @@ impl State {
             BACKUPS => self.backups = Backups::decode(&mut from)?,
             SETTINGS => self.settings = Settings::decode(&mut from)?,
             HISTORY => self.history = History::decode(&mut from)?,
+            PLACEMENT_RULES => self.placement_rules = Arc::new(from.list(PlacementRule::decode)?),
             KEPT_PREFIXES => self.kept_prefixes = KeptPrefixes::decode(&mut from)?,
             MEMBER => {
                 let mut member = MemberRecord::decode(&mut from)?;

@@ -100,6 +100,9 @@ impl State {
     ) -> Result<Reply, Refusal> {
         let held = self.region_on(id).is_some();
         let is_needed = self.is_needed(id);
+        if life == StoreLifecycle::Leaving && !is_needed {
+            self.check_rules_without(id)?;
+        }
         let (serving, wanted) = (self.serving_stores().count(), self.replicas_wanted());
         let Some(store) = self.stores.get_mut(&id) else {
             return Err(Refusal::UnknownStore { store: id });

@@ -58,6 +58,8 @@ fn samples() -> Vec<Command> {
         Command::UpdateRegions {
             regions: vec![region(1_001, "a", "b", &[1, 2, 3])],
         },
+        Command::SetRule(PlacementRule::parse("p", 5, "zone=a", "zone=a,zone=b")),
+        Command::RemoveRule { prefix: "p".into() },
         Command::KeepPrefix {
             prefix: "user:".into(),
         },
