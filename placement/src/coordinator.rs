@@ -295,7 +295,7 @@ impl Coordinator {
             return None;
         }
         let known = self.view.regions.get(&region)?;
-        let was_whole = known.voters().count() >= self.view.replicas_wanted as usize;
+        let was_whole = known.voters().count() >= self.view.voters_wanted(known) as usize;
         let mut operator = Operator::new(ids, decision, &self.view, settings, now)?;
         operator.had_all_voters = was_whole;
         tracing::info!(

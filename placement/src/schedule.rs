@@ -12,6 +12,7 @@
 mod balance_leaders;
 mod balance_regions;
 mod cluster;
+mod constraints;
 mod damage;
 mod drain;
 mod evict;

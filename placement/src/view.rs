@@ -18,12 +18,13 @@ mod stores;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Region, StoreId};
 
-use crate::state::{Settings, State, StoreLifecycle, StoreRecord};
+use crate::state::{PlacementRules, Settings, State, StoreLifecycle, StoreRecord};
 
 pub use addition_limit::AdditionLimit;
 pub use flow::{Amount, Flow, TrafficSample, Work};
@@ -47,8 +48,10 @@ pub struct ClusterView {
     /// The start of this leadership. The silence of a store without heartbeats is measured from
     /// here.
     pub since: Duration,
-    /// Number of voters that every region should have.
+    /// Number of voters of a region whose rule names none.
     pub replicas_wanted: u32,
+    /// The placement rules.
+    pub rules: Arc<PlacementRules>,
     /// Every store that joined.
     pub stores: BTreeMap<StoreId, StoreView>,
     /// Stores that must not have leaders.
@@ -94,9 +97,10 @@ impl ClusterView {
         view
     }
 
-    /// Updates the stores and the replica count from the replicated state.
+    /// Updates the stores, the rules and the replica count from the replicated state.
     pub fn sync_stores(&mut self, state: &State, now: Duration) {
         self.replicas_wanted = state.replicas_wanted();
+        self.rules = Arc::clone(state.placement_rules());
         self.evicted.clone_from(state.evicted_stores());
         self.stores.retain(|id, _| state.stores().contains_key(id));
         for record in state.stores().values() {
@@ -218,6 +222,13 @@ impl ClusterView {
         for id in Vec::from_iter(self.regions.on_store(store).map(|it| it.region.id)) {
             self.regions.update(id, |it| it.forget_leader_on(store));
         }
+    }
+
+    /// Returns the number of voters that a region should have.
+    pub fn voters_wanted(&self, region: &RegionView) -> u32 {
+        let rule = self.rules.of_region(&region.region);
+        rule.and_then(|it| it.replicas)
+            .unwrap_or(self.replicas_wanted)
     }
 
     /// Returns a store's current state.

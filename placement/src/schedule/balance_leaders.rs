@@ -83,7 +83,7 @@ impl<'a> Balancer<'a> {
     fn is_settled(&self, region: &RegionView) -> bool {
         let led = self.cluster.now.saturating_sub(region.leader_since);
         led >= self.cluster.settings.leader_settle()
-            && region.voters().count() >= self.cluster.view.replicas_wanted as usize
+            && region.voters().count() >= self.cluster.view.voters_wanted(region) as usize
             && region.learners().next().is_none()
             && !region.is_joint()
             && !self.heat.is_hot(region)
@@ -92,12 +92,15 @@ impl<'a> Balancer<'a> {
     }
 
     fn can_transfer(&self, region: &RegionView, to: StoreId) -> bool {
-        !self.busy.contains(&region.region.id) && self.cluster.may_lead(region, to)
+        !self.busy.contains(&region.region.id)
+            && self.cluster.may_lead(region, to)
+            && self.cluster.rule_allows_leader(region, to)
     }
 
     fn decide(&self, region: &RegionView, from: StoreLoad, to: StoreLoad) -> Decision {
         let losers = self.loads.rejected_stores(from.0, to.0, |store, leaders| {
             match self.cluster.may_lead(region, store) {
+                true if !self.cluster.rule_allows_leader(region, store) => Rejection::PlacementRule,
                 true => Rejection::Score(i64::from(leaders)),
                 false => Rejection::NotCaughtUp,
             }

@@ -7,7 +7,7 @@
 //! - both stores have sent heartbeats without a gap for `leader_settle`;
 //! - the region has exactly its configured replicas, all healthy, so that the move never reduces
 //!   the voters that M10 relies on;
-//! - the peer is not hot;
+//! - the peer is not hot, and the placement rule allows the move;
 //! - the peer does not end up closer to the other replicas;
 //! - no repair is in progress anywhere, because repairs take priority.
 
@@ -131,6 +131,7 @@ impl<'a> Balancer<'a> {
             !self.busy.contains(&region.region.id)
                 && region.region.peer_on(to).is_none()
                 && !self.cluster.is_avoided(region.region.id, to)
+                && self.cluster.rule_allows_move(region, *peer, to)
                 && !self.locations.is_closer(region, *peer, to)
         };
         movable.find(fits).copied()
@@ -147,6 +148,8 @@ impl<'a> Balancer<'a> {
             .rejected_stores(peer.store, to.0, |store, regions| {
                 if region.region.peer_on(store).is_some() {
                     Rejection::HasPeer
+                } else if !self.cluster.rule_allows_move(region, peer, store) {
+                    Rejection::PlacementRule
                 } else if self.locations.is_closer(region, peer, store) {
                     Rejection::Isolation
                 } else if let Some(why) = self.additions.why_at_limit(store) {

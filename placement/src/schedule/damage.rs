@@ -79,10 +79,7 @@ impl<'a> Cluster<'a> {
         let leader = region
             .leader
             .filter(|it| self.is_damaged(region, *it) && !self.is_stopped(region, *it))?;
-        Some((
-            leader,
-            region.voters().find(|it| self.is_healthy(region, *it))?,
-        ))
+        Some((leader, self.successor(region, leader.id)?))
     }
 
     /// Returns whether a voter is damaged, and the region needs neither its vote nor its data.
@@ -103,7 +100,7 @@ impl<'a> Cluster<'a> {
         let voters = region
             .voters()
             .count()
-            .max(self.view.replicas_wanted as usize);
+            .max(self.view.voters_wanted(region) as usize);
         let voting = || region.voters().filter(|it| self.acknowledges(region, *it));
         self.is_damaged(region, peer)
             && (voting().count() == voters

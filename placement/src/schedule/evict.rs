@@ -3,7 +3,8 @@
 //! writes. Leaders stay if the other stores are in the same state.
 //!
 //! Each region led from such a store gets a new leader: the caught-up voter on the store with the
-//! fewest leaders. A peer that later wins an election on such a store transfers leadership again.
+//! fewest leaders, among the preferred stores if possible.
+//! A peer that later wins an election on such a store transfers leadership again.
 //! Peers do not move.
 
 use std::collections::BTreeSet;
@@ -42,7 +43,7 @@ pub(super) fn plan(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> V
     })
 }
 
-fn must_evict_leaders(view: &ClusterModel, store: StoreId) -> bool {
+pub(super) fn must_evict_leaders(view: &ClusterModel, store: StoreId) -> bool {
     let known = view.stores.get(&store);
     view.evicted.contains(&store) || known.is_some_and(|known| known.stats.cannot_write())
 }
@@ -118,8 +119,9 @@ impl<'a> Evictor<'a> {
         let mut fit = Vec::new();
         for (store, leaders) in &self.loads.counts {
             let is_avoided = self.cluster.is_avoided(region.region.id, *store);
+            let rank = (is_avoided, !self.cluster.is_preferred(region, *store));
             match self.cluster.may_lead(region, *store) {
-                true => fit.push((is_avoided, *leaders, *store)),
+                true => fit.push((rank, *leaders, *store)),
                 false => losers.push(RejectedStore {
                     store: *store,
                     why: Rejection::NotCaughtUp,

@@ -106,6 +106,8 @@ impl IsolationPlanner<'_> {
             let after = self.closeness(region, peer, *store);
             let why = if region.region.peer_on(*store).is_some() {
                 Rejection::HasPeer
+            } else if !self.cluster.is_allowed(region, *store) {
+                Rejection::PlacementRule
             } else if self.cluster.is_avoided(region.region.id, *store) {
                 Rejection::Avoided
             } else if after >= before {

@@ -191,7 +191,10 @@ impl RequestChecker<'_> {
     /// `voters_max` voters. Repairs take priority, and a manual operator would block them.
     fn check_replicas(&self, known: &RegionView, voters_max: usize) -> Result<(), ManualRefusal> {
         let region = known.region.id;
-        let (voters, wanted) = (known.voters().count(), self.cluster.view.replicas_wanted);
+        let (voters, wanted) = (
+            known.voters().count(),
+            self.cluster.view.voters_wanted(known),
+        );
         if !(wanted as usize..=voters_max).contains(&voters) {
             return Err(ManualRefusal::Incomplete {
                 region,
@@ -232,6 +235,7 @@ impl RequestChecker<'_> {
                 peer: peer.id,
             });
         }
+        self.check_rule(to, |it| it.rule_allows_leader(self.region, to))?;
         Ok(Action::TransferLeader {
             from: leader.store,
             to,
@@ -247,7 +251,7 @@ impl RequestChecker<'_> {
             .voters()
             .filter(|voter| voter.id != peer.id)
             .collect();
-        let wanted = self.cluster.view.replicas_wanted;
+        let wanted = self.cluster.view.voters_wanted(self.region);
         let enough = peer.role == PeerRole::Learner || staying.len() > wanted as usize / 2;
         let id = peer.id;
         if !enough || !self.cluster.may_remove(self.region, id) {
@@ -263,7 +267,7 @@ impl RequestChecker<'_> {
             });
         }
         let leads = self.region.leader.is_some_and(|leader| leader.id == id);
-        let successor = staying.iter().find(|voter| self.is_healthy(**voter));
+        let successor = self.cluster.successor(self.region, id);
         Ok(Action::RemovePeer {
             peer: id,
             from,
@@ -304,6 +308,11 @@ impl RequestChecker<'_> {
             return Err(ManualRefusal::StoreStopping { store });
         }
         self.check_space(store)?;
+        self.check_rule(store, |it| match leaving {
+            // The replacement of a failed peer comes before a preference.
+            Some(peer) if self.is_healthy(peer) => it.rule_allows_move(self.region, peer, store),
+            _ => it.is_allowed(self.region, store),
+        })?;
         let staying = region.peers.iter().copied();
         let staying = staying.filter(|peer| Some(peer.id) != leaving.map(|leaving| leaving.id));
         let locations = Locations::new(self.cluster);
@@ -313,6 +322,21 @@ impl RequestChecker<'_> {
                 store,
                 level,
                 on: self.stores(),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_rule(
+        &self,
+        store: StoreId,
+        allows: impl Fn(Cluster<'_>) -> bool,
+    ) -> Result<(), ManualRefusal> {
+        match self.cluster.rule_of(self.region) {
+            Some(rule) if !allows(self.cluster) => Err(ManualRefusal::AgainstRule {
+                region: self.region.region.id,
+                store,
+                rule: format!("{} ({rule})", rule.name()),
             }),
             _ => Ok(()),
         }
@@ -344,7 +368,10 @@ impl RequestChecker<'_> {
 
     fn reason(&self) -> Reason {
         let facts = [
-            ("wanted", self.cluster.view.replicas_wanted as usize),
+            (
+                "wanted",
+                self.cluster.view.voters_wanted(self.region) as usize,
+            ),
             ("voters", self.region.voters().count()),
         ];
         Reason::new(

@@ -9,7 +9,7 @@
 //! - Each has exactly its configured replicas, all healthy, and is not hot.
 //! - Neither was split within `split_merge_interval_ms`. A new placement leader also waits that
 //!   long, because it has not seen the earlier splits.
-//! - Their boundary is not the edge of a keyspace.
+//! - Their boundary is not the edge of a keyspace or of a placement rule.
 //!
 //! A region is merged into the neighbour that requires fewer peer moves, or else into the smaller
 //! one. Concurrent merges are limited to one per region, `merge_limit` in total and
@@ -147,7 +147,10 @@ impl<'a> Merger<'a> {
             true => (&one.end, &other.start),
             false => (&other.end, &one.start),
         };
-        if border.0 != border.1 || is_bootstrap_edge(border.1) {
+        if border.0 != border.1
+            || is_bootstrap_edge(border.1)
+            || self.cluster.view.rules.is_bound(border.1)
+        {
             return Err(Rejection::Border);
         }
         if let Some(why) = self.why_ineligible(target) {
@@ -170,6 +173,9 @@ impl<'a> Merger<'a> {
         }
         let moves = self.required_moves(source, target);
         for (_, to) in &moves {
+            if !self.cluster.is_allowed(source, *to) {
+                return Err(Rejection::PlacementRule);
+            }
             if let Some(why) = self.additions.why_at_limit(*to) {
                 return Err(why);
             }

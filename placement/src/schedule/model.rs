@@ -35,7 +35,7 @@ impl ClusterModel {
         if leader.is_some_and(|store| store.stats.is_out_of_space) {
             return false;
         }
-        let is_whole = region.voters().count() >= self.replicas_wanted as usize;
+        let is_whole = region.voters().count() >= self.voters_wanted(region) as usize;
         let cluster = Cluster::new(self, settings, now);
         now < alone.until
             && (is_whole || alone.allows_missing_voter)

@@ -10,7 +10,7 @@ use crate::view::{RegionView, StoreState, StoreView};
 
 impl Cluster<'_> {
     pub(crate) fn region_notes(self, region: &RegionView) -> Vec<String> {
-        let (id, wanted) = (region.region.id, self.view.replicas_wanted);
+        let (id, wanted) = (region.region.id, self.view.voters_wanted(region));
         let healthy = region
             .voters()
             .filter(|peer| self.is_healthy(region, *peer))

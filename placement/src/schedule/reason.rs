@@ -18,6 +18,8 @@ pub enum Rule {
     DamagedReplica,
     /// A voter is on a store that is being drained.
     OfflineReplica,
+    /// A voter is on a store without the labels that its placement rule requires.
+    RequiredLabels,
     /// The region has more voters than configured.
     ExtraReplica,
     /// The region has a learner that is not needed.
@@ -42,7 +44,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules in order of importance, each with its description.
-    pub const ALL: [(Rule, &str); 15] = [
+    pub const ALL: [(Rule, &str); 16] = [
         (Rule::Manual, "executes a manual command"),
         (Rule::UnfinishedReplica, "promotes a learner"),
         (Rule::ExtraLearner, "removes a learner that is not needed"),
@@ -51,6 +53,10 @@ impl Rule {
         (Rule::DownReplica, "replaces peers after down_after_ms"),
         (Rule::DamagedReplica, "replaces damaged peers"),
         (Rule::OfflineReplica, "empties stores that are drained"),
+        (
+            Rule::RequiredLabels,
+            "moves peers to the stores that `rule set` requires",
+        ),
         (
             Rule::EvictLeaders,
             "moves leaders off evicted, full or stalled stores",
@@ -71,6 +77,7 @@ impl Rule {
             Rule::DownReplica => "down-replica",
             Rule::DamagedReplica => "damaged-replica",
             Rule::OfflineReplica => "offline-replica",
+            Rule::RequiredLabels => "required-labels",
             Rule::ExtraReplica => "extra-replica",
             Rule::ExtraLearner => "extra-learner",
             Rule::EvictLeaders => "evict-leaders",
@@ -92,6 +99,7 @@ impl Rule {
             | Rule::DownReplica
             | Rule::DamagedReplica
             | Rule::OfflineReplica
+            | Rule::RequiredLabels
             | Rule::ExtraReplica
             | Rule::ExtraLearner => true,
             Rule::EvictLeaders
@@ -202,9 +210,11 @@ pub enum Rejection {
     Evicted,
     /// A replica on the store would be too close to the others.
     Isolation,
+    /// The region's placement rule excludes the store, or prefers another.
+    PlacementRule,
     /// Removing the store's peer would leave too few healthy voters.
     Needed,
-    /// The boundary to the region is the edge of a keyspace, or a gap.
+    /// The boundary to the region is the edge of a keyspace or of a placement rule, or a gap.
     Border,
     /// The region is too large to merge.
     NotSmall,
@@ -251,6 +261,7 @@ impl fmt::Display for Rejection {
             Rejection::Stalled => f.write_str("its disk is stalled"),
             Rejection::Evicted => f.write_str("its leaders are evicted"),
             Rejection::Isolation => f.write_str("too close to other replicas"),
+            Rejection::PlacementRule => f.write_str("against the placement rule"),
             Rejection::Needed => f.write_str("its peer is needed"),
             Rejection::Border => f.write_str("the border stays"),
             Rejection::NotSmall => f.write_str("not small"),

@@ -7,7 +7,8 @@
 //! 3. Add a missing voter.
 //! 4. Remove a surplus voter.
 //! 5. Replace a voter that is on a down or draining store, is damaged, or has not responded to its
-//!    leader for as long as a store may be silent.
+//!    leader for as long as a store may be silent. In a healthy region, also replace a voter on a store
+//!    without the required labels.
 //!
 //! A new peer goes to the store farthest from the other replicas, and among those to the one with
 //! the fewest regions. That store must send heartbeats and be reachable from the others; a store
@@ -70,7 +71,7 @@ pub(super) fn why_stuck(cluster: Cluster<'_>, region: &RegionView) -> Option<Rea
         return None;
     }
     let mut reason = checker.reason(region, Rule::OfflineReplica);
-    if region.voters().count() != cluster.view.replicas_wanted as usize {
+    if region.voters().count() != cluster.view.voters_wanted(region) as usize {
         return Some(reason);
     }
     let leaving = checker.voter_to_replace(region);
@@ -92,7 +93,7 @@ pub(crate) fn blocked_repairs<'a>(
             let rule = match region
                 .voters()
                 .count()
-                .cmp(&(cluster.view.replicas_wanted as usize))
+                .cmp(&(cluster.view.voters_wanted(region) as usize))
             {
                 Ordering::Less => Rule::MissingReplica,
                 Ordering::Equal => checker.replacement_rule(region, leaving?)?,
@@ -130,9 +131,10 @@ fn projected_counts(view: &ClusterModel) -> BTreeMap<StoreId, Counts> {
     load
 }
 
-/// The rank of a voter, lowest removed first: whether it is healthy, whether its store stays, its
-/// distance from the others, whether it leads, and the negated region count of its store.
-type VoterRank = (bool, bool, Reverse<Closeness>, bool, i64);
+/// The rank of a voter, lowest removed first: whether it is healthy, whether its store stays and is
+/// allowed, its distance from the others, whether it is the last preferred one, whether it leads, and
+/// the negated region count of its store.
+type VoterRank = (bool, bool, Reverse<Closeness>, bool, bool, i64);
 
 struct Checker<'a> {
     cluster: Cluster<'a>,
@@ -168,7 +170,7 @@ impl<'a> Checker<'a> {
         if self.cluster.is_irreparable(region) {
             return None;
         }
-        let wanted = self.cluster.view.replicas_wanted as usize;
+        let wanted = self.cluster.view.voters_wanted(region) as usize;
         let voters = region.voters().count();
         if let Some(decided) = self.check_learners(region, voters < wanted) {
             return Some(decided);
@@ -187,7 +189,9 @@ impl<'a> Checker<'a> {
         // it.
         let store = self.cluster.view.stores.get(&learner.store);
         let stays = store.is_some_and(|store| store.record.life == StoreLifecycle::Serving);
-        let leaves = !stays || self.cluster.state(learner.store) == StoreState::Down;
+        let leaves = !stays
+            || !self.cluster.is_allowed(region, learner.store)
+            || self.cluster.state(learner.store) == StoreState::Down;
         let is_cut = self.is_out_of_reach(region, learner.store);
         let lost = leaves || (is_cut && self.has_alternative(region, learner.store));
         if voter_missing && !lost && !damaged {
@@ -230,22 +234,24 @@ impl<'a> Checker<'a> {
                 continue;
             }
             let healthy = self.cluster.is_healthy(region, peer);
-            let staying = self.cluster.state(peer.store) != StoreState::Offline;
+            let staying = self.cluster.state(peer.store) != StoreState::Offline
+                && self.cluster.is_allowed(region, peer.store);
+            let is_preferred = self.cluster.is_last_preferred(region, peer);
             let leads = region.leader.is_some_and(|leader| leader.id == peer.id);
             let close = Reverse(self.closeness(region, Some(peer), peer.store));
             let fewest = -self.regions_on(peer.store);
-            ranked.push(((healthy, staying, close, leads, fewest), peer));
+            ranked.push(((healthy, staying, close, is_preferred, leads, fewest), peer));
         }
         // On a tie, remove the newest peer.
         ranked.sort_by_key(|(rank, peer)| (*rank, Reverse(peer.id)));
         let mut ranked = ranked.into_iter();
         let (rank, peer) = ranked.next()?;
-        reason.chosen = Some((peer.store, rank.4));
+        reason.chosen = Some((peer.store, rank.5));
         reason
             .rejected
             .extend(ranked.map(|(rank, peer)| RejectedStore {
                 store: peer.store,
-                why: Rejection::Score(rank.4),
+                why: Rejection::Score(rank.5),
             }));
         Some((self.removal_action(region, peer)?, reason))
     }
@@ -279,6 +285,11 @@ impl<'a> Checker<'a> {
             _ if self.cluster.is_damaged(region, peer) => Some(Rule::DamagedReplica),
             // The store is alive, but the peer has not responded to its leader for `down_after`.
             _ if self.is_reported_down(region, peer) => Some(Rule::DownReplica),
+            _ if !self.cluster.is_allowed(region, peer.store)
+                && self.cluster.all_healthy(region) =>
+            {
+                Some(Rule::RequiredLabels)
+            }
             StoreState::Joined | StoreState::Up | StoreState::Disconnected => None,
         }
     }
@@ -324,9 +335,13 @@ impl<'a> Checker<'a> {
         let elsewhere = stores.any(|store| {
             self.cluster.state(*store) == StoreState::Up
                 && region.region.peer_on(*store).is_none()
+                && self.cluster.is_allowed(region, *store)
                 && !self.is_too_close(region, Some(peer), *store)
         });
-        if elsewhere || !self.cluster.may_discard(region, peer) {
+        if elsewhere
+            || !self.cluster.is_allowed(region, peer.store)
+            || !self.cluster.may_discard(region, peer)
+        {
             return None;
         }
         self.removal_action(region, peer)
@@ -335,10 +350,7 @@ impl<'a> Checker<'a> {
     fn removal_action(&self, region: &RegionView, peer: Peer) -> Option<Action> {
         let leads = region.leader.is_some_and(|leader| leader.id == peer.id);
         let leader_to = if leads {
-            let successor = region
-                .voters()
-                .find(|other| other.id != peer.id && self.cluster.is_healthy(region, *other))?;
-            Some(successor.store)
+            Some(self.cluster.successor(region, peer.id)?.store)
         } else {
             None
         };
@@ -351,14 +363,16 @@ impl<'a> Checker<'a> {
 
     /// Chooses the store for a new peer, ignoring the peer `leaving`. Prefers a store on which no
     /// operator of the region got stuck recently, then the farthest from the other replicas, then
-    /// the one with the fewest regions.
+    /// a preferred one if the region has none, then the one with the fewest regions.
     fn choose_target(
         &self,
         region: &RegionView,
         leaving: Option<Peer>,
         reason: &mut Reason,
     ) -> Option<StoreId> {
-        let mut best: Option<(bool, Closeness, i64, StoreId)> = None;
+        let is_preferred = |store| self.cluster.is_preferred(region, store);
+        let has_preferred = remaining_peers(region, leaving).any(|it| is_preferred(it.store));
+        let mut best: Option<(bool, Closeness, bool, i64, StoreId)> = None;
         let mut candidates = Vec::new();
         for store in self.cluster.view.stores.keys() {
             match self.why_ineligible(region, leaving, *store) {
@@ -366,7 +380,14 @@ impl<'a> Checker<'a> {
                 None => {
                     let close = self.closeness(region, leaving, *store);
                     let avoided = self.cluster.is_avoided(region.region.id, *store);
-                    let candidate = (avoided, close, self.regions_on(*store), *store);
+                    let lacks_preferred = !has_preferred && !is_preferred(*store);
+                    let candidate = (
+                        avoided,
+                        close,
+                        lacks_preferred,
+                        self.regions_on(*store),
+                        *store,
+                    );
                     candidates.push(candidate);
                     if best.is_none_or(|best| candidate < best) {
                         best = Some(candidate);
@@ -374,19 +395,20 @@ impl<'a> Checker<'a> {
                 }
             }
         }
-        let (is_avoided, closest, score, chosen) = best?;
+        let (is_avoided, closest, best_lacks, score, chosen) = best?;
         reason.chosen = Some((chosen, score));
-        let others = candidates.into_iter().filter(|other| other.3 != chosen);
-        reason
-            .rejected
-            .extend(others.map(|(avoided, close, score, store)| RejectedStore {
+        let others = candidates.into_iter().filter(|other| other.4 != chosen);
+        reason.rejected.extend(
+            others.map(|(avoided, close, lacks, score, store)| RejectedStore {
                 store,
                 why: match (avoided == is_avoided, close == closest) {
                     (false, _) => Rejection::Avoided,
+                    (true, true) if lacks != best_lacks => Rejection::PlacementRule,
                     (true, true) => Rejection::Score(score),
                     (true, false) => Rejection::Isolation,
                 },
-            }));
+            }),
+        );
         Some(chosen)
     }
 
@@ -410,6 +432,8 @@ impl<'a> Checker<'a> {
         let known = self.cluster.view.stores.get(&store)?;
         if region.region.peer_on(store).is_some() {
             Some(Rejection::HasPeer)
+        } else if !self.cluster.is_allowed(region, store) {
+            Some(Rejection::PlacementRule)
         } else if self.cluster.state(store) != StoreState::Up {
             Some(Rejection::NotUp)
         } else if self.is_out_of_reach(region, store) {
@@ -439,7 +463,7 @@ impl<'a> Checker<'a> {
             .filter(|peer| self.cluster.is_healthy(region, *peer))
             .count();
         let facts = [
-            ("wanted", self.cluster.view.replicas_wanted as usize),
+            ("wanted", self.cluster.view.voters_wanted(region) as usize),
             ("voters", region.voters().count()),
             ("learners", region.learners().count()),
             ("healthy", healthy),

@@ -40,7 +40,7 @@ impl Cluster<'_> {
         !self.view.operators.contains_key(&region.region.id)
             && !region.is_joint()
             && region.learners().next().is_none()
-            && region.voters().count() == self.view.replicas_wanted as usize
+            && region.voters().count() == self.view.voters_wanted(region) as usize
             && self.all_healthy(region)
             && !self.is_in_cooldown(region)
     }

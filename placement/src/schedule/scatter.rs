@@ -95,6 +95,9 @@ impl<'a> Scatterer<'a> {
         let losers = self.peers.rejected_stores(from.0, to.0, |store, held| {
             match region.region.peer_on(store) {
                 Some(_) => Rejection::HasPeer,
+                None if !self.cluster.rule_allows_move(region, peer, store) => {
+                    Rejection::PlacementRule
+                }
                 None if self.is_closer(region, peer, store) => Rejection::Isolation,
                 None => Rejection::Score(i64::from(held)),
             }
@@ -120,6 +123,7 @@ impl<'a> Scatterer<'a> {
         self.leaders.add(to.0);
         let losers = self.leaders.rejected_stores(from.0, to.0, |store, led| {
             match self.cluster.may_lead(region, store) {
+                true if !self.cluster.rule_allows_leader(region, store) => Rejection::PlacementRule,
                 true => Rejection::Score(i64::from(led)),
                 false => Rejection::NotCaughtUp,
             }
@@ -142,6 +146,7 @@ impl<'a> Scatterer<'a> {
             let fits = !self.busy.contains(&region.region.id)
                 && region.region.peer_on(to).is_none()
                 && !self.cluster.is_avoided(region.region.id, to)
+                && self.cluster.rule_allows_move(region, peer, to)
                 && !self.is_closer(region, peer, to);
             fits.then_some((*region, peer))
         })
@@ -153,6 +158,7 @@ impl<'a> Scatterer<'a> {
             !self.busy.contains(&region.region.id)
                 && region.leader.is_some_and(|leader| leader.store == from)
                 && self.cluster.may_lead(region, to)
+                && self.cluster.rule_allows_leader(region, to)
         })
     }
 

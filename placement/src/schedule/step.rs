@@ -182,7 +182,7 @@ impl Step {
                 }
                 // A leader cannot remove itself, so transfer leadership to a healthy voter first.
                 if leader.id == *peer {
-                    match successor(cluster, region, *peer) {
+                    match cluster.successor(region, *peer) {
                         Some(successor) => Change::TransferLeader(successor),
                         None => return cancelled(CancelCause::PeerNeeded { peer: *peer }),
                     }
@@ -265,7 +265,7 @@ fn next_exchange_change(
         return Err(CancelCause::PeerNeeded { peer: old.id });
     }
     let leads = region.leader.is_some_and(|leader| leader.id == old.id);
-    let successor = successor(cluster, region, old.id).filter(|_| leads);
+    let successor = cluster.successor(region, old.id).filter(|_| leads);
     Ok(Some(match successor {
         Some(successor) => Change::TransferLeader(successor),
         // A leader that is the only voter transfers leadership to the new voter when it leaves the
@@ -275,12 +275,6 @@ fn next_exchange_change(
             remove: vec![old],
         },
     }))
-}
-
-/// Returns a healthy voter that could replace `peer` as leader.
-fn successor(cluster: Cluster<'_>, region: &RegionView, peer: PeerId) -> Option<Peer> {
-    let healthy = |other: &Peer| other.id != peer && cluster.is_healthy(region, *other);
-    region.voters().find(healthy)
 }
 
 /// Returns whether a region starts at each of the keys.

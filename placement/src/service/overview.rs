@@ -236,7 +236,7 @@ fn is_complete(
     region.leader.is_some()
         && !region.is_joint()
         && region.learners().next().is_none()
-        && current >= view.replicas_wanted as usize
+        && current >= view.voters_wanted(region) as usize
 }
 
 fn settings(state: &State) -> placement::Settings {

@@ -36,6 +36,9 @@ impl RequestChecker<'_> {
                 key,
             });
         }
+        if self.cluster.view.rules.is_bound(key) {
+            return Err(ManualRefusal::RuleBound { region, target });
+        }
         for known in [source, neighbour] {
             self.check_healthy(known)?;
         }
@@ -61,6 +64,7 @@ impl RequestChecker<'_> {
         let moves = required_moves(self.cluster, &source.region, &neighbour.region);
         for (_, to) in moves {
             self.check_up(to)?;
+            self.check_rule(to, |it| it.is_allowed(source, to))?;
         }
         Ok(Action::Merge { target })
     }
@@ -78,7 +82,7 @@ impl RequestChecker<'_> {
     }
 
     fn check_healthy(&self, known: &RegionView) -> Result<(), ManualRefusal> {
-        self.check_replicas(known, self.cluster.view.replicas_wanted as usize)?;
+        self.check_replicas(known, self.cluster.view.voters_wanted(known) as usize)?;
         let mut peers = known.region.peers.iter();
         let unwell = peers
             .find(|peer| peer.role != PeerRole::Voter || !self.cluster.is_healthy(known, **peer));

@@ -165,6 +165,28 @@ pub enum ManualRefusal {
         /// The stores that hold the region's peers.
         on: Vec<StoreId>,
     },
+    /// The region's placement rule excludes the store, or prefers another.
+    #[error(
+        "store {store} does not suit region {region} under {rule}: name another store, or change the rule"
+    )]
+    AgainstRule {
+        /// The region.
+        region: GroupId,
+        /// The requested store.
+        store: StoreId,
+        /// The rule's description.
+        rule: String,
+    },
+    /// The merge would remove a bound of a placement rule.
+    #[error(
+        "a placement rule begins or ends between regions {region} and {target}: see `rule list`"
+    )]
+    RuleBound {
+        /// The source region.
+        region: GroupId,
+        /// The requested target region.
+        target: GroupId,
+    },
     /// The store has no peer of the region to move, remove or make leader.
     #[error(
         "store {store} has no peer of region {region}: it is on {}",

@@ -1,0 +1,80 @@
+//! The limits that placement rules put on every planner and on manual requests.
+//!
+//! In order of importance, a region's replicas are on stores with the required labels, are far apart,
+//! and include a store that is preferred for leaders. No planner gives up one of these for a later
+//! one or for balance, so no move is undone.
+//!
+//! Required labels are strict: a region rather lacks a replica. A preference never affects elections,
+//! and counts only while a preferred store can lead.
+
+use tinykv_raft::PeerId;
+use tinykv_replica::{Peer, StoreId};
+
+use super::cluster::Cluster;
+use super::evict::must_evict_leaders;
+use crate::state::{PlacementRule, Selector};
+use crate::view::RegionView;
+
+impl<'a> Cluster<'a> {
+    /// Returns whether the store has the labels that the region requires.
+    pub(crate) fn is_allowed(self, region: &RegionView, store: StoreId) -> bool {
+        self.rule_of(region)
+            .is_none_or(|it| self.matches(&it.required, store))
+    }
+
+    /// Returns whether the store is preferred for the region's leader. Without a preference, all are.
+    pub(crate) fn is_preferred(self, region: &RegionView, store: StoreId) -> bool {
+        self.rule_of(region)
+            .is_none_or(|it| self.matches(&it.leaders, store))
+    }
+
+    /// Returns whether the region's rule lets the peer move to a store.
+    pub(super) fn rule_allows_move(self, region: &RegionView, peer: Peer, to: StoreId) -> bool {
+        self.is_allowed(region, to)
+            && (self.is_preferred(region, to) || !self.is_last_preferred(region, peer))
+    }
+
+    /// Returns whether the region's rule lets its leadership move to a store.
+    pub(super) fn rule_allows_leader(self, region: &RegionView, to: StoreId) -> bool {
+        self.is_preferred(region, to)
+            || !region
+                .voters()
+                .any(|it| self.is_preferred_leader(region, it))
+    }
+
+    /// Returns whether the peer is the region's only voter on a preferred store.
+    pub(super) fn is_last_preferred(self, region: &RegionView, peer: Peer) -> bool {
+        region
+            .voters()
+            .all(|it| self.is_preferred(region, it.store) == (it.id == peer.id))
+    }
+
+    /// Returns a healthy voter to lead instead of `leader`, on a preferred store if possible.
+    pub(super) fn successor(self, region: &RegionView, leader: PeerId) -> Option<Peer> {
+        let healthy = region
+            .voters()
+            .filter(|it| it.id != leader && self.is_healthy(region, *it));
+        healthy.min_by_key(|it| {
+            self.rule_of(region).is_some() && !self.is_preferred_leader(region, *it)
+        })
+    }
+
+    pub(super) fn rule_of(self, region: &RegionView) -> Option<&'a PlacementRule> {
+        self.view.rules.of_region(&region.region)
+    }
+
+    fn is_preferred_leader(self, region: &RegionView, peer: Peer) -> bool {
+        self.is_preferred(region, peer.store)
+            && self.is_healthy(region, peer)
+            && !must_evict_leaders(self.view, peer.store)
+    }
+
+    fn matches(self, selector: &Selector, store: StoreId) -> bool {
+        selector.is_empty()
+            || self
+                .view
+                .stores
+                .get(&store)
+                .is_some_and(|it| selector.matches(&it.record.labels))
+    }
+}
