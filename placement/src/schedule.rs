@@ -28,8 +28,10 @@ mod model;
 mod notes;
 mod operator;
 mod order;
+mod prefer_leaders;
 mod reason;
 mod replicas;
+mod rule_bounds;
 mod running;
 mod safety;
 mod scatter;
@@ -171,9 +173,12 @@ pub fn plan(view: &ClusterModel, settings: &Settings, now: Duration) -> Vec<Deci
     let cluster = Cluster::new(view, settings, now);
     let room = OPERATORS_MAX.saturating_sub(view.operators.len());
     let mut decisions = replicas::check(cluster, room);
-    let rules: [Planner; 7] = [
+    let rules: [Planner; _] = [
         evict::plan,
+        rule_bounds::split,
+        prefer_leaders::transfer,
         isolation::improve,
+        prefer_leaders::place,
         scatter::scatter,
         hot_regions::spread,
         balance_regions::balance,

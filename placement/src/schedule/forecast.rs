@@ -15,7 +15,7 @@ use super::operator::replicas_copied;
 use super::{Cluster, Decision, EndedOperator, Operator, OperatorIds, OperatorOutcome, Step, plan};
 use crate::state::Settings;
 use crate::view::MANUAL_COOLDOWN;
-use crate::view::StoreState;
+use crate::view::{Flow, StoreState};
 
 /// Limit on the number of plans times the number of regions, about a few seconds of work.
 const WORK_MAX: usize = 4_000_000;
@@ -184,7 +184,25 @@ impl Simulation {
         };
         let peers = &mut region.region.peers;
         match step {
-            Step::AddLearner { .. } | Step::Split { .. } => {}
+            Step::AddLearner { .. } => {}
+            Step::Split { keys, .. } => {
+                // Placement does not know where the data lies, so the parts get equal shares.
+                region.stats.size_bytes /= keys.len() as u64 + 1;
+                region.stats.keys /= keys.len() as u64 + 1;
+                region.split_at = Some(self.now);
+                let range = region.region.clone();
+                for key in keys
+                    .iter()
+                    .rev()
+                    .filter(|it| range.contains(it) && range.start != **it)
+                {
+                    let mut part = region.clone();
+                    (part.region.id, part.flow) = (GroupId(self.next_id), Flow::default());
+                    (region.region.end, part.region.start) = (key.clone(), key.clone());
+                    self.view.regions.insert(part.region.id, part);
+                    self.next_id += 1;
+                }
+            }
             Step::Promote { peer, store }
             | Step::Exchange {
                 new: Peer {

@@ -5,7 +5,7 @@ use tinykv_replica::StoreId;
 use super::heat::HotThreshold;
 use super::store_loads::StoreLoads;
 use super::{Cluster, backlog, blocked_repairs, eviction_blockers};
-use crate::state::StoreLifecycle;
+use crate::state::{PlacementRule, StoreLifecycle};
 use crate::view::{RegionView, StoreState, StoreView};
 
 impl Cluster<'_> {
@@ -24,6 +24,16 @@ impl Cluster<'_> {
                 "region {id} has no known leader, so no rule can change it: see `timeline region {id}`"
             ),
         }];
+        notes.extend(self.rule_of(region).map(|it| {
+            format!(
+                "it follows {}: {}",
+                it.name(),
+                PlacementRule {
+                    replicas: Some(wanted),
+                    ..it.clone()
+                }
+            )
+        }));
         for peer in region
             .voters()
             .filter(|peer| !self.is_healthy(region, *peer))
@@ -48,7 +58,18 @@ impl Cluster<'_> {
                 .get(&id)
                 .map(|it| format!("operator {} is running on it", it.id)),
         );
+        let is_misplaced = region.voters().any(|it| !self.is_allowed(region, it.store));
         let states = [
+            (
+                is_misplaced,
+                "a peer is on a store without the required labels",
+            ),
+            (
+                region
+                    .leader
+                    .is_some_and(|it| !self.is_preferred(region, it.store)),
+                "its leader moves once a preferred store is steady and has a caught-up voter",
+            ),
             (
                 self.first_damaged(region).is_some(),
                 "a damaged peer stays until another replica has proved to be whole",
@@ -62,7 +83,7 @@ impl Cluster<'_> {
                 "it is hot, so it moves by load and not by count",
             ),
             (
-                region.leader.is_some() && self.is_settled(region),
+                region.leader.is_some() && self.is_settled(region) && !is_misplaced,
                 "it needs no repair",
             ),
         ];
@@ -88,6 +109,13 @@ impl Cluster<'_> {
             id,
             "leaders",
         ));
+        for rule in self.view.rules.resolved() {
+            if !rule.required.matches(&store.record.labels) {
+                notes.push(format!("{} allows no replicas here", rule.name()));
+            } else if !rule.leaders.matches(&store.record.labels) {
+                notes.push(format!("{} prefers other stores for leaders", rule.name()));
+            }
+        }
         if store.record.life == StoreLifecycle::Leaving {
             notes.extend(backlog(self.view, self.settings, id, self.now).blocked_by);
         }

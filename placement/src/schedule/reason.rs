@@ -26,6 +26,12 @@ pub enum Rule {
     ExtraLearner,
     /// The region's leader is on a store that must not have leaders.
     EvictLeaders,
+    /// A placement rule begins or ends inside the region.
+    RuleBounds,
+    /// The leader is not on a store that its placement rule prefers.
+    PreferredLeader,
+    /// No voter is on a store that the placement rule prefers for leaders.
+    PreferredReplica,
     /// Replicas are closer to each other than they need to be.
     BadIsolation,
     /// An administrator requested that the region be scattered.
@@ -44,7 +50,7 @@ pub enum Rule {
 
 impl Rule {
     /// All rules in order of importance, each with its description.
-    pub const ALL: [(Rule, &str); 16] = [
+    pub const ALL: [(Rule, &str); 19] = [
         (Rule::Manual, "executes a manual command"),
         (Rule::UnfinishedReplica, "promotes a learner"),
         (Rule::ExtraLearner, "removes a learner that is not needed"),
@@ -61,7 +67,19 @@ impl Rule {
             Rule::EvictLeaders,
             "moves leaders off evicted, full or stalled stores",
         ),
+        (
+            Rule::RuleBounds,
+            "splits regions at the prefixes of `rule set`",
+        ),
+        (
+            Rule::PreferredLeader,
+            "moves leaders to the stores that `rule set` prefers",
+        ),
         (Rule::BadIsolation, "keeps replicas apart by labels"),
+        (
+            Rule::PreferredReplica,
+            "gives each region a peer on one of those stores",
+        ),
         (Rule::Scatter, "spreads regions on request"),
         (Rule::HotRegion, "spreads load; hot_limit 0 ends it"),
         (Rule::BalanceRegions, "evens out the regions of stores"),
@@ -81,6 +99,9 @@ impl Rule {
             Rule::ExtraReplica => "extra-replica",
             Rule::ExtraLearner => "extra-learner",
             Rule::EvictLeaders => "evict-leaders",
+            Rule::RuleBounds => "rule-bounds",
+            Rule::PreferredLeader => "preferred-leader",
+            Rule::PreferredReplica => "preferred-replica",
             Rule::BadIsolation => "bad-isolation",
             Rule::Scatter => "scatter",
             Rule::BalanceLeaders => "balance-leaders",
@@ -103,6 +124,9 @@ impl Rule {
             | Rule::ExtraReplica
             | Rule::ExtraLearner => true,
             Rule::EvictLeaders
+            | Rule::RuleBounds
+            | Rule::PreferredLeader
+            | Rule::PreferredReplica
             | Rule::BadIsolation
             | Rule::Scatter
             | Rule::BalanceLeaders

@@ -11,6 +11,7 @@ mod isolation;
 mod manual;
 mod merging;
 mod operator_steps;
+mod placement_rules;
 mod planning;
 mod reachability;
 mod safety;
@@ -25,7 +26,7 @@ use tinykv_replica::{Peer, PeerRole, Region};
 
 use super::ClusterModel;
 use super::*;
-use crate::state::{StoreLifecycle, StoreRecord};
+use crate::state::{PlacementRule, StoreLifecycle, StoreRecord};
 use crate::view::ClusterView;
 use crate::view::{RegionReport, RegionStats, StoreStats, StoreView};
 
@@ -81,6 +82,17 @@ impl World {
         let store = self.view.stores.get_mut(&StoreId(id)).expect("joined");
         store.heard_at = Some(NOW);
         store.steady_since = Some(Duration::from_secs(1));
+    }
+
+    /// Puts the stores into zones, given as one letter for each store.
+    fn set_zones(&mut self, zones: &str) {
+        for (store, zone) in self.view.stores.values_mut().zip(zones.chars()) {
+            store.record.labels.insert("zone".into(), zone.into());
+        }
+    }
+
+    fn set_rules(&mut self, rules: impl IntoIterator<Item = PlacementRule>) {
+        self.view.rules = std::sync::Arc::new(rules.into_iter().collect());
     }
 
     fn silent_for(&mut self, id: u64, seconds: u64) {

@@ -16,6 +16,9 @@ struct Seed {
     joint_changes: bool,
     /// The initial manual requests: the region, the kind of request, and two stores.
     requests: Vec<(u64, u8, u64, u64)>,
+    /// The zone of each store.
+    zones: String,
+    rules: Vec<PlacementRule>,
 }
 
 fn seed() -> impl Strategy<Value = Seed> {
@@ -30,21 +33,29 @@ fn seed() -> impl Strategy<Value = Seed> {
         );
         let regions = prop::collection::vec(region, 1..8);
         let requests = prop::collection::vec((1..8_u64, 0..4_u8, 1..8_u64, 1..8_u64), 0..6);
-        (regions, requests, any::<bool>()).prop_map(move |(regions, requests, joint_changes)| {
-            Seed {
-                wanted,
-                joint_changes,
-                stores: stores.clone(),
-                regions,
-                requests,
-            }
-        })
+        let located = prop::option::of(("[a-c]{6}", placement_rules::rules()));
+        (regions, requests, any::<bool>(), located).prop_map(
+            move |(regions, requests, joint_changes, located)| {
+                let (zones, rules) = located.unwrap_or_default();
+                Seed {
+                    zones,
+                    rules,
+                    wanted,
+                    joint_changes,
+                    stores: stores.clone(),
+                    regions,
+                    requests,
+                }
+            },
+        )
     })
 }
 
 fn build(seed: &Seed) -> World {
     let mut world = World::new(seed.stores.len() as u64, seed.wanted);
     world.settings.joint_changes = seed.joint_changes;
+    world.set_zones(&seed.zones);
+    world.set_rules(seed.rules.clone());
     let mut damaged: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     for (id, (stores, conditions)) in (1..).zip(&seed.regions) {
         world.region(id, stores);
@@ -225,7 +236,7 @@ proptest! {
             }
         }
         prop_assert_eq!(world.view.store_counts(), world.view.store_counts_for(world.view.regions.values()));
-// Any operator still running waits for peers that never catch up in this world.
+        // Any operator still running waits for peers that never catch up in this world.
         for operator in world.view.operators.values() {
             let waits = operator.remaining_steps().iter().any(|step| match step {
                 Step::AddLearner { peer, .. }
@@ -241,11 +252,14 @@ proptest! {
             prop_assert!(waits, "{operator:?}");
         }
         // Every region that could be completed is complete.
-        let up = seed.stores.iter().filter(|(silence, leaving)| *silence == 0 && !leaving).count();
+        let cluster = Cluster::new(&world.view, &world.settings, NOW);
         for (id, region) in world.view.regions.iter() {
             let busy = world.view.operators.contains_key(id);
-            if up >= seed.wanted as usize && !busy {
-                prop_assert!(voters(&region.region) >= seed.wanted as usize, "{region:?}");
+            let up = (1..).zip(&seed.stores).filter(|(_, (silence, leaving))| *silence == 0 && !leaving);
+            let up = up.filter(|(store, _)| cluster.is_allowed(region, StoreId(*store))).count();
+            let wanted = world.view.voters_wanted(region) as usize;
+            if up >= wanted && !busy {
+                prop_assert!(voters(&region.region) >= wanted, "{region:?}");
             }
         }
     }
