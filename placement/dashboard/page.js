@@ -51,13 +51,14 @@ function showHealth({ problems, since_ms, now_ms, stores, regions }) {
   update(byId("problems"), problems.map((it) => advice(it.text, since(since_ms[it.id]), it.command)));
 }
 
-function showSafety({ regions, regions_complete, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error, integrity }) {
+function showSafety({ regions, regions_complete, regions_unavailable, replicas, backup_age_ms, verified_age_ms, backup_error, integrity, rules = [] }) {
+  const fewest = Math.min(replicas, ...rules.map((it) => it.replicas));
   const [lacking, isVerified] = [regions - regions_complete, (verified_age_ms ?? Infinity) < 8 * DAY_MS];
   if (regions_unavailable) say("risk", `${count(regions_unavailable, "region")} unavailable, without a majority`, "answer bad");
   else if (integrity?.damaged_replicas) say("risk", `${count(integrity.damaged_replicas, "replica")} damaged`, "answer warn");
   else if (lacking) say("risk", `${count(lacking, "region")} without all replicas, but available`, "answer warn");
-  else if (replicas < 2) say("risk", "Yes, with a single disk", "answer warn");
-  else say("risk", `Every key is on ${replicas} stores`, "answer");
+  else if (fewest < 2) say("risk", "Yes, with a single disk", "answer warn");
+  else say("risk", `Every key is on ${rules.some((it) => it.replicas !== replicas) ? "at least " : ""}${fewest} stores`, "answer");
   const age = (ms) => (ms == null ? "none" : `${duration(ms)} old`);
   const pass = (name, last, finding) => {
     if (!last) return [name, "off", "warn"];
@@ -106,6 +107,18 @@ function showOperators({ operators }) {
     const when = tag("span", `state ${mood}`, state === "running" ? until : `${state}, ${duration(ms)} ago`);
     const what = [tag("b", "", `Region ${region} `), step ? `${kind}: ${step}` : kind];
     return tag("li", "", bar(what, when), tag("p", "quiet", `operator ${id} · ${reason}`));
+  }));
+}
+
+function showRules({ rules = [] }) {
+  byId("placement").hidden = !rules.length;
+  const unmet = rules.filter((it) => !it.is_met).length;
+  say("placed", unmet ? `No: ${number(rules.length - unmet)} of ${count(rules.length, "rule")} met` : "Yes", unmet ? "answer warn" : "answer");
+  update(byId("rules"), rules.map((rule) => {
+    const parts = [count(rule.replicas, "replica"), rule.required && `only on ${rule.required}`, rule.leaders && `leaders on ${rule.leaders}`];
+    const [text, mood] = rule.is_met ? ["met", "good"] : rule.is_possible ? ["pending", "warn"] : ["impossible", "bad"];
+    const name = [tag("b", "", `${rule.prefix || "Cluster"} `), parts.filter(Boolean).join(" · ")];
+    return tag("li", "", bar(name, tag("span", `state ${mood}`, text)), tag("p", "quiet", rule.is_met ? count(rule.regions, "region") : rule.state));
   }));
 }
 
@@ -235,7 +248,7 @@ function connect() {
     say("live", "live", "state good");
     say("cluster", `cluster ${state.cluster_id}`, "quiet");
     document.querySelector("main").className = "";
-    for (const show of [showHealth, showSafety, showDisks, showOperators, showNetwork, showFeeds]) show(state);
+    for (const show of [showHealth, showSafety, showDisks, showOperators, showRules, showNetwork, showFeeds]) show(state);
     if (state.samples.length) showCharts();
   });
 }

@@ -8,6 +8,7 @@ mod integrity;
 mod network;
 mod operators;
 mod rows;
+pub mod rules;
 mod tombstones;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -16,6 +16,7 @@
 //! * [`problems`]: detection of cluster problems.
 //! * [`feeds`]: the summary of change feeds.
 //! * [`integrity`]: the summary of the searches for damage.
+//! * [`rules`]: the summary of placement rules.
 //! * `monitor`: samples of the last hour.
 //!
 //! [`core`] assembles a member. `leader_loop` starts and ends leaderships, plans, and allocates ids
@@ -54,6 +55,7 @@ pub mod problems;
 pub mod process;
 pub mod readiness;
 pub mod rebuild;
+pub mod rules;
 pub mod schedule;
 pub mod state;
 pub mod timestamps;

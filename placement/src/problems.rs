@@ -8,6 +8,7 @@ use tinykv_proto::placement::{OverviewResponse, StoreStatus};
 
 use crate::integrity::Integrity;
 use crate::network::id_of;
+use crate::rules::RuleSummary;
 
 /// Minimum duration of a reported disk stall. A shorter one may be a single slow write, because a
 /// store takes five seconds to consider its disk healthy again.
@@ -56,7 +57,7 @@ impl Problem {
         let kind = self.id.split(' ').next();
         matches!(
             kind,
-            Some("damage" | "irreparable" | "different" | "task" | "backup")
+            Some("damage" | "irreparable" | "different" | "task" | "backup" | "rule")
         )
     }
 
@@ -147,6 +148,17 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         }
     }
     problems.extend(data_problems(overview));
+    for rule in RuleSummary::all(overview)
+        .iter()
+        .filter(|it| !it.is_possible)
+    {
+        let text = format!("{} cannot be met: {}", rule.name, rule.state);
+        problems.push(Problem::new(
+            format!("rule {}", rule.prefix),
+            text,
+            "rule list",
+        ));
+    }
     // A manual backup reports its failure to its caller.
     if let Some(backups) = &overview.backups
         && let Some(schedule) = &backups.schedule

@@ -26,6 +26,7 @@ mod overview;
 mod pd;
 mod rebuild;
 mod regions;
+mod rules;
 mod scatter;
 mod settings;
 mod simulate;

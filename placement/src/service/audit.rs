@@ -98,6 +98,7 @@ audited! {
     placement::LabelStoreRequest => LabelStoreResponse, |it| !it.labels.is_empty();
     placement::ChangeMembersRequest => ChangeMembersResponse, |it| it.change.is_some();
     placement::KeepPrefixRequest => KeepPrefixResponse, |it| it.keeping() != placement::Keeping::Look;
+    placement::ChangeRuleRequest => ChangeRuleResponse, |_| true;
     placement::RemoveTombstonesRequest => RemoveTombstonesResponse, |_| true;
     placement::ExportConfigurationRequest => ExportConfigurationResponse, |it| it.with_users;
     placement::BackupsRequest => BackupsResponse, |it| it.change.is_some();

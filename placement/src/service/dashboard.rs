@@ -23,6 +23,7 @@ use crate::integrity::Integrity;
 use crate::monitor::SAMPLE_INTERVAL;
 use crate::network::Network;
 use crate::problems::{self, Probes, Problem};
+use crate::rules::RuleSummary;
 use crate::schedule::{MoveSpeed, Operator};
 
 /// Timeout for a response from a store or another member.
@@ -77,7 +78,7 @@ impl Service {
             operators(&leadership.coordinator(), self.group().now()),
         );
         let (feeds, network) = (Feeds::of(&overview), Network::of(&overview));
-        let integrity = Integrity::of(&overview);
+        let (integrity, rules) = (Integrity::of(&overview), RuleSummary::all(&overview));
         let mut monitor = self.shared.monitor.lock();
         let (since, backups) = (
             monitor.track_problems(&problems, now_ms).clone(),
@@ -105,6 +106,7 @@ impl Service {
             "feeds": feeds,
             "integrity": integrity,
             "network": network,
+            "rules": rules,
             "samples": samples,
         });
         Ok(DashboardResponse {

@@ -69,7 +69,7 @@ impl placement::placement_server::Placement for Service {
                 .filter(|it| cluster.lacks_majority(it))
                 .count() as u64,
             zones: zones(view, state.settings()),
-            rules: Vec::new(),
+            rules: super::rules::statuses(&state, view, now),
             refused_stores: refused_stores(&coordinator, now),
             operators: list_running(view, now),
             cluster_version: state.cluster_version(),
@@ -147,6 +147,13 @@ impl placement::placement_server::Placement for Service {
         request: Request<placement::KeepPrefixRequest>,
     ) -> Result<Response<placement::KeepPrefixResponse>, Status> {
         audited(request, |it| self.kept_prefixes(it)).await
+    }
+
+    async fn change_rule(
+        &self,
+        request: Request<placement::ChangeRuleRequest>,
+    ) -> Result<Response<placement::ChangeRuleResponse>, Status> {
+        audited(request, |it| self.apply_rule_change(it)).await
     }
 
     async fn remove_tombstones(

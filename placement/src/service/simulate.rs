@@ -14,6 +14,7 @@ use tonic::Status;
 use super::explain::decision_to_proto;
 use super::{Service, error_header, to_millis, versions};
 use crate::convert::manual_from_proto;
+use crate::convert::rules::rule_command;
 use crate::schedule::{Cluster, ManualRequest, MoveSpeed, Simulation, blocked_repairs, decide};
 use crate::state::{Command, Reply, State, StoreLifecycle, StoreRecord};
 
@@ -70,7 +71,7 @@ impl Service {
                 Change::Operator(request) => {
                     return self.simulate_operator(request, &state, simulation);
                 }
-                Change::Rule(_) => return Err("there are no rules".to_owned()),
+                Change::Rule(request) => vec![rule_command(request)?],
                 Change::RemoveStore(id) => vec![Command::SetStoreLife {
                     store: StoreId(id),
                     life: StoreLifecycle::Leaving,

@@ -1,0 +1,84 @@
+//! The RPC that changes placement rules, and their part of the overview.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tinykv_proto::placement::{ChangeRuleRequest, ChangeRuleResponse, PlacementRuleStatus};
+use tonic::Status;
+
+use super::{Service, refusal_header};
+use crate::convert::rules::{rule_command, rule_to_proto};
+use crate::schedule::{Cluster, ClusterModel};
+use crate::state::{PlacementRule, State};
+
+impl Service {
+    pub(super) async fn apply_rule_change(
+        &self,
+        request: ChangeRuleRequest,
+    ) -> Result<ChangeRuleResponse, Status> {
+        self.require_leadership().await?;
+        let header = self.operator_header(request.header.as_ref())?;
+        let command = rule_command(request).map_err(Status::invalid_argument)?;
+        let version = self.group().state().read().check_rules_version();
+        let header = match version {
+            Ok(()) => self.change(header, &command).await?,
+            Err(refusal) => refusal_header(header, &refusal),
+        };
+        Ok(ChangeRuleResponse {
+            header: Some(header),
+        })
+    }
+}
+
+/// Returns how far each rule is met.
+pub(super) fn statuses(
+    state: &State,
+    view: &ClusterModel,
+    now: Duration,
+) -> Vec<PlacementRuleStatus> {
+    let cluster = Cluster::new(view, state.settings(), now);
+    let mut statuses = BTreeMap::new();
+    for rule in view.rules.resolved() {
+        let bounds = rule.ranges().into_iter().flatten();
+        let unsplit = bounds.filter_map(|bound| {
+            view.regions
+                .containing(&bound)
+                .filter(|it| it.region.start != bound)
+        });
+        let unsplit = BTreeSet::from_iter(unsplit.map(|it| it.region.id)).len() as u64;
+        let replicas = rule.replicas.or(Some(view.replicas_wanted));
+        let status = PlacementRuleStatus {
+            rule: Some(rule_to_proto(&PlacementRule {
+                replicas,
+                ..rule.clone()
+            })),
+            regions: unsplit,
+            regions_pending: unsplit,
+            leaders_elsewhere: 0,
+            obstacle: state.rule_obstacle(rule).unwrap_or_default(),
+        };
+        statuses.insert(&rule.prefix, status);
+    }
+    for region in view.regions.values() {
+        let Some(rule) = view.rules.of_region(&region.region) else {
+            continue;
+        };
+        let is_placed = region.voters().count() == view.voters_wanted(region) as usize
+            && region
+                .region
+                .peers
+                .iter()
+                .all(|it| cluster.is_allowed(region, it.store));
+        let is_led_there = rule.leaders.is_empty()
+            || region
+                .leader
+                .is_some_and(|it| cluster.is_preferred(region, it.store));
+        let status = statuses
+            .get_mut(&rule.prefix)
+            .expect("every rule has a status");
+        status.regions += 1;
+        status.regions_pending += u64::from(!is_placed);
+        status.leaders_elsewhere += u64::from(!is_led_there);
+    }
+    statuses.into_values().collect()
+}
