@@ -67,6 +67,11 @@ pub struct Args {
     #[arg(long, value_name = "MS")]
     pub(crate) founding_delay_ms: Option<u32>,
 
+    /// Location labels of this member. It leads if it can and `tinykv-ctl rule set --cluster --leaders`
+    /// names them
+    #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = parse_label)]
+    pub(crate) labels: Vec<(String, String)>,
+
     /// Offset added to every port
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) port_offset: u16,
@@ -330,6 +335,15 @@ fn fingerprint(members: &[InitialMember]) -> u64 {
         }
     }
     hash.max(1)
+}
+
+fn parse_label(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() && !value.is_empty() => {
+            Ok((key.to_owned(), value.to_owned()))
+        }
+        _ => Err(format!("expected KEY=VALUE, not `{text}`")),
+    }
 }
 
 fn parse_entry(entry: &str) -> Result<(String, String), Failure> {

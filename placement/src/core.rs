@@ -2,6 +2,7 @@
 //! registration and the services on top of a [`Platform`]. [`crate::process`] runs it as a process,
 //! and the simulator polls it as tasks.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -42,6 +43,8 @@ pub struct CoreParts {
     pub data_dir: PathBuf,
     /// Whether the data directory has never held a peer.
     pub is_new: bool,
+    /// The member's location.
+    pub labels: BTreeMap<String, String>,
 }
 
 /// A placement member. See the module documentation.
@@ -62,12 +65,14 @@ impl Core {
             identity,
             data_dir,
             is_new,
+            labels,
         } = parts;
         let group = Group::new(platform, state);
         let clients = MemberClients::new(&cluster, group.clone(), Arc::clone(&known_members));
         let clients = Arc::new(clients);
         let record = own_record(&cluster, identity);
-        let leader_loop = LeaderLoop::new(group.clone(), record.clone(), Arc::clone(&clients));
+        let leader_loop =
+            LeaderLoop::new(group.clone(), record.clone(), labels, Arc::clone(&clients));
         let succession = Arc::clone(&leader_loop.succession);
         let leader_loop = Arc::new(leader_loop);
         Core {

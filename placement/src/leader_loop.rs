@@ -7,7 +7,9 @@
 //! and resends orders.
 
 mod history;
+mod preference;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,6 +71,10 @@ pub(crate) struct LeaderLoop {
     member_clients: Arc<MemberClients>,
     /// This member's record, registered at the start of each leadership.
     member: MemberRecord,
+    /// This member's location.
+    pub(crate) labels: BTreeMap<String, String>,
+    /// The search for a preferred member in the current leadership.
+    preference: parking_lot::Mutex<preference::PreferenceCheck>,
     current: ArcSwapOption<Leadership>,
     /// Detects that placement was rebuilt without this member.
     pub(crate) succession: Arc<Succession>,
@@ -86,12 +92,15 @@ impl LeaderLoop {
     pub(crate) fn new(
         group: Group,
         member: MemberRecord,
+        labels: BTreeMap<String, String>,
         member_clients: Arc<MemberClients>,
     ) -> LeaderLoop {
         LeaderLoop {
             group,
             member_clients,
             member,
+            labels,
+            preference: parking_lot::Mutex::default(),
             current: ArcSwapOption::empty(),
             succession: Arc::default(),
             reserve_ids_lock: tokio::sync::Mutex::new(()),
@@ -474,6 +483,7 @@ impl LeaderLoop {
     fn end_leadership(&self, leadership: &Leadership) {
         tracing::info!(term = %leadership.term, "this member does not lead any more");
         self.current.store(None);
+        *self.preference.lock() = preference::PreferenceCheck::default();
         leadership.oracle.lock().end();
         leadership.ended.cancel();
         self.notify_leader_change();
@@ -492,6 +502,7 @@ impl LeaderLoop {
             pace = Activity::InProgress;
         }
         pace = pace.max(self.reconcile_members(leadership).await);
+        self.maybe_hand_over().await;
         let settings = *self.group.state().read().settings();
         let now = self.group.now();
         leadership.resend_orders(&settings, now);

@@ -146,6 +146,7 @@ impl Member {
             identity,
             data_dir: args.data_dir.clone(),
             is_new,
+            labels: args.labels.iter().cloned().collect(),
         });
         Ok(Member {
             server,

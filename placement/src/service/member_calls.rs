@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status};
 
 use super::members::known_members_to_proto;
 use super::{Leader, Service, to_millis, unavailable};
+use crate::convert::rules::labels_to_proto;
 use crate::membership::{RegistrationError, check_registration};
 use crate::readiness::SupportedVersions;
 use crate::state::{MemberRecord, Reply};
@@ -50,7 +51,7 @@ impl placement::members_server::Members for Service {
             has_data: group.state().read().cluster_id().is_some(),
             cluster_version_max: versions.known,
             cluster_version_required: versions.required,
-            labels: Vec::new(),
+            labels: labels_to_proto(leader_loop.labels.iter()),
         }))
     }
 

@@ -167,6 +167,7 @@ impl Member {
             identity: identity(id, Role::Placement, life),
             data_dir: PathBuf::new(),
             is_new,
+            labels: [].into(),
         });
         let service = core.service();
         let (answers, said) = mpsc::unbounded_channel();
