@@ -21,7 +21,7 @@ use crate::failure::Failure;
 use crate::global::Global;
 use crate::playground::{self, PlaygroundArgs, ReportFormat};
 use backups::{backup, clone, restore};
-use cluster::{config, log_level, member, operator, recover, region, simulate, store};
+use cluster::{config, log_level, member, operator, recover, region, rule, simulate, store};
 use diagnose::{check, doctor, explain, status, timeline, verify};
 use keys::{data, export, import, lifetime, txn, update, watch};
 use security::{auth, cert, profile, role, user};
@@ -121,6 +121,9 @@ enum Command {
     /// Show, drain and label stores
     #[command(subcommand)]
     Store(store::StoreCommand),
+    /// Place the replicas and leaders of the cluster or of a prefix
+    #[command(subcommand)]
+    Rule(rule::RuleCommand),
     /// Show and change cluster settings
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -217,6 +220,7 @@ impl Cli {
             Command::Operator(operator) => operator.run(global).await,
             Command::Member(member) => member.run(global).await,
             Command::Store(store) => store.run(global).await,
+            Command::Rule(rule) => rule.run(global).await,
             Command::Config(config) => config.run(global).await,
             Command::Cert(cert) => cert.run(global),
             Command::User(user) => user.run(global).await,

@@ -13,6 +13,7 @@ use tinykv_placement::feeds::Feeds;
 use tinykv_placement::integrity::Integrity;
 use tinykv_placement::network::Network;
 use tinykv_placement::problems::{self, Probe, Probes, Problem};
+use tinykv_placement::rules::RuleSummary;
 use tinykv_proto::placement::{
     OperatorStatus, OverviewRequest, OverviewResponse, RegionStatus, StoreStatus,
 };
@@ -331,7 +332,12 @@ impl Overview {
 }
 
 fn notes(answer: &OverviewResponse) -> Vec<String> {
-    let mut notes = Vec::new();
+    let pending = RuleSummary::all(answer)
+        .into_iter()
+        .filter(|it| it.is_possible && !it.is_met);
+    let mut notes = Vec::from_iter(
+        pending.map(|it| format!("{} is not met at present: {}", it.name, it.state)),
+    );
     let possible = answer.cluster_version_possible;
     if possible > answer.cluster_version {
         notes.push(format!(

@@ -13,6 +13,7 @@ pub(crate) mod operator;
 mod rebuild;
 pub(crate) mod recover;
 pub(crate) mod region;
+pub(crate) mod rule;
 pub(crate) mod scatter;
 pub(crate) mod simulate;
 pub(crate) mod store;

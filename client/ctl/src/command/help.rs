@@ -22,7 +22,10 @@ const GROUPS: [(&str, &str); 7] = [
         "Files and backups",
         "import export backup restore clone recover",
     ),
-    ("Cluster", "region store member operator config log-level"),
+    (
+        "Cluster",
+        "region store member operator rule config log-level",
+    ),
     ("Explanations", "explain simulate timeline scheduler"),
     ("Checks", "check verify bench"),
     ("Security", "cert user role auth"),

@@ -31,6 +31,8 @@ pub(crate) enum SimulateCommand {
         /// Store id or address
         id: StoreRef,
     },
+    /// Simulate setting a placement rule
+    Rule(super::rule::NewRule),
     /// Simulate changing a setting
     Set {
         /// Name of the setting, as shown by `config show`
@@ -55,6 +57,7 @@ impl SimulateCommand {
                 })
             }
             SimulateCommand::RemoveStore { id } => Change::RemoveStore(id.id(global).await?),
+            SimulateCommand::Rule(rule) => return rule.forecast(global).await,
             SimulateCommand::Set { name, value } => Change::Set(Setting { name, value }),
         };
         forecast(global, change).await

@@ -26,6 +26,7 @@ pub(super) struct Summary {
     absent_stores: Vec<u64>,
     regions: usize,
     kept_prefixes: usize,
+    placement_rules: usize,
     users: usize,
     roles: usize,
     is_authentication_enabled: bool,
@@ -53,6 +54,7 @@ impl Summary {
             absent_stores: plan.absent_stores.iter().map(|it| it.0).collect(),
             regions: state.routes().len(),
             kept_prefixes: state.kept_prefixes().iter().count(),
+            placement_rules: state.placement_rules().resolved().len(),
             users: policy.users.len(),
             roles: policy.roles.len(),
             is_authentication_enabled: policy.is_enabled,
@@ -108,7 +110,7 @@ impl fmt::Display for Summary {
         }
         writeln!(
             f,
-            "\nrecovered: {}, {}, {}, {}, settings, kept prefixes and the backup schedule",
+            "\nrecovered: {}, {}, {}, {}, settings, placement rules, kept prefixes and the backup schedule",
             count(self.stores, "store"),
             count(self.regions, "region"),
             count(self.users, "user"),
