@@ -239,6 +239,10 @@ impl<'a> HotBalancer<'a> {
         let (region, to) = (it.region, it.to.0);
         if it.moves_leader() && self.cluster.view.evicted.contains(&to) {
             Some(Rejection::Evicted)
+        } else if (it.moves_leader() && !self.cluster.rule_allows_leader(region, to))
+            || (!it.is_transfer() && !self.cluster.rule_allows_move(region, it.peer, to))
+        {
+            Some(Rejection::PlacementRule)
         } else if it.is_transfer() {
             (!it.moves_leader()).then_some(Rejection::HasPeer)
         } else if self.cluster.is_avoided(region.region.id, to) {

@@ -297,3 +297,22 @@ fn the_parts_merge_again_after_the_load_ends() {
     model.run(240);
     assert_eq!(model.cluster.view.regions.len() as u64, KEYS.start);
 }
+
+#[test]
+fn load_spreads_only_within_the_placement_rules() {
+    let mut model = Model::new(8, UNIFORM[2], 0);
+    let view = &mut model.cluster.view;
+    for (store, zone) in view.stores.values_mut().zip("abcabcdd".chars()) {
+        store.record.labels.insert("zone".into(), zone.into());
+    }
+    let rule = PlacementRule::parse("", 0, "zone=a", "zone=a,zone=b,zone=c");
+    view.rules = std::sync::Arc::new([rule].into_iter().collect());
+    model.run(60);
+    model.assert_stable(0);
+    for (StoreId(store), counts) in model.cluster.view.store_counts() {
+        assert_eq!(
+            (counts.leaders > 0, counts.regions > 0),
+            ([1, 4].contains(&store), store <= 6)
+        );
+    }
+}
