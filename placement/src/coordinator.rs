@@ -231,7 +231,7 @@ impl Coordinator {
         settings: &Settings,
         now: Duration,
     ) -> ReportOutcome {
-        let splits = self.view.operators.values().filter(|operator| {
+        let splits = self.view.operators.splits().filter(|operator| {
             let split = matches!(operator.remaining_steps().first(), Some(Step::Split { .. }));
             // Only operators whose region has split are waiting. The others would repeat an order.
             split

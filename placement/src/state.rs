@@ -207,8 +207,13 @@ impl State {
 
     /// Returns whether a store cannot leave because too few others would remain for the replicas.
     pub fn is_needed(&self, id: StoreId) -> bool {
-        self.serving_stores().any(|store| store.id == id)
-            && self.serving_stores().count() <= self.replicas_wanted() as usize
+        self.stores
+            .get(&id)
+            .is_some_and(|it| it.life == StoreLifecycle::Serving)
+            && self
+                .serving_stores()
+                .nth(self.replicas_wanted() as usize)
+                .is_none()
     }
 
     /// Returns the stores that are neither draining nor tombstones.
@@ -226,8 +231,10 @@ impl State {
     /// Returns the number of voters of a region without a rule: the configured count, or fewer
     /// if there are not enough serving stores.
     pub fn replicas_wanted(&self) -> u32 {
-        let serving = u32::try_from(self.serving_stores().count()).unwrap_or(u32::MAX);
-        self.settings.replica_count.min(serving).max(1)
+        let serving = self
+            .serving_stores()
+            .take(self.settings.replica_count as usize);
+        serving.count().max(1) as u32
     }
 
     /// Returns the command that must be replicated before these region descriptions are accepted.

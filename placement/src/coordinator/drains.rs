@@ -67,9 +67,11 @@ impl Drains {
                 regions,
                 empty_since: None,
             });
-            if state.region_on(store).is_some() || is_target(view, store) {
+            if regions > 0 || is_target(view, store) {
                 drain.empty_since = None;
-            } else if now.saturating_sub(*drain.empty_since.get_or_insert(now)) >= EMPTY_TIME_MIN {
+            } else if now.saturating_sub(*drain.empty_since.get_or_insert(now)) >= EMPTY_TIME_MIN
+                && state.region_on(store).is_none()
+            {
                 gone.push(store);
             }
         }

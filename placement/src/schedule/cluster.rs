@@ -35,6 +35,13 @@ impl<'a> Cluster<'a> {
         self.view.store_state(store, self.settings, self.now)
     }
 
+    /// See [`crate::view::Reachability::is_unreachable`].
+    pub(super) fn is_unreachable(self, store: StoreId) -> bool {
+        self.view
+            .reachability
+            .is_unreachable(store, &self.view.regions, self.now)
+    }
+
     /// See [`ClusterModel::is_in_cooldown`].
     pub(super) fn is_in_cooldown(self, region: &RegionView) -> bool {
         self.view.is_in_cooldown(region, self.settings, self.now)

@@ -141,7 +141,7 @@ struct Checker<'a> {
     load: BTreeMap<StoreId, Counts>,
     additions: PendingAdditions<'a>,
     locations: Locations<'a>,
-    /// Stores that most other stores cannot reach.
+    /// Stores that are up, and that most other stores cannot reach.
     out_of_reach: BTreeSet<StoreId>,
 }
 
@@ -154,8 +154,11 @@ impl<'a> Checker<'a> {
             locations: Locations::new(cluster),
             out_of_reach: cluster
                 .view
-                .reachability
-                .unreachable_stores(cluster.view.regions.values(), cluster.now),
+                .stores
+                .keys()
+                .copied()
+                .filter(|it| cluster.state(*it) == StoreState::Up && cluster.is_unreachable(*it))
+                .collect(),
         }
     }
 
@@ -192,8 +195,11 @@ impl<'a> Checker<'a> {
         let leaves = !stays
             || !self.cluster.is_allowed(region, learner.store)
             || self.cluster.state(learner.store) == StoreState::Down;
-        let is_cut = self.is_out_of_reach(region, learner.store);
-        let lost = leaves || (is_cut && self.has_alternative(region, learner.store));
+        let is_cut = || {
+            self.is_out_of_reach(region, learner.store)
+                || self.cluster.is_unreachable(learner.store)
+        };
+        let lost = leaves || (is_cut() && self.has_alternative(region, learner.store));
         if voter_missing && !lost && !damaged {
             let action = Action::PromoteLearner {
                 peer: learner.id,

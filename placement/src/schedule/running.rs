@@ -1,10 +1,10 @@
 //! The running operators. Each region has at most one, and a merge occupies two regions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tinykv_raft::GroupId;
 
-use super::Operator;
+use super::{Action, Operator};
 
 /// The running operators, keyed by the region whose leader receives their orders. A lookup by
 /// region also finds a merge that targets it.
@@ -13,6 +13,8 @@ pub struct Operators {
     by_region: BTreeMap<GroupId, Operator>,
     /// Maps the target of each merge to its source, which is the operator's key.
     targets: BTreeMap<GroupId, GroupId>,
+    /// The regions whose operator is a split.
+    splits: BTreeSet<GroupId>,
 }
 
 impl Operators {
@@ -37,6 +39,9 @@ impl Operators {
             assert!(!self.contains_key(&target), "{target} is busy");
             self.targets.insert(target, source);
         }
+        if matches!(operator.action, Action::Split { .. }) {
+            self.splits.insert(source);
+        }
         let before = self.by_region.insert(source, operator);
         assert!(before.is_none(), "{source} is busy with {before:?}");
     }
@@ -44,6 +49,7 @@ impl Operators {
     /// Removes and returns the operator that sends orders to this region's leader.
     pub fn take(&mut self, region: GroupId) -> Option<Operator> {
         let operator = self.by_region.remove(&region)?;
+        self.splits.remove(&region);
         if let Some(target) = operator.action.target() {
             self.targets.remove(&target);
         }
@@ -53,6 +59,11 @@ impl Operators {
     /// Returns all operators, ordered by region.
     pub fn values(&self) -> impl Iterator<Item = &Operator> {
         self.by_region.values()
+    }
+
+    /// Returns the operators that split their region.
+    pub fn splits(&self) -> impl Iterator<Item = &Operator> {
+        self.splits.iter().map(|it| &self.by_region[it])
     }
 
     /// Returns all operators with their regions.

@@ -128,15 +128,12 @@ impl StoreLoads {
             counts: BTreeMap::new(),
             excluded: Vec::new(),
         };
-        let out_of_reach = cluster
-            .view
-            .reachability
-            .unreachable_stores(cluster.view.regions.values(), cluster.now);
+
         for (store, known) in &cluster.view.stores {
             let silent = known.silence(cluster.now) > SILENCE_MAX;
             let why = if silent || cluster.state(*store) != StoreState::Up {
                 Some(Rejection::NotUp)
-            } else if out_of_reach.contains(store) {
+            } else if cluster.is_unreachable(*store) {
                 Some(Rejection::Unreachable)
             } else if let Some(why) = why_ineligible(&known.stats) {
                 Some(why)

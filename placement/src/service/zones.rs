@@ -15,21 +15,26 @@ pub(crate) fn zones(view: &ClusterModel, settings: &Settings) -> Vec<Zone> {
         .iter()
         .map(|level| stores_by_label(view, level.name()));
     let zones = levels.find(|zones| zones.len() > 1).unwrap_or_default();
-    let zones = zones.into_iter().map(|(name, stores)| {
-        let majorities = view.regions.values().filter(|region| {
-            let here = region
-                .voters()
-                .filter(|it| stores.contains(&it.store.0))
-                .count();
-            here > 1 && 2 * here > region.voters().count()
-        });
-        Zone {
-            name,
-            majorities: majorities.count() as u64,
-            stores,
+    let mut zones = Vec::from_iter(zones.into_iter().map(|(name, stores)| Zone {
+        name,
+        stores,
+        majorities: 0,
+    }));
+    let mut positions = BTreeMap::new();
+    for (position, zone) in zones.iter().enumerate() {
+        positions.extend(zone.stores.iter().map(|it| (StoreId(*it), position)));
+    }
+    let mut located = Vec::new();
+    for region in view.regions.values() {
+        located.clear();
+        located.extend(region.voters().map(|it| positions.get(&it.store).copied()));
+        located.sort_unstable();
+        let mut groups = located.chunk_by(PartialEq::eq);
+        if let Some([Some(position), _, ..]) = groups.find(|it| 2 * it.len() > located.len()) {
+            zones[*position].majorities += 1;
         }
-    });
-    zones.collect()
+    }
+    zones
 }
 
 /// Returns the approximate bytes of committed log that the replicas of each store lack.

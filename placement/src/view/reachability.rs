@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tinykv_replica::StoreId;
 
-use super::RegionView;
+use super::RegionTable;
 
 /// Time after which a report of an unreachable store expires.
 const REPORT_TTL: Duration = Duration::from_secs(10);
@@ -29,6 +29,8 @@ pub struct UnreachableReport {
 pub struct Reachability {
     /// The latest report and its time, keyed by the unreachable store and the reporting store.
     reports: BTreeMap<(StoreId, StoreId), (UnreachableReport, Duration)>,
+    /// The stores in the latest report of each store.
+    reported: BTreeMap<StoreId, Vec<StoreId>>,
 }
 
 impl Reachability {
@@ -39,8 +41,10 @@ impl Reachability {
         unreached: &[UnreachableReport],
         now: Duration,
     ) {
-        self.reports
-            .retain(|(_, by), (_, at)| *by != from && *at + REPORT_TTL > now);
+        let stores = unreached.iter().map(|it| it.store).collect();
+        for store in self.reported.insert(from, stores).unwrap_or_default() {
+            self.reports.remove(&(store, from));
+        }
         for it in unreached {
             self.reports.insert((it.store, from), (it.clone(), now));
         }
@@ -69,36 +73,14 @@ impl Reachability {
         told.map(|((_, from), (unreached, _))| (*from, unreached))
     }
 
-    /// Returns the stores that are unreachable from most of the stores that need to contact them.
-    pub fn unreachable_stores<'a>(
-        &self,
-        regions: impl Iterator<Item = &'a RegionView>,
-        now: Duration,
-    ) -> BTreeSet<StoreId> {
-        let mut cut: BTreeMap<StoreId, usize> = BTreeMap::new();
-        for ((store, _), (_, at)) in &self.reports {
-            if *at + REPORT_TTL > now {
-                *cut.entry(*store).or_default() += 1;
-            }
-        }
-        if cut.is_empty() {
-            return BTreeSet::new();
-        }
-        let mut reached = BTreeSet::new();
-        for region in regions {
-            let Some(leader) = region.leader else {
-                continue;
-            };
-            let others = region.region.peers.iter();
-            let current =
-                others.filter(|peer| peer.id != leader.id && region.is_caught_up(peer.id));
-            reached.extend(current.map(|peer| (peer.store, leader.store)));
-        }
-        let reaching = |store| reached.iter().filter(|(to, _)| *to == store).count();
-        let most = cut
-            .into_iter()
-            .filter(|(store, cut)| *cut > reaching(*store));
-        most.map(|(store, _)| store).collect()
+    /// Returns whether a store is unreachable from most of the stores that need to contact it.
+    pub fn is_unreachable(&self, store: StoreId, regions: &RegionTable, now: Duration) -> bool {
+        let (cut, mut reaching) = (self.reports_about(store, now).count(), BTreeSet::new());
+        let mut leaders = regions.on_store(store).filter_map(|region| {
+            let (leader, peer) = (region.leader?, region.region.peer_on(store)?);
+            (peer.id != leader.id && region.is_caught_up(peer.id)).then_some(leader.store)
+        });
+        cut > 0 && !leaders.any(|leader| reaching.insert(leader) && reaching.len() >= cut)
     }
 }
 

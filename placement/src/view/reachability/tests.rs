@@ -60,10 +60,11 @@ fn a_store_is_unreachable_if_most_stores_cannot_reach_it() {
         view.on_store_heartbeat(StoreId(from), stats, &settings, at * SECOND);
     };
     let out_of_reach = |view: &ClusterView, at: u32| {
-        let stores = view
-            .reachability
-            .unreachable_stores(view.regions.values(), at * SECOND);
-        stores.into_iter().map(|store| store.0).collect::<Vec<_>>()
+        let stores = view.stores.keys().filter(|it| {
+            view.reachability
+                .is_unreachable(**it, &view.regions, at * SECOND)
+        });
+        stores.map(|store| store.0).collect::<Vec<_>>()
     };
     view.on_region_heartbeat(report(), 100 * SECOND)
         .expect("not stale");
