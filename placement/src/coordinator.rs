@@ -33,7 +33,7 @@ use crate::schedule::{
     Action, CancelCause, Decision, DrainBacklog, EndedOperator, ManualRefusal, ManualRequest,
     Operator, OperatorIds, OperatorOutcome, Order, Progress, Rule, Step, backlog, decide, plan,
 };
-use crate::schedule::{Cluster, ClusterModel, LoadSplit, LoadSplits};
+use crate::schedule::{Cluster, ClusterModel, LoadSplit, LoadSplits, WINDOW_REGIONS};
 use crate::state::{Settings, State};
 use crate::view::{ClusterView, RegionReport, StaleTerm, StoreState, StoreStats};
 
@@ -63,6 +63,8 @@ pub struct Coordinator {
     tombstones: TombstoneCollector,
     /// Whether an event since the last plan calls for a new one.
     replan: bool,
+    /// The number of regions that no plan has examined since the last such event.
+    unexamined: usize,
     /// The time of the last plan.
     planned_at: Duration,
     /// The splits by load that the last plan requests.
@@ -89,6 +91,7 @@ impl Coordinator {
             drains: Drains::default(),
             tombstones: TombstoneCollector::default(),
             replan: true,
+            unexamined: 0,
             planned_at: now,
             load_splits: LoadSplits::new(),
         }
@@ -256,16 +259,20 @@ impl Coordinator {
 
     /// Returns whether an event since the last plan calls for a new one.
     pub fn wants_plan(&self) -> bool {
-        self.replan
+        self.replan || self.unexamined > 0
     }
 
     /// Returns new decisions if a plan is due. Work that is already in progress is not included.
     pub fn plan_if_due(&mut self, settings: &Settings, now: Duration) -> Vec<Decision> {
         let due = now.saturating_sub(self.planned_at) >= PLAN_INTERVAL;
-        if !self.replan && !due {
+        if !self.wants_plan() && !due {
             return Vec::new();
         }
-        self.replan = false;
+        if std::mem::take(&mut self.replan) {
+            self.unexamined = self.view.regions.len();
+        }
+        self.unexamined = self.unexamined.saturating_sub(WINDOW_REGIONS);
+        self.view.advance_patrol(now);
         self.planned_at = now;
         let planned = plan(&self.view, settings, now);
         self.end_scattering(&planned, settings, now);

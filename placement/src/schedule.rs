@@ -28,6 +28,7 @@ mod model;
 mod notes;
 mod operator;
 mod order;
+mod patrol;
 mod prefer_leaders;
 mod reason;
 mod replicas;
@@ -61,6 +62,7 @@ pub use merging::Merge;
 pub use model::ClusterModel;
 pub use operator::{EndedOperator, Operator, OperatorIds};
 pub use order::{CancelCause, Change, OperatorOutcome, Order, Progress};
+pub(crate) use patrol::WINDOW_REGIONS;
 pub use reason::{Fact, Neighbour, Reason, RejectedStore, Rejection, Rule};
 pub(crate) use replicas::blocked_repairs;
 pub use running::Operators;
@@ -72,6 +74,9 @@ pub(crate) use cluster::Cluster;
 
 /// Maximum number of concurrent operators in the cluster.
 const OPERATORS_MAX: usize = 64;
+
+/// Maximum number of decisions in one plan.
+const DECISIONS_MAX: usize = 64;
 
 /// An action on a region, with its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,7 +173,7 @@ type Planner = fn(Cluster<'_>, &[Decision], usize) -> Vec<Decision>;
 ///
 /// A region gets at most one decision. It gets none while it has a running operator, has no known
 /// leader, is in a joint configuration, or is in the hands-off period after a manual operator. The
-/// cost is linear in the number of regions, times the few planned moves.
+/// cost is linear in the number of stores, because a plan examines only a window of the regions.
 pub fn plan(view: &ClusterModel, settings: &Settings, now: Duration) -> Vec<Decision> {
     let cluster = Cluster::new(view, settings, now);
     let room = OPERATORS_MAX.saturating_sub(view.operators.len());

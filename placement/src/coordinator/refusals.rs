@@ -59,12 +59,10 @@ impl Coordinator {
 
     /// Records the blocked repairs. A repair is recorded again only when its reasons change.
     pub(crate) fn record_blocked_repairs(&mut self, settings: &Settings, at: Duration) {
-        let found: Vec<_> = blocked_repairs(
-            Cluster::new(&self.view, settings, at),
-            self.view.regions.values(),
-        )
-        .take(BLOCKED_MAX)
-        .collect();
+        let found: Vec<_> =
+            blocked_repairs(Cluster::new(&self.view, settings, at), self.view.window())
+                .take(BLOCKED_MAX)
+                .collect();
         for (id, reason) in found {
             if self
                 .refusals

@@ -54,7 +54,7 @@ impl<'a> Balancer<'a> {
         if self.store_pairs().is_empty() {
             return;
         }
-        for region in self.cluster.view.regions.values() {
+        for region in self.cluster.view.window() {
             if let Some(leader) = region.leader.filter(|_| self.is_settled(region)) {
                 self.settled.entry(leader.store).or_default().push(region);
             }

@@ -92,7 +92,7 @@ impl<'a> Balancer<'a> {
         }
         let heat = HotThreshold::new(self.cluster);
         let fits = |region: &&RegionView| self.can_move(region);
-        let regions: Vec<&RegionView> = self.cluster.view.regions.values().filter(fits).collect();
+        let regions: Vec<&RegionView> = self.cluster.view.window().filter(fits).collect();
         for led in [false, true] {
             for region in &regions {
                 for peer in region.voters() {

@@ -54,7 +54,11 @@ pub fn backlog(
         moving: u32::try_from(moving).unwrap_or(u32::MAX),
         blocked_by: heartbeat_blocker(cluster, store)
             .into_iter()
-            .chain(idle.filter_map(|known| region_blocker(cluster, known)))
+            .chain(
+                cluster
+                    .limit_searches(idle)
+                    .filter_map(|known| region_blocker(cluster, known)),
+            )
             .take(BLOCKED_MAX)
             .collect(),
     }

@@ -17,7 +17,7 @@ use super::ClusterModel;
 use super::cluster::Cluster;
 use super::reason::{Fact, RejectedStore, Rejection, Rule};
 use super::store_loads::{StoreLoads, collect_decisions};
-use super::{Action, Decision};
+use super::{Action, Decision, WINDOW_REGIONS};
 use crate::state::Settings;
 use crate::view::RegionView;
 
@@ -32,7 +32,14 @@ pub(super) fn plan(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> V
     }
     let planned: BTreeSet<GroupId> = planned.iter().map(|decision| decision.region).collect();
     let mut evictor = Evictor::new(cluster);
-    let mut regions = cluster.view.regions.values();
+    let must_evict = |store| must_evict_leaders(cluster.view, store);
+    let is_led_there = |region: &&RegionView| region.leader.is_some_and(|it| must_evict(it.store));
+    let urgent = cluster
+        .regions_on(must_evict)
+        .take(WINDOW_REGIONS)
+        .filter(is_led_there);
+    let mut regions =
+        cluster.limit_searches(cluster.window_and(urgent).into_iter().filter(is_led_there));
     let max = cluster.settings.transfers_max as usize;
     collect_decisions(cluster, Rule::EvictLeaders, max, room, || {
         regions.find_map(|region| {
@@ -60,7 +67,10 @@ pub fn eviction_blockers(
         region.leader.is_some_and(|leader| leader.store == store)
             && !view.operators.contains_key(&region.region.id)
     });
-    led.filter_map(|region| evictor.blocker(region))
+    evictor
+        .cluster
+        .limit_searches(led)
+        .filter_map(|region| evictor.blocker(region))
         .take(BLOCKED_MAX)
         .collect()
 }

@@ -10,9 +10,9 @@ use std::time::Duration;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::Peer;
 
-use super::ClusterModel;
 use super::operator::replicas_copied;
 use super::{Cluster, Decision, EndedOperator, Operator, OperatorIds, OperatorOutcome, Step, plan};
+use super::{ClusterModel, WINDOW_REGIONS};
 use crate::state::Settings;
 use crate::view::MANUAL_COOLDOWN;
 use crate::view::{Flow, StoreState};
@@ -78,7 +78,10 @@ impl Simulation {
         self.view.scattering.clear();
         self.clear_transient_state();
         let mut last_work = self.now;
-        for _ in 0..WORK_MAX / self.view.regions.len().max(200) {
+        // An idle scheduler examines one window a second.
+        let quiet = MANUAL_COOLDOWN
+            + Duration::from_secs((self.view.regions.len() / WINDOW_REGIONS) as u64);
+        for _ in 0..WORK_MAX / self.view.regions.len().clamp(200, WINDOW_REGIONS) {
             plan(&self.view, &self.settings, self.now)
                 .into_iter()
                 .for_each(|decision| self.begin(decision));
@@ -93,7 +96,7 @@ impl Simulation {
                     self.advance(end);
                     last_work = self.now;
                 }
-                None if self.now > last_work + MANUAL_COOLDOWN => return true,
+                None if self.now > last_work + quiet => return true,
                 None => self.advance(self.now + Duration::from_secs(1)),
             }
         }
@@ -162,6 +165,7 @@ impl Simulation {
             }
         }
         self.now = to;
+        self.view.advance_patrol(to);
         let over: Vec<GroupId> = self
             .view
             .operators

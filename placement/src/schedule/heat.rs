@@ -35,8 +35,7 @@ pub(super) struct HotThreshold {
 impl HotThreshold {
     pub(super) fn new(cluster: Cluster<'_>) -> HotThreshold {
         let (view, now) = (cluster.view, cluster.now);
-        let works = view.regions.values().map(|it| it.flow.work(now).leader);
-        let total = works.fold(0, u64::saturating_add);
+        let total = view.regions.leader_work_kib().saturating_mul(1 << 10);
         let is_active = cluster.settings.hot_limit > 0 && total >= CLUSTER_WORK_MIN;
         let work_min = is_active.then(|| {
             let stores = view.stores.values();

@@ -43,7 +43,7 @@ pub(super) fn spread(cluster: Cluster<'_>, planned: &[Decision], room: usize) ->
         return Vec::new();
     }
     let mut sources: BTreeMap<StoreId, Vec<_>> = BTreeMap::new();
-    for region in cluster.view.regions.values() {
+    for region in cluster.window_and(cluster.view.regions.busiest()) {
         if heat.is_hot(region)
             && region.flow.work(cluster.now).sustained_for >= SUSTAINED_MIN
             && cluster.is_settled(region)
@@ -68,25 +68,29 @@ pub(super) fn spread(cluster: Cluster<'_>, planned: &[Decision], room: usize) ->
     collect_decisions(cluster, Rule::HotRegion, max, room, || balancer.next())
 }
 
-/// Returns the work of the region's leader and of each follower, in KiB per second.
-fn work_kib(region: &RegionView, now: Duration) -> [u32; 2] {
-    let work = region.flow.work(now);
-    [work.leader, work.follower].map(|bytes| u32::try_from(bytes >> 10).unwrap_or(u32::MAX))
-}
-
 /// Returns the load of each eligible store as it will be once the running operators finish.
 fn store_loads(cluster: Cluster<'_>) -> StoreLoads {
     let mut loads = StoreLoads::from_counts(cluster, &BTreeMap::new(), |_| 0);
-    let mut stores = Vec::new();
-    for (id, region) in cluster.view.regions.iter() {
-        let [leading, following] = work_kib(region, cluster.now);
-        if leading == 0 {
+    for (store, load) in &mut loads.counts {
+        *load = u32::try_from(cluster.view.regions.store_work_kib(*store)).unwrap_or(u32::MAX);
+    }
+    for (id, operator) in cluster.view.operators.iter() {
+        let Some(region) = cluster.view.regions.get(id) else {
             continue;
-        }
+        };
+        let [leading, following] = region.flow.last_work().kib();
+        let mut change = |stores: &[StoreId], leader, by: fn(u32, u32) -> u32| {
+            for store in stores {
+                if let Some(load) = loads.counts.get_mut(store) {
+                    let leads = leader == Some(*store);
+                    *load = by(*load, if leads { leading } else { following });
+                }
+            }
+        };
         let mut leader = region.leader.map(|it| it.store);
-        stores.extend(region.region.peers.iter().map(|it| it.store));
-        let operator = cluster.view.operators.get(id).filter(|it| it.region == *id);
-        for step in operator.iter().flat_map(|it| it.remaining_steps()) {
+        let mut stores = Vec::from_iter(region.region.peers.iter().map(|it| it.store));
+        change(&stores, leader, u32::saturating_sub);
+        for step in operator.remaining_steps() {
             match step {
                 Step::AddLearner { store, .. } if !stores.contains(store) => stores.push(*store),
                 Step::Remove { store, .. } => stores.retain(|it| it != store),
@@ -94,12 +98,7 @@ fn store_loads(cluster: Cluster<'_>) -> StoreLoads {
                 _ => {}
             }
         }
-        for store in stores.drain(..) {
-            if let Some(load) = loads.counts.get_mut(&store) {
-                let leads = leader == Some(store);
-                *load = load.saturating_add(if leads { leading } else { following });
-            }
-        }
+        change(&stores, leader, u32::saturating_add);
     }
     loads
 }
@@ -142,7 +141,7 @@ impl Move<'_> {
 
     /// Returns the load that passes from the source to the target.
     fn load(&self, now: Duration) -> u32 {
-        let [leading, following] = work_kib(self.region, now);
+        let [leading, following] = self.region.flow.work(now).kib();
         match (self.moves_leader(), self.is_transfer()) {
             (true, true) => leading - following,
             (true, false) => leading,

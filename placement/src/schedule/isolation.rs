@@ -27,13 +27,19 @@ pub(super) fn improve(cluster: Cluster<'_>, planned: &[Decision], room: usize) -
         return Vec::new();
     }
     let planned: BTreeSet<GroupId> = planned.iter().map(|decision| decision.region).collect();
+    let domains = locations.domain_counts(cluster);
+    let close = cluster
+        .view
+        .window()
+        .filter(|it| !locations.is_spread_evenly(it, domains) && cluster.is_settled(it));
+    let mut regions = cluster.limit_searches(close);
     let mut mender = IsolationPlanner {
         cluster,
         locations,
         loads: StoreLoads::new(cluster, |held| held.regions),
         additions: PendingAdditions::new(cluster),
     };
-    let mut regions = cluster.view.regions.values();
+
     collect_decisions(cluster, Rule::BadIsolation, MOVES_MAX, room, || {
         regions.find_map(|region| {
             let busy = planned.contains(&region.region.id);
@@ -52,9 +58,6 @@ struct IsolationPlanner<'a> {
 
 impl IsolationPlanner<'_> {
     fn next(&mut self, region: &RegionView) -> Option<Decision> {
-        if !self.cluster.is_settled(region) {
-            return None;
-        }
         let mut close: Vec<(Closeness, bool, Peer)> = region
             .voters()
             .map(|peer| {

@@ -4,13 +4,13 @@
 //! label counts as the same location. Closeness is compared by the number of replicas that share
 //! the widest level, then the next level, and so on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tinykv_replica::{Peer, StoreId};
 
 use super::cluster::Cluster;
 use crate::state::LEVELS_MAX;
-use crate::view::RegionView;
+use crate::view::{RegionView, StoreState};
 
 /// The number of other replicas that share each level with a store, widest level first. Lower is
 /// better.
@@ -69,6 +69,39 @@ impl<'a> Locations<'a> {
             }
         }
         closeness
+    }
+
+    /// Returns the number of locations with a running store on each level.
+    pub(super) fn domain_counts(&self, cluster: Cluster<'_>) -> [usize; LEVELS_MAX] {
+        let running = self
+            .stores
+            .iter()
+            .filter(|(id, _)| matches!(cluster.state(**id), StoreState::Up | StoreState::Offline));
+        let places = Vec::from_iter(BTreeSet::from_iter(running.map(|(_, place)| place)));
+        std::array::from_fn(|level| {
+            places
+                .chunk_by(|one, next| one[..=level] == next[..=level])
+                .count()
+                .max(1)
+        })
+    }
+
+    /// Returns whether the voters share each level no more than an even spread over its locations does.
+    /// No move can then improve them.
+    pub(super) fn is_spread_evenly(
+        &self,
+        region: &RegionView,
+        domains: [usize; LEVELS_MAX],
+    ) -> bool {
+        let (mut pairs, mut pairs_min) = ([0; LEVELS_MAX], [0; LEVELS_MAX]);
+        for (earlier, peer) in region.voters().enumerate() {
+            let closeness = self.closeness(peer.store, region.voters().take(earlier));
+            for level in 0..self.levels {
+                pairs[level] += usize::from(closeness[level]);
+                pairs_min[level] += earlier / domains[level];
+            }
+        }
+        pairs == pairs_min
     }
 
     /// Returns whether moving the peer to `to` would bring it closer to its region's other voters.

@@ -23,6 +23,7 @@ use tinykv_replica::StoreId;
 
 use super::cluster::Cluster;
 use super::heat::HotThreshold;
+use super::locations::Locations;
 use super::merging::{combined_size, has_split_headroom, lowest_split_thresholds, required_moves};
 use super::reason::{Fact, Neighbour, Reason, Rejection, Rule};
 use super::store_loads::{PendingAdditions, collect_decisions, why_ineligible};
@@ -46,7 +47,7 @@ type Cost = (usize, u64);
 
 struct Merger<'a> {
     cluster: Cluster<'a>,
-    /// All regions in key order.
+    /// The small regions of the window, in key order.
     regions: Vec<&'a RegionView>,
     /// Number of regions examined so far.
     examined: usize,
@@ -56,13 +57,15 @@ struct Merger<'a> {
     merges: BTreeMap<StoreId, u32>,
     additions: PendingAdditions<'a>,
     heat: HotThreshold,
+    locations: Locations<'a>,
     /// The lowest thresholds at which any store splits a region.
     splits: SplitThresholds,
 }
 
 impl<'a> Merger<'a> {
     fn new(cluster: Cluster<'a>, planned: &[Decision]) -> Merger<'a> {
-        let mut regions: Vec<&RegionView> = cluster.view.regions.values().collect();
+        let small = |it: &&RegionView| it.stats.size_bytes <= cluster.settings.merge_size_max();
+        let mut regions = Vec::from_iter(cluster.view.window().filter(small));
         regions.sort_by(|one, other| one.region.start.cmp(&other.region.start));
         let mut merger = Merger {
             cluster,
@@ -72,11 +75,14 @@ impl<'a> Merger<'a> {
             merges: BTreeMap::new(),
             additions: PendingAdditions::new(cluster),
             heat: HotThreshold::new(cluster),
+            locations: Locations::new(cluster),
             splits: lowest_split_thresholds(cluster.view),
         };
         for operator in cluster.view.operators.values() {
-            let about = [Some(operator.region), operator.action.target()];
-            if let [Some(source), Some(target)] = about.map(|id| cluster.view.regions.get(&id?)) {
+            if let Some(target) = operator.action.target()
+                && let [Some(source), Some(target)] =
+                    [operator.region, target].map(|id| cluster.view.regions.get(&id))
+            {
                 merger.record_merge(source, target);
             }
         }
@@ -97,14 +103,10 @@ impl<'a> Merger<'a> {
     }
 
     fn merge(&mut self, source: &RegionView) -> Option<Decision> {
-        let at = self.examined - 1;
-        let beside = [at.checked_sub(1), Some(at + 1)];
-        let beside = beside.into_iter().flatten();
-        let beside: Vec<&RegionView> = beside
-            .filter_map(|at| self.regions.get(at).copied())
-            .collect();
-        let judged = beside
-            .into_iter()
+        let view = self.cluster.view;
+        let judged = view
+            .regions
+            .neighbours(source)
             .map(|known| (self.merge_cost(source, known), known));
         let judged: Vec<(Result<Cost, Rejection>, &RegionView)> = judged.collect();
         let possible = judged.iter();
@@ -245,7 +247,7 @@ impl<'a> Merger<'a> {
         source: &RegionView,
         target: &RegionView,
     ) -> Vec<(tinykv_replica::Peer, StoreId)> {
-        required_moves(self.cluster, &source.region, &target.region)
+        required_moves(&self.locations, &source.region, &target.region)
     }
 
     /// Returns the stores involved in a merge.

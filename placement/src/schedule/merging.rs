@@ -107,11 +107,10 @@ impl Merge {
 /// Returns the moves that put the source's peers on the target's stores. Peers and stores are
 /// paired so that the replicas stay as far apart as possible in between.
 pub(super) fn required_moves(
-    cluster: Cluster<'_>,
+    locations: &Locations<'_>,
     source: &Region,
     target: &Region,
 ) -> Vec<(Peer, StoreId)> {
-    let locations = Locations::new(cluster);
     let mut staying = source.peers.clone();
     let mut leaving = source.peers.clone();
     leaving.retain(|peer| target.peer_on(peer.store).is_none());

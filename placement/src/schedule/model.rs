@@ -3,6 +3,7 @@
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
+use super::patrol::Patrol;
 use super::{Cluster, Operators};
 use crate::state::Settings;
 use crate::view::{ClusterView, RegionView};
@@ -13,6 +14,7 @@ pub struct ClusterModel {
     view: ClusterView,
     /// The running operators. By construction, each region has at most one.
     pub operators: Operators,
+    pub(super) patrol: Patrol,
 }
 
 impl ClusterModel {
@@ -21,6 +23,7 @@ impl ClusterModel {
         ClusterModel {
             view,
             operators: Operators::default(),
+            patrol: Patrol::default(),
         }
     }
 

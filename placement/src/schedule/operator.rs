@@ -13,6 +13,7 @@ use tinykv_replica::{Peer, StoreId};
 
 use super::ClusterModel;
 use super::cluster::Cluster;
+use super::locations::Locations;
 use super::merging::{self, Merge};
 use super::order::{CancelCause, OperatorOutcome, Order, Progress};
 use super::reason::{Reason, Rule};
@@ -330,7 +331,7 @@ fn plan_steps(
         }],
         Action::Merge { target } => {
             let (source, target) = (&region.region, &cluster.view.regions.get(target)?.region);
-            let moves = merging::required_moves(cluster, source, target);
+            let moves = merging::required_moves(&Locations::new(cluster), source, target);
             let ids = (new_peer.0..).map(PeerId);
             let moves = moves.into_iter().zip(ids);
             let steps = moves.flat_map(|((old, to), id)| {

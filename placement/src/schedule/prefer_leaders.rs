@@ -71,7 +71,7 @@ pub(super) fn place(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
     let mut loads = StoreLoads::new(cluster, |held| held.regions);
     loads.exclude_evicted(cluster.view);
     let (locations, mut additions) = (Locations::new(cluster), PendingAdditions::new(cluster));
-    let mut decisions = regions.into_iter().filter_map(|region| {
+    let mut decisions = cluster.limit_searches(regions).filter_map(|region| {
         // The peer on the fullest store makes way, if the distances allow it.
         let leaving = |to| match why_unfit(cluster, region, to).or(additions.why_at_limit(to)) {
             Some(why) => Err(why),
@@ -116,7 +116,7 @@ pub(super) fn place(cluster: Cluster<'_>, planned: &[Decision], room: usize) -> 
 
 /// Returns the idle regions that have been led from another than a preferred store for some time.
 fn led_elsewhere<'a>(cluster: Cluster<'a>, planned: &[Decision]) -> Vec<&'a RegionView> {
-    let regions = cluster.view.regions.values().filter(|region| {
+    let regions = cluster.view.window().filter(|region| {
         let id = region.region.id;
         region
             .leader

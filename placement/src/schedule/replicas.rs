@@ -35,20 +35,27 @@ use super::{Action, Decision};
 use crate::state::StoreLifecycle;
 use crate::view::{Counts, RegionView, StoreState};
 
-/// Checks every region and returns at most `room` decisions.
+/// Checks the window and the regions of failed stores, and returns at most `room` decisions.
 pub(super) fn check(cluster: Cluster<'_>, room: usize) -> Vec<Decision> {
     let mut checker = Checker::new(cluster);
     let mut decisions = Vec::new();
-    for region in cluster.view.regions.values() {
+    let damaged = cluster
+        .view
+        .stores
+        .values()
+        .flat_map(|it| cluster.damaged_regions(it));
+    let leaving =
+        cluster.regions_on(|it| cluster.state(it) == StoreState::Down || checker.is_draining(it));
+    let mut regions = cluster.window_and(damaged.chain(leaving));
+    regions.retain(|it| {
+        checker.needs_repair(it)
+            && it.leader.is_some()
+            && !it.is_joint()
+            && !cluster.is_in_cooldown(it)
+    });
+    for region in cluster.limit_searches(regions) {
         if decisions.len() == room {
             break;
-        }
-        let busy = cluster.view.operators.contains_key(&region.region.id);
-        if busy || region.leader.is_none() || region.is_joint() {
-            continue;
-        }
-        if cluster.is_in_cooldown(region) {
-            continue;
         }
         if let Some((action, reason)) = checker.check(region) {
             checker.record_decision(&action);
@@ -86,8 +93,8 @@ pub(crate) fn blocked_repairs<'a>(
     regions: impl Iterator<Item = &'a RegionView>,
 ) -> impl Iterator<Item = (GroupId, Reason)> {
     let checker = Checker::new(cluster);
-    regions
-        .filter(move |it| !cluster.view.operators.contains_key(&it.region.id))
+    cluster
+        .limit_searches(regions.filter(|it| checker.needs_repair(it)))
         .filter_map(move |region| {
             let leaving = checker.voter_to_replace(region);
             let rule = match region
@@ -160,6 +167,14 @@ impl<'a> Checker<'a> {
                 .filter(|it| cluster.state(*it) == StoreState::Up && cluster.is_unreachable(*it))
                 .collect(),
         }
+    }
+
+    /// Returns whether a region without an operator has too few, too many or unfit peers.
+    fn needs_repair(&self, region: &RegionView) -> bool {
+        !self.cluster.view.operators.contains_key(&region.region.id)
+            && (region.voters().count() != self.cluster.view.voters_wanted(region) as usize
+                || region.learners().next().is_some()
+                || self.voter_to_replace(region).is_some())
     }
 
     fn check(&self, region: &RegionView) -> Option<(Action, Reason)> {

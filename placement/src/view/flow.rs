@@ -39,6 +39,11 @@ pub struct Work {
 }
 
 impl Work {
+    /// Returns the work of the leader and of each follower, in KiB per second.
+    pub(crate) fn kib(self) -> [u32; 2] {
+        [self.leader, self.follower].map(|bytes| u32::try_from(bytes >> 10).unwrap_or(u32::MAX))
+    }
+
     /// Returns the estimate after a report. The first report after a pause or a split replaces it.
     fn after(self, counted: TrafficSample) -> Work {
         let average = |known: u64, weight: Duration, count: u64| {
@@ -135,6 +140,16 @@ impl Flow {
             true => self.work,
             false => Work::default(),
         }
+    }
+
+    /// Returns the work as of the last report, until it is [forgotten](Flow::forget_work).
+    pub(crate) fn last_work(&self) -> Work {
+        self.work
+    }
+
+    /// Drops the work of a region whose reports have stopped.
+    pub(crate) fn forget_work(&mut self) {
+        self.work = Work::default();
     }
 
     /// Restarts the estimate of work. Until the parts report, the old one stands for all of them.

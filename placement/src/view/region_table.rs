@@ -1,4 +1,4 @@
-//! The regions of the view, indexed by store and by key, so that no heartbeat or plan visits them all.
+//! The regions of the view, indexed by store, key and work, so that no heartbeat or plan visits them all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -23,14 +23,20 @@ struct Indexes {
     by_start: BTreeSet<(Bytes, GroupId)>,
     by_store: BTreeMap<StoreId, BTreeSet<GroupId>>,
     leader_counts: BTreeMap<StoreId, u32>,
+    /// The regions with work, by its binary logarithm, which seldom changes.
+    by_work: BTreeSet<(u32, GroupId)>,
+    /// The work of each store's peers, and of all leaders, in KiB per second.
+    store_work_kib: BTreeMap<StoreId, u64>,
+    leader_work_kib: u64,
 }
 
 /// The indexed fields of a region.
-#[derive(PartialEq, Eq)]
 struct Entry {
     start: Bytes,
     stores: Vec<StoreId>,
     leader: Option<StoreId>,
+    /// The work of the leader and of each follower.
+    work_kib: [u32; 2],
 }
 
 impl RegionTable {
@@ -62,9 +68,8 @@ impl RegionTable {
         let before = Entry::of(region);
         let result = change(region);
         let after = Entry::of(region);
-        if let Some(indexes) = self.indexes.get_mut().filter(|_| before != after) {
-            indexes.remove(id, before);
-            indexes.add(id, after);
+        if let Some(indexes) = self.indexes.get_mut() {
+            indexes.replace(id, before, after);
         }
         Some(result)
     }
@@ -98,6 +103,29 @@ impl RegionTable {
         self.last_before(position)
             .into_iter()
             .chain(next.map(|(_, id)| &self.by_id[id]))
+    }
+
+    /// Returns the regions with work. No region has twice the work of an earlier one.
+    pub fn busiest(&self) -> impl Iterator<Item = &RegionView> {
+        self.indexes()
+            .by_work
+            .iter()
+            .rev()
+            .map(|(_, id)| &self.by_id[id])
+    }
+
+    /// Returns the last reported work of a store's peers, in KiB per second.
+    pub fn store_work_kib(&self, store: StoreId) -> u64 {
+        self.indexes()
+            .store_work_kib
+            .get(&store)
+            .copied()
+            .unwrap_or(0)
+    }
+
+    /// Returns the last reported work of all leaders, in KiB per second.
+    pub fn leader_work_kib(&self) -> u64 {
+        self.indexes().leader_work_kib
     }
 
     /// Returns the counts of every store that has a peer or a leader.
@@ -162,7 +190,39 @@ impl std::ops::DerefMut for RegionTable {
 }
 
 impl Indexes {
-    fn add(&mut self, id: GroupId, entry: Entry) {
+    fn replace(&mut self, id: GroupId, old: Entry, new: Entry) {
+        if (&old.start, &old.stores, old.leader) != (&new.start, &new.stores, new.leader) {
+            self.remove(id, old);
+            self.add(id, new);
+        } else if old.work_kib != new.work_kib {
+            self.change_work(id, &old, new.work_kib);
+        }
+    }
+
+    /// Replaces the work of `old`, on the same stores.
+    fn change_work(&mut self, id: GroupId, old: &Entry, new: [u32; 2]) {
+        let change = |sum: &mut u64, role: usize| {
+            *sum = *sum + u64::from(new[role]) - u64::from(old.work_kib[role])
+        };
+        change(&mut self.leader_work_kib, 0);
+        for store in &old.stores {
+            change(
+                self.store_work_kib.entry(*store).or_default(),
+                usize::from(old.leader != Some(*store)),
+            );
+        }
+        let [before, after] = [old.work_kib[0], new[0]].map(|kib| Some((kib.checked_ilog2()?, id)));
+        if before != after {
+            if let Some(before) = before {
+                self.by_work.remove(&before);
+            }
+            self.by_work.extend(after);
+        }
+    }
+
+    fn add(&mut self, id: GroupId, mut entry: Entry) {
+        let work_kib = std::mem::take(&mut entry.work_kib);
+        self.change_work(id, &entry, work_kib);
         self.by_start.insert((entry.start, id));
         for store in entry.stores {
             self.by_store.entry(store).or_default().insert(id);
@@ -173,6 +233,7 @@ impl Indexes {
     }
 
     fn remove(&mut self, id: GroupId, entry: Entry) {
+        self.change_work(id, &entry, [0, 0]);
         self.by_start.remove(&(entry.start, id));
         for store in entry.stores {
             self.by_store.entry(store).or_default().remove(&id);
@@ -189,6 +250,7 @@ impl Entry {
             start: known.region.start.clone(),
             stores: known.region.peers.iter().map(|it| it.store).collect(),
             leader: known.leader.map(|it| it.store),
+            work_kib: known.flow.last_work().kib(),
         }
     }
 }

@@ -53,7 +53,8 @@ impl Cluster<'_> {
             load.is_some_and(|load| u64::from(*load) > load_max)
         };
         let part = PART_WORK_MIN.max((average << 10) / PARTS_PER_STORE);
-        for region in self.view.regions.values() {
+        let busiest = self.view.regions.busiest();
+        for region in busiest.take_while(|it| it.flow.last_work().leader >= part / 2) {
             let work = region.flow.work(self.now);
             let parts = work.leader.saturating_add(part / 2) / part;
             if parts > 1
@@ -72,7 +73,7 @@ impl Cluster<'_> {
             }
         }
         for requests in splits.values_mut() {
-            requests.sort_by_key(|it| Reverse(it.parts));
+            requests.sort_by_key(|it| (Reverse(it.parts), it.region));
             requests.truncate(REQUESTS_MAX);
         }
         splits

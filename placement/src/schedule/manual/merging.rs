@@ -6,6 +6,7 @@ use tinykv_replica::PeerRole;
 
 use super::{ManualRefusal, RequestChecker, check_available};
 use crate::schedule::Action;
+use crate::schedule::locations::Locations;
 use crate::schedule::merging::{
     combined_size, has_split_headroom, lowest_split_thresholds, required_moves, shared_boundary,
 };
@@ -61,7 +62,11 @@ impl RequestChecker<'_> {
                 split_bytes,
             });
         }
-        let moves = required_moves(self.cluster, &source.region, &neighbour.region);
+        let moves = required_moves(
+            &Locations::new(self.cluster),
+            &source.region,
+            &neighbour.region,
+        );
         for (_, to) in moves {
             self.check_up(to)?;
             self.check_rule(to, |it| it.is_allowed(source, to))?;
