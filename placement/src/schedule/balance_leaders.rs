@@ -5,15 +5,14 @@
 //! heartbeats without a gap for `leader_settle`. The region must have all its replicas, must not be
 //! hot or have a new leader, and must have a caught-up peer on the target store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use tinykv_raft::GroupId;
-use tinykv_replica::StoreId;
 
 use super::cluster::Cluster;
 use super::heat::HotThreshold;
 use super::reason::{Fact, Rejection, Rule};
-use super::store_loads::{StoreLoad, StoreLoads, collect_decisions};
+use super::store_loads::{StoreLoad, StoreLoads, Transfers, collect_decisions};
 use super::{Action, Decision};
 use crate::view::RegionView;
 
@@ -30,8 +29,8 @@ struct Balancer<'a> {
     loads: StoreLoads,
     /// Regions with a running operator or a planned decision.
     busy: BTreeSet<GroupId>,
-    /// The regions whose leader may be transferred, by the leader's store. Computed once.
-    settled: BTreeMap<StoreId, Vec<&'a RegionView>>,
+    /// Computed once.
+    transfers: Transfers<'a>,
     heat: HotThreshold,
 }
 
@@ -41,7 +40,7 @@ impl<'a> Balancer<'a> {
             cluster,
             loads: StoreLoads::from_leader_counts(cluster),
             busy: planned.iter().map(|decision| decision.region).collect(),
-            settled: BTreeMap::new(),
+            transfers: Transfers::new(),
             heat: HotThreshold::new(cluster),
         };
         balancer.busy.extend(cluster.view.operators.regions());
@@ -51,33 +50,26 @@ impl<'a> Balancer<'a> {
 
     /// Collects the candidate regions in one pass, if any stores are imbalanced.
     fn collect_candidates(&mut self) {
-        if self.store_pairs().is_empty() {
-            return;
-        }
-        for region in self.cluster.view.window() {
-            if let Some(leader) = region.leader.filter(|_| self.is_settled(region)) {
-                self.settled.entry(leader.store).or_default().push(region);
-            }
+        if self
+            .loads
+            .is_imbalanced(self.cluster.settings.leader_difference_max)
+        {
+            let settled = self.cluster.view.window().filter(|it| self.is_settled(it));
+            self.transfers = self.loads.transfers(self.cluster, settled);
         }
     }
 
     /// Returns the next transfer that improves the balance, if any.
     fn next(&mut self) -> Option<Decision> {
-        let (from, to, region) = self.store_pairs().into_iter().find_map(|(from, to)| {
-            let mut settled = self.settled.get(&from.0)?.iter();
-            let region = settled.find(|region| self.can_transfer(region, to.0))?;
-            Some((from, to, *region))
-        })?;
+        let tolerance = self.cluster.settings.leader_difference_max;
+        let (from, to, region) =
+            self.loads
+                .best_transfer(&self.transfers, tolerance, &self.busy)?;
         let decision = self.decide(region, from, to);
         self.busy.insert(region.region.id);
         self.loads.remove(from.0);
         self.loads.add(to.0);
         Some(decision)
-    }
-
-    fn store_pairs(&self) -> Vec<(StoreLoad, StoreLoad)> {
-        self.loads
-            .imbalanced_pairs(self.cluster.settings.leader_difference_max)
     }
 
     fn is_settled(&self, region: &RegionView) -> bool {
@@ -89,12 +81,6 @@ impl<'a> Balancer<'a> {
             && !self.heat.is_hot(region)
             && !self.busy.contains(&region.region.id)
             && !self.cluster.is_in_cooldown(region)
-    }
-
-    fn can_transfer(&self, region: &RegionView, to: StoreId) -> bool {
-        !self.busy.contains(&region.region.id)
-            && self.cluster.may_lead(region, to)
-            && self.cluster.rule_allows_leader(region, to)
     }
 
     fn decide(&self, region: &RegionView, from: StoreLoad, to: StoreLoad) -> Decision {

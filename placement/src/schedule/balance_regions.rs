@@ -87,7 +87,7 @@ impl<'a> Balancer<'a> {
 
     /// Collects the candidate peers in one pass, if any stores are imbalanced.
     fn collect_candidates(&mut self) {
-        if self.loads.imbalanced_pairs(self.tolerance).is_empty() {
+        if !self.loads.is_imbalanced(self.tolerance) {
             return;
         }
         let heat = HotThreshold::new(self.cluster);
@@ -108,7 +108,10 @@ impl<'a> Balancer<'a> {
 
     /// Returns the next move that improves the balance, if any.
     fn next(&mut self) -> Option<Decision> {
-        let pairs = self.loads.imbalanced_pairs(self.tolerance).into_iter();
+        let pairs = self
+            .loads
+            .imbalanced_pairs(self.tolerance, self.cluster.view.patrol)
+            .into_iter();
         let mut open = pairs.filter(|(_, to)| !self.is_full(to.0));
         let (from, to, (region, peer)) =
             open.find_map(|(from, to)| Some((from, to, self.choose(from.0, to.0)?)))?;

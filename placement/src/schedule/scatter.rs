@@ -7,7 +7,7 @@
 //! by more than one, and never brings a replica closer to the others. A region gets at most
 //! [`SCATTERS_MAX`] operators, so scattering ends regardless of other activity.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tinykv_raft::GroupId;
 use tinykv_replica::{Peer, StoreId};
@@ -15,7 +15,7 @@ use tinykv_replica::{Peer, StoreId};
 use super::cluster::Cluster;
 use super::locations::Locations;
 use super::reason::{Fact, RejectedStore, Rejection, Rule};
-use super::store_loads::{PendingAdditions, StoreLoad, StoreLoads, collect_decisions};
+use super::store_loads::{PendingAdditions, StoreLoad, StoreLoads, Transfers, collect_decisions};
 use super::{Action, Decision};
 use crate::view::RegionView;
 
@@ -47,8 +47,9 @@ struct Scatterer<'a> {
     /// Number of the set's leaders per store.
     leaders: StoreLoads,
     additions: PendingAdditions<'a>,
-    /// The regions of the set that are eligible for a move.
-    free: Vec<&'a RegionView>,
+    /// The regions of the set that are eligible for a move, by the stores of their peers.
+    free: BTreeMap<StoreId, Vec<&'a RegionView>>,
+    transfers: Transfers<'a>,
     /// Regions that already have a decision in this plan.
     busy: BTreeSet<GroupId>,
 }
@@ -69,13 +70,21 @@ impl<'a> Scatterer<'a> {
                 leaders.apply_leader_steps(cluster.view, *id, operator.remaining_steps());
             }
         }
+        let settled = || set().filter(|region| cluster.is_settled(region));
+        let mut free = BTreeMap::<_, Vec<_>>::new();
+        for region in settled() {
+            region
+                .voters()
+                .for_each(|it| free.entry(it.store).or_default().push(region));
+        }
         Scatterer {
             cluster,
+            transfers: leaders.transfers(cluster, settled()),
             locations: Locations::new(cluster),
             peers,
             leaders,
             additions: PendingAdditions::new(cluster),
-            free: set().filter(|region| cluster.is_settled(region)).collect(),
+            free,
             busy: planned.iter().map(|decision| decision.region).collect(),
         }
     }
@@ -84,7 +93,7 @@ impl<'a> Scatterer<'a> {
     fn next_move(&mut self) -> Option<Decision> {
         let (from, to, (region, peer)) = self
             .peers
-            .imbalanced_pairs(TOLERANCE)
+            .imbalanced_pairs(TOLERANCE, self.cluster.view.patrol)
             .into_iter()
             .filter(|(_, to)| !self.additions.is_at_limit(to.0))
             .find_map(|(from, to)| Some((from, to, self.find_movable(from.0, to.0)?)))?;
@@ -113,11 +122,9 @@ impl<'a> Scatterer<'a> {
 
     /// Returns the next leader transfer that spreads the set more evenly, if any.
     fn next_transfer(&mut self) -> Option<Decision> {
-        let (from, to, region) = self
-            .leaders
-            .imbalanced_pairs(TOLERANCE)
-            .into_iter()
-            .find_map(|(from, to)| Some((from, to, self.find_transferable(from.0, to.0)?)))?;
+        let (from, to, region) =
+            self.leaders
+                .best_transfer(&self.transfers, TOLERANCE, &self.busy)?;
         self.busy.insert(region.region.id);
         self.leaders.remove(from.0);
         self.leaders.add(to.0);
@@ -140,7 +147,7 @@ impl<'a> Scatterer<'a> {
     }
 
     fn find_movable(&self, from: StoreId, to: StoreId) -> Option<(&'a RegionView, Peer)> {
-        let mut free = self.free.iter();
+        let mut free = self.free.get(&from)?.iter();
         free.find_map(|region| {
             let peer = region.region.peer_on(from)?;
             let fits = !self.busy.contains(&region.region.id)
@@ -149,16 +156,6 @@ impl<'a> Scatterer<'a> {
                 && self.cluster.rule_allows_move(region, peer, to)
                 && !self.is_closer(region, peer, to);
             fits.then_some((*region, peer))
-        })
-    }
-
-    fn find_transferable(&self, from: StoreId, to: StoreId) -> Option<&'a RegionView> {
-        let mut free = self.free.iter().copied();
-        free.find(|region| {
-            !self.busy.contains(&region.region.id)
-                && region.leader.is_some_and(|leader| leader.store == from)
-                && self.cluster.may_lead(region, to)
-                && self.cluster.rule_allows_leader(region, to)
         })
     }
 

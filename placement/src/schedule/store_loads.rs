@@ -5,7 +5,7 @@
 //! and only while the difference exceeds a tolerance (hysteresis). A store is eligible if it is up,
 //! has sent heartbeats without a gap for `leader_settle`, and is neither busy nor shutting down.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tinykv_raft::GroupId;
@@ -15,14 +15,21 @@ use super::ClusterModel;
 use super::Decision;
 use super::cluster::Cluster;
 use super::operator::Operator;
+use super::patrol::Patrol;
 use super::reason::{RejectedStore, Rejection, Rule};
 use super::step::Step;
 use crate::state::STORE_HEARTBEAT_INTERVAL_MS;
-use crate::view::{Counts, StoreState, StoreStats};
+use crate::view::{Counts, RegionView, StoreState, StoreStats};
 
 /// A store that is silent for longer than this, just over two heartbeats, is excluded from
 /// balancing. Transferring a leader to a store that has just died would stall a healthy region.
 const SILENCE_MAX: Duration = Duration::from_millis(2 * STORE_HEARTBEAT_INTERVAL_MS as u64 + 200);
+
+/// A larger cluster pairs only this many of its fullest and emptiest stores, and as many others in turn.
+const PAIRED_STORES_MAX: usize = 8;
+
+/// The possible leader transfers from each store: a region and its target.
+pub(super) type Transfers<'a> = BTreeMap<StoreId, Vec<(&'a RegionView, StoreId)>>;
 
 /// Collects decisions from `next` until it returns `None`. Takes at most `room`, and at most `max`
 /// including the rule's running operators.
@@ -216,16 +223,75 @@ impl StoreLoads {
 
     /// Returns the pairs of source and target that differ by more than `tolerance`. The fullest
     /// source and the emptiest target come first.
-    pub(super) fn imbalanced_pairs(&self, tolerance: u32) -> Vec<(StoreLoad, StoreLoad)> {
+    pub(super) fn imbalanced_pairs(
+        &self,
+        tolerance: u32,
+        patrol: Patrol,
+    ) -> Vec<(StoreLoad, StoreLoad)> {
         let mut donors: Vec<StoreLoad> = self.counts.iter().map(|(s, n)| (*s, *n)).collect();
         donors.sort_by_key(|(store, count)| (std::cmp::Reverse(*count), *store));
         let mut takers = donors.clone();
         takers.sort_by_key(|(store, count)| (*count, *store));
+        let [donors, takers] = [donors, takers].map(|mut first| {
+            let others = first.split_off(first.len().min(PAIRED_STORES_MAX));
+            first.extend(patrol.sample(&others, PAIRED_STORES_MAX));
+            first
+        });
         let uneven = |from: StoreLoad| {
             let differ = move |to: &&StoreLoad| from.1.saturating_sub(to.1) > tolerance;
             takers.iter().take_while(differ).map(move |to| (from, *to))
         };
         donors.iter().copied().flat_map(uneven).collect()
+    }
+
+    /// Returns whether any two stores differ by more than `tolerance`.
+    pub(super) fn is_imbalanced(&self, tolerance: u32) -> bool {
+        let extremes = self.counts.values().max().zip(self.counts.values().min());
+        extremes.is_some_and(|(most, fewest)| most - fewest > tolerance)
+    }
+
+    /// Returns the transfers of these regions that are allowed, to stores with no more leaders.
+    pub(super) fn transfers<'a>(
+        &self,
+        cluster: Cluster<'_>,
+        regions: impl Iterator<Item = &'a RegionView>,
+    ) -> Transfers<'a> {
+        let mut transfers = Transfers::new();
+        for (region, from) in regions.filter_map(|it| Some((it, it.leader?.store))) {
+            let targets = region.voters().map(|it| it.store).filter(|to| {
+                *to != from
+                    && self.counts.get(to) <= self.counts.get(&from)
+                    && cluster.may_lead(region, *to)
+                    && cluster.rule_allows_leader(region, *to)
+            });
+            transfers
+                .entry(from)
+                .or_default()
+                .extend(targets.map(|to| (region, to)));
+        }
+        transfers
+    }
+
+    /// Chooses a transfer between stores that differ by more than `tolerance`: from the fullest source to
+    /// its emptiest target.
+    pub(super) fn best_transfer<'a>(
+        &self,
+        transfers: &Transfers<'a>,
+        tolerance: u32,
+        busy: &BTreeSet<GroupId>,
+    ) -> Option<(StoreLoad, StoreLoad, &'a RegionView)> {
+        let mut donors = Vec::from_iter(self.counts.iter().map(|(store, count)| (*store, *count)));
+        donors.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+        donors.into_iter().find_map(|from| {
+            let all = transfers
+                .get(&from.0)?
+                .iter()
+                .filter_map(|(region, to)| Some((from, (*to, *self.counts.get(to)?), *region)));
+            let useful = all.filter(|(_, to, region)| {
+                from.1.saturating_sub(to.1) > tolerance && !busy.contains(&region.region.id)
+            });
+            useful.min_by_key(|(_, (store, count), _)| (*count, *store))
+        })
     }
 
     /// Returns the average over the eligible stores.
