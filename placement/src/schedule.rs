@@ -72,7 +72,7 @@ pub use step::Step;
 
 pub(crate) use cluster::Cluster;
 
-/// Maximum number of concurrent operators in the cluster.
+/// Maximum number of concurrent operators for each 16 stores.
 const OPERATORS_MAX: usize = 64;
 
 /// Maximum number of decisions in one plan.
@@ -176,7 +176,10 @@ type Planner = fn(Cluster<'_>, &[Decision], usize) -> Vec<Decision>;
 /// cost is linear in the number of stores, because a plan examines only a window of the regions.
 pub fn plan(view: &ClusterModel, settings: &Settings, now: Duration) -> Vec<Decision> {
     let cluster = Cluster::new(view, settings, now);
-    let room = OPERATORS_MAX.saturating_sub(view.operators.len());
+    let room = cluster
+        .scale(OPERATORS_MAX)
+        .saturating_sub(view.operators.len())
+        .min(DECISIONS_MAX);
     let mut decisions = replicas::check(cluster, room);
     let rules: [Planner; _] = [
         evict::plan,
@@ -192,6 +195,9 @@ pub fn plan(view: &ClusterModel, settings: &Settings, now: Duration) -> Vec<Deci
     ];
     for rule in rules {
         let left = room - decisions.len();
+        if left == 0 {
+            break;
+        }
         let more = rule(cluster, &decisions, left);
         decisions.extend(more);
     }

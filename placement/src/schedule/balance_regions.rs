@@ -28,7 +28,7 @@ use crate::view::RegionView;
 const DIFFERENCE_MAX: u32 = 2;
 /// The tolerance is also at least the average region count divided by this.
 const TOLERANCE_DIVISOR: u32 = 20;
-/// Maximum number of concurrent balancing moves in the cluster.
+/// Maximum number of concurrent balancing moves for each 16 stores.
 const MOVES_MAX: usize = 4;
 
 /// Plans at most `room` moves, skipping the regions in `planned`.

@@ -6,8 +6,11 @@ use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
 use super::ClusterModel;
-use crate::state::Settings;
+use crate::state::{Settings, StoreLifecycle};
 use crate::view::{RegionView, StoreState};
+
+/// The limits on concurrent operators apply once for each this many stores.
+const STORES_PER_LIMIT: usize = 16;
 
 /// The view of the cluster at one point in time, with the current settings.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +31,16 @@ impl<'a> Cluster<'a> {
             settings,
             now,
         }
+    }
+
+    /// Scales a limit on concurrent operators to the size of the cluster.
+    pub(super) fn scale(self, limit: usize) -> usize {
+        let serving = self
+            .view
+            .stores
+            .values()
+            .filter(|it| it.record.life == StoreLifecycle::Serving);
+        limit * serving.count().div_ceil(STORES_PER_LIMIT).max(1)
     }
 
     /// Returns a store's current state.

@@ -17,7 +17,7 @@ use super::store_loads::{PendingAdditions, StoreLoads, collect_decisions};
 use super::{Action, Decision};
 use crate::view::RegionView;
 
-/// Maximum number of concurrent isolation moves in the cluster.
+/// Maximum number of concurrent isolation moves for each 16 stores.
 const MOVES_MAX: usize = 4;
 
 /// Plans at most `room` moves, skipping the regions in `planned`.

@@ -97,7 +97,7 @@ impl Operator {
     /// decision.
     pub fn new(
         ids: OperatorIds,
-        decision: Decision,
+        mut decision: Decision,
         view: &ClusterModel,
         settings: &Settings,
         now: Duration,
@@ -116,10 +116,19 @@ impl Operator {
         {
             steps.push(Step::TransferLeader { to, peer: ids.peer });
         }
+        let scores = Scores::new(view, decision.region, &steps);
+        let rejected = &mut decision.reason.rejected;
+        rejected.retain(|it| {
+            scores
+                .stores
+                .binary_search_by_key(&it.store, |row| row.0)
+                .is_ok()
+        });
+        rejected.shrink_to_fit();
         Some(Operator {
             id: ids.operator,
             region: decision.region,
-            scores: Scores::new(view, decision.region, &steps),
+            scores,
             bytes: replicas_copied(&steps) * region.stats.size_bytes,
             steps,
             action: decision.action,

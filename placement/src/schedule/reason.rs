@@ -5,6 +5,8 @@ use std::fmt;
 use tinykv_raft::GroupId;
 use tinykv_replica::StoreId;
 
+use super::scores::LISTED_STORES_MAX;
+
 /// The rule that fired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
@@ -309,9 +311,12 @@ impl fmt::Display for Reason {
         if let Some((store, score)) = self.chosen {
             write!(f, "; store {store} chosen (score {score})")?;
         }
-        for (position, loser) in self.rejected.iter().enumerate() {
+        for (position, loser) in self.rejected.iter().take(LISTED_STORES_MAX).enumerate() {
             let separator = if position == 0 { "; not " } else { ", not " };
             write!(f, "{separator}store {} ({})", loser.store, loser.why)?;
+        }
+        if self.rejected.len() > LISTED_STORES_MAX {
+            f.write_str(", and others")?;
         }
         for Neighbour {
             region,

@@ -22,7 +22,7 @@ use crate::view::RegionView;
 /// Maximum number of operators per region for one scatter request.
 pub const SCATTERS_MAX: u32 = 8;
 
-/// Maximum number of concurrent scatter moves and transfers in the cluster.
+/// Maximum number of concurrent scatter moves and transfers for each 16 stores.
 const OPERATORS_MAX: usize = 8;
 
 /// The tolerated difference between two stores.

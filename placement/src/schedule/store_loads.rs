@@ -32,7 +32,7 @@ const PAIRED_STORES_MAX: usize = 8;
 pub(super) type Transfers<'a> = BTreeMap<StoreId, Vec<(&'a RegionView, StoreId)>>;
 
 /// Collects decisions from `next` until it returns `None`. Takes at most `room`, and at most `max`
-/// including the rule's running operators.
+/// for each 16 stores, including the rule's running operators.
 pub(super) fn collect_decisions(
     cluster: Cluster<'_>,
     rule: Rule,
@@ -44,7 +44,7 @@ pub(super) fn collect_decisions(
     let running = operators
         .filter(|operator| operator.reason.rule == rule)
         .count();
-    let room = room.min(max.saturating_sub(running));
+    let room = room.min(cluster.scale(max).saturating_sub(running));
     std::iter::from_fn(next).take(room).collect()
 }
 
@@ -203,12 +203,12 @@ impl StoreLoads {
         for step in steps {
             match step {
                 Step::AddLearner { peer, store } => {
-                    if !there(*peer) {
+                    if self.counts.contains_key(store) && !there(*peer) {
                         self.add(*store);
                     }
                 }
                 Step::Remove { peer, store } => {
-                    if there(*peer) {
+                    if self.counts.contains_key(store) && there(*peer) {
                         self.remove(*store);
                     }
                 }

@@ -8,6 +8,7 @@ mod exchanging;
 mod forecasts;
 mod heat;
 mod isolation;
+mod large;
 mod manual;
 mod merging;
 mod operator_steps;
@@ -156,7 +157,7 @@ impl World {
 
     /// A heartbeat of the region from its peer on `leader`, one term later if the leader changed.
     fn report(&mut self, id: u64, leader: u64, edit: impl FnOnce(&mut RegionReport)) {
-        let known = self.known(id);
+        let known = &self.view.regions[&GroupId(id)];
         let same = known
             .leader
             .is_some_and(|peer| peer.store == StoreId(leader));

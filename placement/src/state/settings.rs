@@ -28,7 +28,7 @@ pub struct Settings {
     pub leader_settle_ms: u64,
     /// The tolerated difference between the leader counts of two stores. At least 1.
     pub leader_difference_max: u32,
-    /// Maximum number of concurrent leader transfers in the cluster.
+    /// Maximum number of concurrent leader transfers per 16 stores.
     pub transfers_max: u32,
     /// Maximum number of peers being added to one store at once.
     pub additions_per_store_max: u32,
@@ -41,7 +41,7 @@ pub struct Settings {
     /// The level on which a region's replicas must be in different domains. A store without a label
     /// for it gets no replica either. The region stays short of a replica instead.
     pub isolation_level: Option<Level>,
-    /// Maximum number of concurrent merges of small regions in the cluster. 0 allows only manual
+    /// Maximum number of concurrent merges of small regions per 16 stores. 0 allows only manual
     /// merges.
     pub merge_limit: u32,
     /// Maximum number of those merges that involve one store.
@@ -53,7 +53,7 @@ pub struct Settings {
     /// Maximum combined size of two merged regions in MiB. The size is also limited to two thirds
     /// of the stores' `--region-split-size`, so that the result is not split again.
     pub merged_mib_max: u32,
-    /// Maximum number of concurrent moves and transfers of hot regions in the cluster. With 0, hot
+    /// Maximum number of concurrent moves and transfers of hot regions per 16 stores. With 0, hot
     /// regions are treated like all others.
     pub hot_limit: u32,
     /// Time after a split, or after a change of the placement leader, during which a region is not
