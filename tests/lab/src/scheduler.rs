@@ -10,7 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_placement::coordinator::Coordinator;
 use tinykv_placement::schedule::{Change, OperatorIds, Order};
-use tinykv_placement::state::{Command, Reply, Settings, State, StoreLifecycle, StoreRecord};
+use tinykv_placement::state::{
+    Command, PlacementRule, Reply, Settings, State, StoreLifecycle, StoreRecord,
+};
 use tinykv_placement::view::{
     Amount, RegionReport, RegionStats, StoreStats, TrafficSample, UnreachableReport,
 };
@@ -170,6 +172,19 @@ impl Model {
         for id in ids {
             self.report(self.last_report(id));
         }
+    }
+
+    /// Sets a rule that prefers the first zone for all leaders.
+    pub(crate) fn prefer_first_zone(&mut self) {
+        let leaders = [("zone".to_owned(), "0".to_owned())].into_iter().collect();
+        apply(
+            &mut self.state,
+            Command::SetRule(PlacementRule {
+                leaders,
+                ..PlacementRule::default()
+            }),
+        );
+        self.coordinator.sync_view(&self.state);
     }
 
     pub(crate) fn run_for(&mut self, time: Duration) {

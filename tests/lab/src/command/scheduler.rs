@@ -92,6 +92,10 @@ fn measure(stores: u32, regions: u32) -> Result<Figures, String> {
     end_phase(&mut model, "a store lost");
     println!("  its repair: {repair:.1?} of simulated time");
 
+    model.prefer_first_zone();
+    model.run_for(PHASE_TIME);
+    end_phase(&mut model, "a zone preferred");
+
     model.lose((0..stores as usize).step_by(ZONES));
     model.run_for(DOWN_AFTER + PHASE_TIME);
     end_phase(&mut model, "a zone lost");
