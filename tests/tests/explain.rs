@@ -5,6 +5,7 @@ mod advice;
 mod calls;
 mod dashboard;
 mod reasons;
+mod rules;
 mod transcript;
 mod watch;
 

@@ -56,9 +56,11 @@ async fn policy_changes_reach_open_connections_and_outlast_placement() {
     assert!(other.get("b/1").await.is_err());
 
     secured.done("config set replica_count 1").await;
+    secured.done("rule set --cluster --replicas 1").await;
     for (process, words) in [
         ("placement-1", "remove user other"),
         ("placement-1", "replica_count"),
+        ("placement-1", "ChangeRule"),
         ("store-1", "no_grant"),
     ] {
         let audit = || secured.text(&format!("{process}/audit.log"));
