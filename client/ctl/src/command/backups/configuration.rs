@@ -13,7 +13,7 @@ pub(super) struct Parts {
     /// Include users with their password hashes, roles, and whether authentication is enabled
     #[arg(long, requires = "url")]
     pub(super) with_users: bool,
-    /// Include the cluster's settings and kept prefixes
+    /// Include the cluster's settings, placement rules and kept prefixes
     #[arg(long, requires = "url")]
     pub(super) with_settings: bool,
 }
