@@ -64,9 +64,13 @@ impl Runner<'_> {
         let outcome = match first {
             Job::Watch { keys, watched } => self.watch(keys, watched).boxed().await,
             Job::Transaction(it) if !first.is_batchable() => self.exec_unbatched(it).boxed().await,
-            job => match self.split_removal(job).await {
-                Some(units) => self.remove(units).boxed().await,
-                None => return self.run_batch(jobs).await,
+            job => match (self.split_removal(job).await, job) {
+                (Some(units), _) => self.remove(units).boxed().await,
+                (None, Job::Command(it)) if jobs.len() == 1 && !it.may_publish() => {
+                    let unit = self.unit(vec![it.words.clone()], it.database);
+                    only_reply(self.send(unit).await).map(Reply::Encoded)
+                }
+                (None, _) => return self.run_batch(jobs).boxed().await,
             },
         };
         vec![outcome.unwrap_or_else(|error| error)]

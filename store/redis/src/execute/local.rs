@@ -89,10 +89,8 @@ pub enum WouldWait {
 pub(crate) fn home_key(call: &Call) -> Option<Bytes> {
     match call {
         Call::Job(job) if let Job::Command(command) = &**job => {
-            let is_short_read = job.only_reads()
-                && command.words.len() <= KEYS_AT_ONCE
-                && command.script.is_none()
-                && !command.is_any_of(&["fcall_ro"]);
+            let is_short_read =
+                job.only_reads() && command.words.len() <= KEYS_AT_ONCE && !command.may_publish();
             let mut keys =
                 is_short_read.then(|| declared_keys(&command.words, command.database))?;
             keys.next().map(|(key, _)| key)

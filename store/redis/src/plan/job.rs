@@ -68,6 +68,11 @@ impl Command {
         }
     }
 
+    /// Returns whether the command publishes a message, or runs a script that might.
+    pub(crate) fn may_publish(&self) -> bool {
+        self.script.is_some() || self.is_any_of(&["fcall", "fcall_ro", "publish", "spublish"])
+    }
+
     /// Returns whether the command has one of these lowercase names.
     pub(crate) fn is_any_of(&self, names: &[&str]) -> bool {
         super::is_among(&self.words[0], names)

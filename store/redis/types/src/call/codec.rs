@@ -37,7 +37,13 @@ pub struct Malformed;
 impl Call {
     /// Encodes the call as a [`Request`].
     pub fn encode(&self) -> Bytes {
-        encode(|out| put_tagged(out, 0, self))
+        let words = self.units.iter().flat_map(|unit| &unit.commands).flatten();
+        let mut out = BytesMut::with_capacity(
+            words.fold(self.home.len() + 64, |len, word| len + word.len() + 4),
+        );
+        out.put_u8(FORMAT);
+        put_tagged(&mut out, 0, self);
+        out.freeze()
     }
 }
 
