@@ -203,7 +203,7 @@ impl LoadSplitter {
     }
 
     fn maybe_split(
-        &self,
+        &mut self,
         entry: &RegionEntry,
         samples: &[Sample],
         rate: Rate,
@@ -230,6 +230,11 @@ impl LoadSplitter {
                 true
             }
             Err(reason) => {
+                if reason == DivideError::MovingHotspot
+                    && let Some(watch) = self.watches.get_mut(&region.id)
+                {
+                    watch.on_moving_hotspot(self.context.platform.now());
+                }
                 self.metrics.count(reason.into());
                 tracing::info!(group = %region.id, ?rate, "busy, but not split: {reason}");
                 false

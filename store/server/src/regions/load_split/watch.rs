@@ -6,6 +6,8 @@ use std::time::Duration;
 pub const BUSY_TIME_MIN: Duration = Duration::from_secs(5);
 /// Time for which a region is ignored after an attempt to split it has left it unchanged.
 pub const COOLDOWN: Duration = Duration::from_secs(20);
+/// The cooldown after a moving hot range, which is often an import that other load follows.
+const SHORT_COOLDOWN: Duration = Duration::from_secs(3);
 /// Placement's request for a split applies from the thresholds divided by this.
 const REQUEST_DIVISOR: u64 = 10;
 
@@ -101,6 +103,11 @@ impl Watch {
         }
     }
 
+    /// Shortens the cooldown that has just begun, because the load is changing.
+    pub fn on_moving_hotspot(&mut self, now: Duration) {
+        self.cooldown_until = now + SHORT_COOLDOWN;
+    }
+
     /// Returns whether the region is neither busy nor in its cooldown, so the watch can be dropped.
     pub fn is_idle(&self, now: Duration) -> bool {
         self.busy_since.is_none() && now >= self.cooldown_until
@@ -159,6 +166,16 @@ mod tests {
             steps,
             [Step::Begin, Step::Choose, Step::Nothing, Step::Begin]
         );
+    }
+
+    #[test]
+    fn a_moving_hot_range_is_soon_sampled_again() {
+        let (mut watch, at) = (Watch::default(), Duration::from_secs);
+        watch.observe(true, true, at(1));
+        assert_eq!(watch.observe(true, true, at(6)), Step::Choose);
+        watch.on_moving_hotspot(at(6));
+        assert_eq!(watch.observe(true, true, at(8)), Step::Nothing);
+        assert_eq!(watch.observe(true, true, at(9)), Step::Begin);
     }
 
     #[test]
