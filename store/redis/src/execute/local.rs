@@ -10,9 +10,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tinykv_client::Expiry;
 use tinykv_process::security::Session;
-use tinykv_types::commands::declared_keys;
+use tinykv_types::commands::key_of_read;
+use tinykv_types::reader::ReadCommand;
 use tinykv_types::reply::{Protocol, Reply};
-use tinykv_types::unit::{Grants, Unit};
 
 use crate::execute::direct::{self, KEYS_AT_ONCE};
 use crate::execute::{Executor, access};
@@ -21,7 +21,7 @@ use crate::plan::{Call, Job};
 /// Reads of raw keys that finish on the calling thread and never block it.
 ///
 /// The results are those of the [`RawClient`](tinykv_client::RawClient) methods with the same names.
-/// Only units check grants.
+/// Only a command checks grants.
 pub trait LocalReads: fmt::Debug + Send + Sync {
     /// Returns the value of a key, or `None` if the key does not exist.
     fn get(&self, key: &Bytes, freshness: Freshness) -> Result<Option<Bytes>, WouldWait>;
@@ -37,14 +37,13 @@ pub trait LocalReads: fmt::Debug + Send + Sync {
         freshness: Freshness,
     ) -> Result<Vec<(Bytes, Bytes)>, WouldWait>;
 
-    /// Returns the encoded reply to a unit of one command that only reads the region of `home`.
-    fn unit(
+    /// Returns the reply to a command that only reads the region of `home`.
+    fn command(
         &self,
         home: &Bytes,
-        unit: &Unit,
-        grants: Option<&Grants>,
+        command: &ReadCommand<'_>,
         freshness: Freshness,
-    ) -> Result<Bytes, WouldWait>;
+    ) -> Result<Reply, WouldWait>;
 
     /// Returns a key's region, if this store has a replica of it.
     fn region(&self, key: &Bytes) -> Option<RegionVersion>;
@@ -89,11 +88,8 @@ pub enum WouldWait {
 pub(crate) fn home_key(call: &Call) -> Option<Bytes> {
     match call {
         Call::Job(job) if let Job::Command(command) = &**job => {
-            let is_short_read =
-                job.only_reads() && command.words.len() <= KEYS_AT_ONCE && !command.may_publish();
-            let mut keys =
-                is_short_read.then(|| declared_keys(&command.words, command.database))?;
-            keys.next().map(|(key, _)| key)
+            key_of_read(&command.words, command.database)
+                .filter(|_| command.words.len() <= KEYS_AT_ONCE)
         }
         _ => call
             .point_reads()
@@ -133,14 +129,14 @@ impl Executor {
             }
             Call::Job(job) if let Job::Command(command) = &**job => {
                 let grants = access::grants(caller).map_err(|_| WouldWait::NeedsCall)?;
-                let unit = Unit {
-                    commands: vec![command.words.clone()],
+                let command = ReadCommand {
+                    words: &command.words,
                     database: command.database,
                     protocol,
                     times: self.shared.clock.read(),
-                    ..Unit::default()
+                    grants: grants.as_ref(),
                 };
-                Reply::Encoded(local.unit(home, &unit, grants.as_ref(), freshness)?)
+                local.command(home, &command, freshness)?
             }
             _ => return Err(WouldWait::NeedsCall),
         })

@@ -203,6 +203,16 @@ pub fn declared_keys(words: &[Bytes], database: Database) -> impl Iterator<Item 
     keys.map(|(key, access)| (key, access == Access::Write))
 }
 
+/// Returns a raw key of a command that only reads and runs no script.
+pub fn key_of_read(words: &[Bytes], database: Database) -> Option<Bytes> {
+    let spec = find(words.first()?)
+        .filter(|it| it.flags.contains(&"readonly") && it.group != "scripting")?;
+    match spec.keys.0 {
+        first @ 1.. => raw_key(database, words.get(first as usize)?).ok(),
+        _ => declared_keys(words, database).next().map(|(key, _)| key),
+    }
+}
+
 /// Executes a command. An error becomes its reply, so the only failure is a stop.
 pub(crate) fn execute(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     let mark = cx.meter.mark();

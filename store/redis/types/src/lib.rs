@@ -14,6 +14,7 @@ pub mod number;
 pub mod portable;
 pub mod purge;
 pub mod rdb;
+pub mod reader;
 pub mod reply;
 pub mod script;
 pub mod source;

@@ -97,7 +97,7 @@ pub(crate) struct State {
     cache: BTreeMap<(Key, u64), Arc<Node>>,
     cache_bytes: usize,
     /// See [`Changes::valid_from`] and [`Changes::valid_until`].
-    validity: (Option<PlacementTime>, Option<PlacementTime>),
+    pub(crate) validity: (Option<PlacementTime>, Option<PlacementTime>),
     /// Fingerprints of the field expiries that this workspace has set. They do not limit its validity.
     own_expiries: BTreeSet<(Key, u64)>,
     /// The serial number of the current command; at least 1.
@@ -459,6 +459,7 @@ impl State {
         self.roll_back_command();
         std::mem::swap(&mut self.command_log, &mut self.unit_log);
         self.roll_back_command();
+        self.touched.clear();
         for slot in self.slots.drain(self.earlier_slots..) {
             self.keys.remove(&slot.raw_key);
         }

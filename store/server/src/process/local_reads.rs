@@ -11,7 +11,8 @@ use tinykv_machine::space::Space;
 use tinykv_proto::kvrpcpb::RawGetRequest;
 use tinykv_proto::store::RawGetExpiryRequest;
 use tinykv_redis::{Freshness, LocalReads, RegionVersion, WouldWait};
-use tinykv_types::unit::{Grants, Unit};
+use tinykv_types::reader::ReadCommand;
+use tinykv_types::reply::Reply;
 
 use super::services::Services;
 use crate::raw::RawService;
@@ -92,16 +93,15 @@ impl LocalReads for OwnReplicas {
         Ok(self.raw.batch_get_at_once(keys, self.convert(freshness))?)
     }
 
-    fn unit(
+    fn command(
         &self,
         home: &Bytes,
-        unit: &Unit,
-        grants: Option<&Grants>,
+        command: &ReadCommand<'_>,
         freshness: Freshness,
-    ) -> Result<Bytes, WouldWait> {
+    ) -> Result<Reply, WouldWait> {
         Ok(self
             .units
-            .run_at_once(home, unit, grants, self.convert(freshness))?)
+            .run_at_once(home, command, self.convert(freshness))?)
     }
 
     fn region(&self, key: &Bytes) -> Option<RegionVersion> {

@@ -3,6 +3,8 @@
 //! Unlike a [turn](super::turn), it needs no checks, receipt or response, and looks up the region's time
 //! only if it meets an expiry. It gives up at any obstacle, and the caller then makes the ordinary call.
 
+use std::cell::RefCell;
+
 use bytes::Bytes;
 use tinykv_command::effects::PageId;
 use tinykv_command::value::{PlacementTime, StoredValue};
@@ -12,9 +14,10 @@ use tinykv_node::regions::traffic::Traffic;
 use tinykv_node::regions::traffic::reservoir::Span;
 use tinykv_process::memory::UNRESERVED_BYTES_MAX;
 use tinykv_proto::store::RawUnitsRequest;
+use tinykv_types::reader::{ReadCommand, ReadResult, Reader};
+use tinykv_types::reply::Reply;
 use tinykv_types::source::{Source, Unavailable, ValuePart};
-use tinykv_types::unit::{Budget, Ending, Grants, Unit};
-use tinykv_types::workspace::{Environment, Workspace};
+use tinykv_types::unit::Budget;
 
 use super::UnitService;
 use super::budget::WORK_PER_MS;
@@ -28,106 +31,74 @@ const BUDGET: Budget = Budget {
     written_bytes: 0,
 };
 
-/// The result of a command at one time.
-struct Evaluated {
-    reply: Bytes,
-    touched: Vec<Bytes>,
-    /// The time that the region must have reached, if the command met any expiry.
-    valid_from: Option<PlacementTime>,
+thread_local! {
+    static READER: RefCell<Reader> = RefCell::default();
 }
 
 struct Records<'a> {
     view: &'a View<'a>,
     now: PlacementTime,
-    /// See [`Evaluated::valid_from`].
+    /// Like [`ReadResult::valid_from`], for the expiries of whole keys.
     valid_from: Option<PlacementTime>,
 }
 
 impl UnitService {
-    /// Returns the encoded reply to a unit of one command, whose first key is `home`.
+    /// Returns the reply to a command that reads the region of `home`.
     pub(crate) fn run_at_once(
         &self,
         home: &Bytes,
-        unit: &Unit,
-        grants: Option<&Grants>,
+        command: &ReadCommand<'_>,
         freshness: Freshness,
-    ) -> Result<Bytes, NotAtOnce> {
-        let work = |view: &View<'_>| {
-            let evaluate = |now| {
-                self.evaluate_at(view, now, unit, grants)
-                    .ok_or(ViewError::NotCached)
-            };
-            let mut evaluated = evaluate(view.now)?;
-            if evaluated.valid_from.is_some() {
-                let reached = view.machine_state()?.time;
-                if reached > view.now {
-                    evaluated = evaluate(reached)?;
-                }
-                // No later reader may see alive what this one saw expired.
-                if evaluated.valid_from > Some(reached) {
-                    return Err(ViewError::TimeBehind(view.now));
-                }
-            }
-            Ok(evaluated)
-        };
+    ) -> Result<Reply, NotAtOnce> {
+        // Nothing is written, so the seed only decides which random members are returned.
+        let seed = self.shared.platform.now().as_nanos() as u64;
         self.read_at_once::<RawUnitsRequest, _>(
             home,
             freshness,
             |region| check_in_region(Space::Plain, region, [home]),
-            work,
-            record_traffic,
+            |view| evaluate(view, command, seed),
+            |result, traffic| record_traffic(home, result, traffic),
         )
         .map(|it| it.reply)
     }
+}
 
-    fn evaluate_at(
-        &self,
-        view: &View<'_>,
-        now: PlacementTime,
-        unit: &Unit,
-        grants: Option<&Grants>,
-    ) -> Option<Evaluated> {
-        // Nothing is written, so the seed only decides which random members are returned.
-        let (options, seed) = (
-            &self.state.options,
-            self.shared.platform.now().as_nanos() as u64,
-        );
-        let mut workspace = Workspace::new(now, seed, options.page_bytes);
-        if view.now == PlacementTime(0) {
-            workspace.mark_time_unknown();
-        }
+fn evaluate(
+    view: &View<'_>,
+    command: &ReadCommand<'_>,
+    seed: u64,
+) -> Result<ReadResult, ViewError> {
+    let run_at = |now| {
         let mut records = Records {
             view,
             now,
             valid_from: None,
         };
-        let environment = Environment {
-            source: &mut records,
-            interpreter: &options.scripts.runner("", &[]),
-            grants,
-            budget: BUDGET,
-        };
-        let run = workspace.run(unit, environment);
-        let mut result = run
-            .result
-            .ok()
-            .filter(|it| it.ending == Ending::Done && !run.has_written)?;
-        let fields = workspace.finish();
-        let alive = fields.valid_until.map(|_| PlacementTime(0));
-        Some(Evaluated {
-            reply: result.replies.pop()?,
-            touched: run.touched,
-            valid_from: records.valid_from.max(fields.valid_from).max(alive),
-        })
+        let mut result =
+            READER.with_borrow_mut(|it| it.run(command, &mut records, BUDGET, now, seed))?;
+        result.valid_from = result.valid_from.max(records.valid_from);
+        Some(result)
+    };
+    let mut result = run_at(view.now).ok_or(ViewError::NotCached)?;
+    if result.valid_from.is_some() {
+        let reached = view.machine_state()?.time;
+        if reached > view.now {
+            result = run_at(reached).ok_or(ViewError::NotCached)?;
+        }
+        // No later reader may see alive what this one saw expired. A time of 0 is unknown.
+        if result.valid_from > Some(reached) || view.now == PlacementTime(0) {
+            return Err(ViewError::TimeBehind(view.now));
+        }
     }
+    Ok(result)
 }
 
-fn record_traffic(evaluated: &Evaluated, traffic: &Traffic) {
-    traffic.on_read(1, 1, evaluated.reply.len() as u64);
+fn record_traffic(home: &Bytes, result: &ReadResult, traffic: &Traffic) {
+    traffic.on_read(1, 1, result.reply.size() as u64);
     if traffic.is_watched() {
-        let (keys, at) = (evaluated.touched.iter(), |key| Space::Plain.engine_key(key));
-        let span = keys.clone().min().zip(keys.max());
-        traffic.sample(span.map(|(low, high)| Span::range(&at(low), &at(high))));
+        let span = result.span.as_ref().map_or([home; 2], |it| it.each_ref());
+        let [low, high] = span.map(|key| Space::Plain.engine_key(key));
+        traffic.sample([Span::range(&low, &high)]);
     }
 }
 
