@@ -1,6 +1,6 @@
 //! Measures whether throughput grows with the number of stores.
 //!
-//! Each store gets the same small share of a core, so that one machine can stand in for nine. The
+//! Each store gets the same small share of a core, so that one machine can simulate nine. The
 //! load generator needs about as much CPU time for a get as a store, so its use is reported too.
 
 use std::error::Error;

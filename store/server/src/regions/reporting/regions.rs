@@ -210,16 +210,16 @@ impl Reporter {
         let epoch = heartbeat.region.as_ref().and_then(|it| it.region_epoch);
         baseline.set_version(epoch.map_or(0, |it| it.version));
         let flow = entry.traffic().flow();
-        let told = baseline.unreported(flow, now);
-        if let Some(told) = told {
-            heartbeat.bytes_written = told.flow.bytes_written;
-            heartbeat.keys_written = told.flow.keys_written;
-            heartbeat.bytes_read = told.flow.bytes_read;
-            heartbeat.keys_read = told.flow.keys_read;
-            heartbeat.interval = Some(told.to_proto(self.context.platform.env().wall_clock()));
-            heartbeat.interval_ms = u64::try_from(told.time.as_millis()).unwrap_or(u64::MAX);
+        let delta = baseline.unreported(flow, now);
+        if let Some(delta) = delta {
+            heartbeat.bytes_written = delta.flow.bytes_written;
+            heartbeat.keys_written = delta.flow.keys_written;
+            heartbeat.bytes_read = delta.flow.bytes_read;
+            heartbeat.keys_read = delta.flow.keys_read;
+            heartbeat.interval = Some(delta.to_proto(self.context.platform.env().wall_clock()));
+            heartbeat.interval_ms = u64::try_from(delta.time.as_millis()).unwrap_or(u64::MAX);
         }
-        if told.is_some() || baseline.is_new() {
+        if delta.is_some() || baseline.is_new() {
             baseline.mark_reported(flow, now);
         }
         baseline
