@@ -28,8 +28,12 @@ pub fn attached_numbers(engine_key: &[u8]) -> Option<[u64; 2]> {
 
 fn encode_attached(kind: Kind, key: &[u8], numbers: [u64; 2]) -> Vec<u8> {
     let numbers = numbers.map(u64::to_be_bytes);
-    let key = memcomparable::encode(key);
-    [&[kind as u8], &key[..], numbers.as_flattened()].concat()
+    let len = 1 + memcomparable::encoded_len(key.len()) + size_of_val(&numbers);
+    let mut engine_key = Vec::with_capacity(len);
+    engine_key.push(kind as u8);
+    memcomparable::encode_into(key, &mut engine_key);
+    engine_key.extend_from_slice(numbers.as_flattened());
+    engine_key
 }
 
 fn split(engine_key: &[u8]) -> Option<(&[u8], [u64; 2])> {

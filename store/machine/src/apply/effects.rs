@@ -12,6 +12,12 @@ use tinykv_replica::{ApplyContext, KeyRange, NeedsKeys, Refusal, Region};
 use super::{advance_time, paged, region_time};
 use crate::space::Space;
 
+/// The receipts of a command, with their engine keys.
+pub(super) struct KeyedReceipts<'a> {
+    receipts: &'a [Receipt],
+    keys: Vec<Bytes>,
+}
+
 /// Checks that the region contains all these user keys.
 pub(super) fn check<'a>(
     region: &Arc<Region>,
@@ -44,7 +50,8 @@ pub(super) fn apply(
         && !planted(Mutant::FieldExpiryIgnored);
     let mut changes = effects.changes.iter();
     let precedes_journal = changes.any(|(_, change)| paged::must_be_whole(change, context));
-    if is_late || precedes_journal || !are_calls_new(&effects.receipts, time, context)? {
+    let receipts = KeyedReceipts::new(&effects.receipts);
+    if is_late || precedes_journal || !receipts.are_new(time, context)? {
         return Ok(Reply::Effects(Verdict::Outdated));
     }
     for (check, stored) in effects.checks.into_iter().zip(found) {
@@ -62,26 +69,33 @@ pub(super) fn apply(
     for (key, change) in effects.changes {
         write(&key, change, context);
     }
-    write_receipts(&effects.receipts, context);
+    receipts.write(context);
     Ok(Reply::Effects(Verdict::Applied))
 }
 
-/// Returns whether none of the calls has expired at `time` or has a receipt.
-pub(super) fn are_calls_new(
-    receipts: &[Receipt],
-    time: PlacementTime,
-    context: &ApplyContext<'_>,
-) -> Result<bool, NeedsKeys> {
-    if receipts.iter().any(|it| it.call.deadline <= time) {
-        return Ok(false);
+impl KeyedReceipts<'_> {
+    pub(super) fn new(receipts: &[Receipt]) -> KeyedReceipts<'_> {
+        let keys = receipts.iter().map(receipt_key).collect();
+        KeyedReceipts { receipts, keys }
     }
-    let keys: Vec<Bytes> = receipts.iter().map(receipt_key).collect();
-    Ok(context.multi_get(&keys)?.iter().all(Option::is_none) || planted(Mutant::ReceiptUnchecked))
-}
 
-pub(super) fn write_receipts(receipts: &[Receipt], context: &mut ApplyContext<'_>) {
-    for receipt in receipts {
-        context.put(receipt_key(receipt), receipt.response.clone());
+    /// Returns whether none of the calls has expired at `time` or has a receipt.
+    pub(super) fn are_new(
+        &self,
+        time: PlacementTime,
+        context: &ApplyContext<'_>,
+    ) -> Result<bool, NeedsKeys> {
+        if self.receipts.iter().any(|it| it.call.deadline <= time) {
+            return Ok(false);
+        }
+        let found = context.multi_get(&self.keys)?;
+        Ok(found.iter().all(Option::is_none) || planted(Mutant::ReceiptUnchecked))
+    }
+
+    pub(super) fn write(self, context: &mut ApplyContext<'_>) {
+        for (key, receipt) in self.keys.into_iter().zip(self.receipts) {
+            context.put(key, receipt.response.clone());
+        }
     }
 }
 

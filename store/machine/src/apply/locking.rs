@@ -290,15 +290,17 @@ fn commit(
         return Ok(Status::Committed);
     }
     let is_here = |receipt: &Receipt| Space::Plain.contains(region, &receipt.home);
+    let keyed = effects::KeyedReceipts::new(receipts);
     if !receipts.iter().all(is_here)
-        || !effects::are_calls_new(receipts, load_state(context).time, context)
+        || !keyed
+            .are_new(load_state(context).time, context)
             .map_err(LockingError::OnDisk)?
     {
         return Ok(Status::Open);
     }
     (record.is_committed, record.keys) = (true, keys.to_vec());
     context.put(engine::raw_record(&owner.primary).into(), record.encode());
-    effects::write_receipts(receipts, context);
+    keyed.write(context);
     Ok(Status::Committed)
 }
 

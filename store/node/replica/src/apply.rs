@@ -145,6 +145,9 @@ impl ApplyContext<'_> {
 
     /// Returns the values of several engine keys. All uncached keys are requested together.
     pub fn multi_get(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, NeedsKeys> {
+        for key in keys {
+            self.reader.prefetch(key);
+        }
         let mut values = Vec::with_capacity(keys.len());
         let mut needed = Vec::new();
         for key in keys {
