@@ -176,6 +176,42 @@ fn slow_readers_and_transactions_on_large_values_stay_near_the_budget() {
 }
 
 #[test]
+fn reads_that_are_known_to_be_large_run_only_once() {
+    let cluster = one_store(&["--memory", "128MiB"]);
+    let client = &mut connect(&cluster);
+    fill(
+        client,
+        "list",
+        (1_000, 100),
+        "redis.call('RPUSH', 'list', string.rep('x', 10000))",
+    );
+    let read = |client: &mut Connection| {
+        let list = ask(client, "LRANGE list 0 -1");
+        assert!(matches!(list, Answer::Array(items) if items.len() == 1_000));
+    };
+    read(client);
+    // The slow log then has an entry for each run. There is memory for only one reply at a time.
+    assert_eq!(
+        ask(client, "CONFIG SET slowlog-log-slower-than 0"),
+        Answer::ok()
+    );
+    assert_eq!(ask(client, "SLOWLOG RESET"), Answer::ok());
+    thread::scope(|scope| {
+        for mut reader in (0..6).map(|_| connect(&cluster)) {
+            scope.spawn(move || read(&mut reader));
+        }
+    });
+    let Answer::Array(entries) = ask(client, "SLOWLOG GET 100") else {
+        panic!("the log is not an array");
+    };
+    let words = Answer::Array(["LRANGE", "list", "0", "-1"].map(Answer::bulk).into());
+    let runs = entries
+        .iter()
+        .filter(|it| matches!(it, Answer::Array(fields) if fields.contains(&words)));
+    assert_eq!(runs.count(), 6, "{entries:?}");
+}
+
+#[test]
 fn large_puts_beyond_the_memory_are_refused_as_busy_and_repeated() {
     let cluster = one_store(&["--memory", "128MiB"]);
     within_limit(async {

@@ -14,6 +14,7 @@ mod memory;
 mod overdraft;
 mod pipeline;
 mod read_ahead;
+mod reply_sizes;
 mod signals;
 mod subscriptions;
 mod timings;
@@ -76,8 +77,8 @@ struct FinishedCall {
     completion: Completion,
     /// The call, if it may be postponed and run again.
     read: Option<Call>,
-    /// The memory for which a postponed call has waited.
-    _reservation: Option<Reservation>,
+    /// The memory for which the call has waited.
+    reservation: Option<Reservation>,
 }
 
 /// The result of a call.

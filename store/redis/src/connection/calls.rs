@@ -48,7 +48,7 @@ impl<'a> Connection<'a> {
             number,
             completion,
             read,
-            _reservation: None,
+            reservation: None,
         };
         let Call::Job(first) = call else {
             let is_read =

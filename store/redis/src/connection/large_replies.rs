@@ -2,7 +2,8 @@
 //!
 //! A reply's size is known only when it arrives. If there is no room for the reply to a read, it is dropped.
 //! The read runs again once it is the connection's next reply and has reserved that size. The reply to a write
-//! cannot be produced again, so it is always kept.
+//! cannot be produced again, so it is always kept. A read whose [last reply](super::reply_sizes) was large
+//! reserves that size before its first run.
 //!
 //! A client that stops reading a large reply is disconnected when others need the memory.
 
@@ -13,11 +14,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tinykv_process::memory::{MemoryPool, Reservation, UNRESERVED_BYTES_MAX};
 use tinykv_types::reply::Reply;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::pipeline::SequenceNumber;
 use super::{Completion, Connection, FinishedCall};
-use crate::limits::{CONNECTION_BYTES_MAX, MEMORY_WAIT_MAX};
+use crate::limits::{CONNECTION_BYTES_MAX, GRACE_PERIOD, MEMORY_WAIT_MAX};
 use crate::plan::Call;
 
 /// Time without progress after which a client is disconnected if reads wait for memory.
@@ -52,35 +53,48 @@ impl LargeReplies {
 }
 
 impl<'a> Connection<'a> {
-    /// Returns the future of a call. A postponed read first waits for its memory.
+    /// Returns the future of a call. A read that is known to be large first waits for its memory.
     pub(super) fn start_reserved(
         &mut self,
         number: SequenceNumber,
         call: Call,
     ) -> BoxFuture<'a, FinishedCall> {
-        let (running, pool) = (self.start(number, call), &self.memory.replies);
-        let Some(bytes) = self.large.postponed.remove(&number) else {
-            return running;
-        };
         // The connection's later replies are freed only after this one, so it must not wait for them.
         let may_wait = self.large.reservation.bytes() == 0;
+        let is_alone = matches!(call, Call::Job(_)) || self.pipeline.len() == 1;
+        let mut expected = self.large.postponed.remove(&number);
+        if expected.is_none() && may_wait && is_alone {
+            expected = self.memory.reply_sizes.expected(&call, Instant::now());
+        }
+        let (running, pool, link) = (self.start(number, call), &self.memory.replies, self.link);
+        let Some(bytes) = expected else {
+            return running;
+        };
         let reserved = async move {
+            // The reads of clients that have left must not keep the others waiting.
+            let has_left = link.closing.requested().then(|()| sleep(GRACE_PERIOD));
             let reservation = if may_wait {
-                timeout(MEMORY_WAIT_MAX, pool.reserve(bytes)).await.ok()
+                tokio::select! {
+                    biased;
+                    reservation = pool.reserve(bytes) => Some(reservation),
+                    _ = timeout(MEMORY_WAIT_MAX, has_left) => None,
+                }
             } else {
                 Some(pool.charge(bytes))
             };
-            let completion = match reservation {
-                Some(_) => running.await.completion,
-                None => Completion::Call(Reply::coded_error(
-                    "TRYAGAIN the unread replies of all connections together take too much memory",
-                )),
-            };
+            if reservation.is_some() {
+                return FinishedCall {
+                    reservation,
+                    ..running.await
+                };
+            }
+            let refusal =
+                "TRYAGAIN the unread replies of all connections together take too much memory";
             FinishedCall {
                 number,
-                completion,
+                completion: Completion::Call(Reply::coded_error(refusal)),
                 read: None,
-                _reservation: reservation,
+                reservation,
             }
         };
         reserved.boxed()
@@ -88,14 +102,27 @@ impl<'a> Connection<'a> {
 
     /// Reserves memory for a call's replies. Returns `None` if the call was postponed instead.
     pub(super) fn keep_replies(&mut self, finished: FinishedCall) -> Option<Completion> {
-        let bytes = match &finished.completion {
-            Completion::Call(reply) => reply.size(),
-            Completion::Jobs(replies) => replies.iter().map(Reply::size).sum(),
+        let replies = match &finished.completion {
+            Completion::Call(reply) => std::slice::from_ref(reply),
+            Completion::Jobs(replies) => &replies[..],
         };
+        if let (Some(read), Some(reply)) = (&finished.read, replies.first())
+            && !matches!(reply, Reply::Error(_))
+        {
+            self.memory
+                .reply_sizes
+                .record(read, reply.size(), Instant::now());
+        }
+        let bytes: usize = replies.iter().map(Reply::size).sum();
         let total = self.large.reservation.bytes() + bytes;
+        // With this margin, the read of a growing collection is not postponed again and again.
+        let is_reserved = finished
+            .reservation
+            .as_ref()
+            .is_some_and(|it| bytes <= 2 * it.bytes());
         match finished.read {
             _ if bytes <= UNRESERVED_BYTES_MAX => {}
-            Some(read) if !self.large.reservation.try_grow_to(total) => {
+            Some(read) if !is_reserved && !self.large.reservation.try_grow_to(total) => {
                 self.large.postponed.insert(finished.number, bytes);
                 self.pipeline.postpone(finished.number, read, bytes);
                 return None;

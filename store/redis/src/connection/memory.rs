@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tinykv_process::memory::MemoryPool;
 
 use super::overdraft::OverdraftPermit;
+use super::reply_sizes::ReplySizes;
 
 /// The memory that the connections of a server share.
 #[derive(Debug)]
@@ -18,6 +19,7 @@ pub(crate) struct MemoryBudget {
     pub(super) overdraft: Mutex<OverdraftPermit>,
     /// The part of `bytes` that [large replies](super::large_replies) hold.
     pub(super) replies: MemoryPool,
+    pub(super) reply_sizes: ReplySizes,
 }
 
 impl MemoryBudget {
@@ -27,6 +29,7 @@ impl MemoryBudget {
             bytes_max,
             overdraft: Mutex::default(),
             replies: MemoryPool::new(bytes_max),
+            reply_sizes: ReplySizes::default(),
         }
     }
 
