@@ -46,7 +46,7 @@ pub const ADDRESS_REUSE_FROM: u32 = 7;
 /// A new store replaces the one whose address it takes.
 pub const STORE_REPLACEMENT_FROM: u32 = 7;
 
-/// A leader tells the sender of units that it is overloaded, or that a call is still running.
+/// A leader reports to the sender of units that it is overloaded, or that a call is still running.
 pub const PROGRESS_FROM: u32 = 7;
 
 /// Stores exchange information about their Redis clients: subscribers, blocked ones and all connections.

@@ -1,4 +1,4 @@
-//! The task that probes the other stores, and tells this store's clients of changes.
+//! The task that probes the other stores, and notifies this store's clients of changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

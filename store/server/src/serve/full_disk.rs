@@ -3,7 +3,7 @@
 //! Only writes that add data are refused. Removals, expiries, locks and receipts use the disk's
 //! reserve. The bytes of a unit's effects or of a lock's intent do not show whether they add data,
 //! because a pop rewrites pages too. Units are therefore refused while they are evaluated, and a
-//! transaction's coordinator tells its participants.
+//! transaction's coordinator informs its participants.
 
 use std::time::Duration;
 

@@ -79,7 +79,7 @@ impl UnitService {
         Ok(Response::Woken(true))
     }
 
-    /// Records whether a blocking command goes on waiting after this response.
+    /// Records whether a blocking command keeps waiting after this response.
     pub(super) fn record_attempt(&self, call: &Call, response: &Bytes) {
         let Some(mut client) = call.waiter else {
             return;

@@ -1,7 +1,7 @@
 //! Applies a command of Redis's replication stream, and records the keys that it may have left wrong.
 //!
 //! A replica of Redis expires nothing by itself, but TinyKV does. A command that arrives late, such as the renewal
-//! of a session, can therefore miss a key or a field that the source still had. A missing key cannot be told from a
+//! of a session, can therefore miss a key or a field that the source still had. A missing key looks the same as a
 //! new one, so whatever is computed from it becomes *stale*, as do the keys of a command that fails. The importer
 //! copies stale keys from the source again.
 //!

@@ -53,7 +53,7 @@ pub(super) fn publish(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     };
     Ok(Reply::count(recipients.count(&channel).unwrap_or_else(
         || {
-            // This run is discarded. A script that believes it is heard goes on to name its other channels.
+            // This run is discarded. With a count above 0, the script names its other channels.
             cx.session.uncounted.insert(channel);
             1
         },
