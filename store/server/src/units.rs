@@ -241,7 +241,7 @@ impl UnitService {
             0,
             pace == BudgetClass::Long && !only_reads && !call.may_move,
         );
-        let mut keys = Vec::new();
+        let (mut keys, mut arrival) = (Vec::new(), locked::Arrival::New);
         while platform.now() < to.deadline {
             let is_long = pace == BudgetClass::Long || (only_reads && pace == BudgetClass::Quick);
             if self.shares_stream && is_long {
@@ -253,7 +253,7 @@ impl UnitService {
                 is_heavy,
             } = if needs_locks {
                 pace = pace.max(BudgetClass::Quick);
-                self.run_locked(to, &call, &keys, pace).await?
+                Box::pin(self.run_locked(to, &call, &keys, pace, &mut arrival)).await?
             } else if only_reads && (setbacks == 0 || pace == BudgetClass::Long) {
                 Box::pin(self.run_alone(&to, &call, pace)).await?
             } else {
@@ -382,7 +382,7 @@ impl Deref for UnitService {
     }
 }
 
-/// Returns the response for a refusal that tells the sender whether to keep trying.
+/// Returns the response for a refusal from which the sender learns whether to keep trying.
 fn progress_response(error: &RegionError) -> Option<Response> {
     let known = [
         (OVERLOADED, Response::Overloaded),

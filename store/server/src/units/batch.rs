@@ -188,12 +188,15 @@ impl<'a> Evaluation<'a> {
     pub(super) fn run(mut self, calls: &[Arc<Call>]) -> Batch {
         // A second copy of a call waits for the receipt of the first.
         let mut ids = BTreeSet::new();
+        // The work on a call that is too long is lost, so a batch does that only once.
+        let mut has_long_call = false;
         for call in calls {
             let (mut touched, work_before) = (Vec::new(), self.work);
-            let step = match self.is_full() || !ids.insert(call.id) {
+            let step = match has_long_call || self.is_full() || !ids.insert(call.id) {
                 true => Step::Later,
                 false => self.run_call(call, &mut touched),
             };
+            has_long_call |= matches!(step, Step::TooLong);
             let is_heavy =
                 self.work - work_before > self.options.limits.budget(BudgetClass::Inline).work;
             self.batch.outcomes.push(Outcome {

@@ -39,19 +39,21 @@ use schedule::Group;
 use transaction::{Abort, Transaction};
 
 pub(super) use long_calls::{LongCalls, STILL_RUNNING};
-pub(super) use schedule::Schedule;
+pub(super) use schedule::{Arrival, Schedule};
 
 /// Time limit of a long transaction. It outlasts its request, whose repetition finds the receipt.
 const LONG_TIME_MAX: Duration = Duration::from_secs(50);
 
 impl UnitService {
-    /// Executes a call under locks. `touched` has the keys that earlier attempts accessed.
+    /// Executes a call under locks. `touched` has the keys that earlier attempts accessed. `arrival` is
+    /// updated for the next attempt.
     pub(super) async fn run_locked(
         &self,
         to: Destination,
         call: &Arc<Call>,
         touched: &[Bytes],
         pace: BudgetClass,
+        arrival: &mut Arrival,
     ) -> Result<Outcome, ServeError> {
         let declared = call.units.iter().flat_map(Unit::declared_keys);
         let mut keys: BTreeSet<Bytes> = declared.chain(touched.iter().cloned()).collect();
@@ -66,23 +68,32 @@ impl UnitService {
         let (platform, schedule) = (&self.shared.platform, &self.state.transactions);
         let (job, outcome) = Job::new(to, call, platform.now());
         let (home, mut outcome) = (job.home(), pin!(outcome));
+        let (ticket, groups) = schedule.push(job, keys, pace, *arrival)?;
+        self.start(groups);
+        let mut on_outcome = |outcome: &Outcome| {
+            *arrival = match outcome.step {
+                Step::Later if outcome.touched.is_empty() => Arrival::Postponed(ticket),
+                Step::TooLong => Arrival::Promoted,
+                _ => Arrival::New,
+            };
+        };
         // A timely refusal is definite, whereas a timeout leaves a write in doubt.
+        let latest = to.deadline.saturating_sub(RESPONSE_MARGIN);
         let refusals = [
-            (job.start_by, BACKLOG_MIN, OVERLOADED),
-            (to.deadline.saturating_sub(RESPONSE_MARGIN), 0, NO_TURN),
+            (ticket.start_by, BACKLOG_MIN, OVERLOADED),
+            (latest, 0, NO_TURN),
         ];
-        self.start(schedule.push(job, keys, pace)?);
         for (at, backlog, refusal) in refusals {
             tokio::select! {
                 biased;
-                outcome = &mut outcome => return outcome,
+                outcome = &mut outcome => return outcome.inspect(&mut on_outcome),
                 () = platform.sleep(at.saturating_sub(platform.now())) => {}
             }
             if schedule.withdraw(home, call, backlog) {
                 return Err(refusal.into());
             }
         }
-        outcome.await
+        outcome.await.inspect(on_outcome)
     }
 
     fn start(&self, groups: Vec<Group>) {

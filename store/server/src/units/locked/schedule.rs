@@ -6,12 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tinykv_types::call::Call;
 
 use crate::raw::locks::KEYS_MAX;
+use crate::serve::blocked::RESPONSE_MARGIN;
 use crate::serve::routing::RegionError;
 use crate::units::budget::BudgetClass;
 use crate::units::queue::{CALLS_MAX, HomeRegion, Job, NO_TURN, WAITING_MAX};
@@ -33,6 +35,24 @@ const CANDIDATES_MAX: usize = 2 * CALLS_MAX;
 #[derive(Default)]
 pub(crate) struct Schedule(Mutex<BTreeMap<HomeRegion, RegionQueue>>);
 
+/// The history of a call, which decides its place in the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    New,
+    /// The call's group had no time left for it. Its wait counts from its first arrival.
+    Postponed(Ticket),
+    /// The call was too long for its group. It goes first, because finding that out took a transaction.
+    Promoted,
+}
+
+/// The start of a call's wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Ticket {
+    /// See [`Job::start_by`].
+    pub(super) start_by: Duration,
+    finished_before: usize,
+}
+
 /// The calls of one transaction.
 pub(super) struct Group {
     home: HomeRegion,
@@ -43,13 +63,14 @@ pub(super) struct Group {
     pub(super) budget_class: BudgetClass,
     /// The value of [`RegionQueue::finished`] at the group's arrival.
     finished_before: usize,
+    is_promoted: bool,
 }
 
 #[derive(Default)]
 struct RegionQueue {
     /// The keys of the running groups.
     running: Vec<Arc<BTreeSet<Bytes>>>,
-    /// Groups of one call each, in the order of their arrival.
+    /// Groups of one call each, in the order of their arrival. Promoted ones come first.
     waiting: Vec<Group>,
     /// The number of groups that have finished.
     finished: usize,
@@ -59,28 +80,48 @@ struct RegionQueue {
 }
 
 impl Schedule {
-    /// Adds a call, and returns the groups to start.
+    /// Adds a call, and returns its ticket and the groups to start.
     pub(super) fn push(
         &self,
-        job: Job,
+        mut job: Job,
         keys: BTreeSet<Bytes>,
         pace: BudgetClass,
-    ) -> Result<Vec<Group>, RegionError> {
+        arrival: Arrival,
+    ) -> Result<(Ticket, Vec<Group>), RegionError> {
         let mut lanes = self.0.lock();
         let running_max = running_max(lanes.len());
         let lane = lanes.entry(job.home()).or_default();
-        let position = lane.waiting.len();
+        let mut position = lane.waiting.len();
         if position >= WAITING_MAX {
             return Err(NO_TURN);
         }
-        lane.waiting.push(Group {
+        let mut finished_before = lane.finished;
+        match arrival {
+            Arrival::New => {}
+            Arrival::Postponed(ticket) => {
+                job.start_by = ticket.start_by;
+                // A queue that was empty meanwhile counts from 0 again.
+                finished_before = finished_before.min(ticket.finished_before);
+            }
+            Arrival::Promoted => {
+                job.start_by = job.to.deadline.saturating_sub(RESPONSE_MARGIN);
+                position = lane.waiting.partition_point(|it| it.is_promoted);
+            }
+        }
+        let ticket = Ticket {
+            start_by: job.start_by,
+            finished_before,
+        };
+        let group = Group {
             home: job.home(),
             jobs: vec![job],
             keys: Arc::new(keys),
             budget_class: pace,
-            finished_before: lane.finished,
-        });
-        Ok(lane.start_from(position, running_max))
+            finished_before,
+            is_promoted: arrival == Arrival::Promoted,
+        };
+        lane.waiting.insert(position, group);
+        Ok((ticket, lane.start_from(position, running_max)))
     }
 
     /// Removes a call that is still waiting, if at least `backlog` other groups have finished since its
@@ -186,27 +227,62 @@ impl RegionQueue {
     }
 }
 
-/// Returns the number of transactions that each of so many busy regions may run.
+/// Returns the number of transactions that each region may run while `regions` are busy.
 fn running_max(regions: usize) -> usize {
     (STORE_RUNNING_MAX / regions.max(1)).clamp(RUNNING_MIN, RUNNING_MAX)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::serve::call::Destination;
 
-    /// Adds calls with one key each, and returns the groups that start.
-    fn push(schedule: &Schedule, keys: impl Iterator<Item = usize>) -> Vec<Group> {
+    /// Adds a call with one key.
+    fn arrive(
+        schedule: &Schedule,
+        call: &Arc<Call>,
+        key: usize,
+        arrival: Arrival,
+    ) -> (Ticket, Vec<Group>) {
         let to = Destination::new(None, "", Duration::from_secs(2)).expect("a destination");
-        let push = |key: usize| {
-            let (job, _) = Job::new(to, &Arc::default(), Duration::ZERO);
-            let keys = BTreeSet::from([key.to_string().into()]);
-            schedule.push(job, keys, BudgetClass::Quick).expect("room")
-        };
-        keys.flat_map(push).collect()
+        let (job, _) = Job::new(to, call, Duration::ZERO);
+        let keys = BTreeSet::from([key.to_string().into()]);
+        schedule
+            .push(job, keys, BudgetClass::Quick, arrival)
+            .expect("room")
+    }
+
+    /// Adds new calls with one key each, and returns the groups that start.
+    fn push(schedule: &Schedule, keys: impl Iterator<Item = usize>) -> Vec<Group> {
+        keys.flat_map(|key| arrive(schedule, &Arc::default(), key, Arrival::New).1)
+            .collect()
+    }
+
+    #[test]
+    fn promoted_calls_start_in_order_before_the_backlog() {
+        let schedule = Schedule::default();
+        let mut running = push(&schedule, [7; 10].into_iter()).remove(0);
+        let promoted = [Arc::default(), Arc::default()];
+        for call in &promoted {
+            arrive(&schedule, call, 7, Arrival::Promoted);
+        }
+        for call in &promoted {
+            running = schedule.finish(&running, false).remove(0);
+            assert!(Arc::ptr_eq(&running.jobs[0].call, call));
+        }
+    }
+
+    #[test]
+    fn the_backlog_of_a_postponed_call_counts_from_its_first_arrival() {
+        let (schedule, call) = (Schedule::default(), Arc::default());
+        let (ticket, mut running) = arrive(&schedule, &call, 7, Arrival::New);
+        push(&schedule, [7; 10].into_iter());
+        for _ in 0..3 {
+            running = schedule.finish(&running[0], false);
+        }
+        arrive(&schedule, &call, 7, Arrival::Postponed(ticket));
+        assert!(!schedule.withdraw(running[0].home, &call, 4));
+        assert!(schedule.withdraw(running[0].home, &call, 3));
     }
 
     #[test]
