@@ -13,6 +13,12 @@ use crate::state::Key;
 
 const BAD_OFFSET: &str = "bit offset is not an integer or out of range";
 
+/// A range of a string's bits, with the bytes that hold them.
+struct BitRange {
+    bits: Range<u64>,
+    bytes: Bytes,
+}
+
 /// Parses an offset in units of `width` bits, and returns it in bits.
 pub(super) fn parse_offset(word: &[u8], width: u64) -> Outcome<u64> {
     let offset = integer_at_least(word, 0, BAD_OFFSET)?.saturating_mul(width);
@@ -69,12 +75,8 @@ pub(super) fn bitcount(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
     if indexes.1 < indexes.0 && indexes.0 < 0 {
         return Ok(Reply::Integer(0));
     }
-    let bytes = masked_bytes(cx, (key, len), indexes, parse_unit_bits(words.get(4))?)?;
-    Ok(Reply::count(
-        bytes
-            .map(|(_, byte, mask)| u64::from((byte & mask).count_ones()))
-            .sum(),
-    ))
+    let range = BitRange::read(cx, (key, len), indexes, parse_unit_bits(words.get(4))?)?;
+    Ok(Reply::count(range.count_ones()))
 }
 
 pub(super) fn bitpos(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
@@ -92,17 +94,13 @@ pub(super) fn bitpos(cx: &mut Context<'_>, words: &[Bytes]) -> Outcome {
             .map_or(Ok(default), |word| parse_integer(word))
     };
     let (first, unit, last) = (index(3, 0)?, parse_unit_bits(words.get(5))?, index(4, -1)?);
-    let mut is_empty = true;
-    for (at, byte, mask) in masked_bytes(cx, (key, len), (first, last), unit)? {
-        let matching = mask & if wanted == 1 { byte } else { !byte };
-        if matching != 0 {
-            return Ok(Reply::count(at * 8 + u64::from(matching.leading_zeros())));
-        }
-        is_empty = false;
+    let range = BitRange::read(cx, (key, len), (first, last), unit)?;
+    if let Some(offset) = range.position(wanted == 1) {
+        return Ok(Reply::count(offset));
     }
     // A range without an end continues with zeros.
     Ok(Reply::Integer(
-        if wanted == 0 && words.len() < 5 && !is_empty {
+        if wanted == 0 && words.len() < 5 && !range.bytes.is_empty() {
             len as i64 * 8
         } else {
             -1
@@ -156,22 +154,64 @@ fn parse_unit_bits(word: Option<&Bytes>) -> Outcome<u64> {
     }
 }
 
-/// Returns the index and the value of each byte in a range, with a mask of its bits in the range.
-fn masked_bytes(
-    cx: &mut Context<'_>,
-    (key, len): (Key, u64),
-    indexes: (i64, i64),
-    unit: u64,
-) -> Outcome<impl Iterator<Item = (u64, u8, u8)> + use<>> {
-    let range = resolve_byte_range(indexes, len * 8 / unit);
-    let (start, end) = (range.start * unit, range.end * unit);
-    cx.meter.spend((end - start) / 4)?;
-    let bytes = cx.substring(key, start / 8..end.div_ceil(8))?;
-    Ok((start / 8..).zip(bytes).map(move |(at, byte)| {
-        let (before, after) = (
-            start.saturating_sub(at * 8),
-            (at * 8 + 8).saturating_sub(end),
-        );
-        (at, byte, u8::MAX >> before & u8::MAX << after)
-    }))
+impl BitRange {
+    fn read(
+        cx: &mut Context<'_>,
+        (key, len): (Key, u64),
+        indexes: (i64, i64),
+        unit: u64,
+    ) -> Outcome<BitRange> {
+        let range = resolve_byte_range(indexes, len * 8 / unit);
+        let bits = range.start * unit..range.end * unit;
+        let bytes = cx.substring(key, bits.start / 8..bits.end.div_ceil(8))?;
+        cx.meter.charge_pass(bytes.len())?;
+        Ok(BitRange { bits, bytes })
+    }
+
+    fn count_ones(&self) -> u64 {
+        let (words, rest) = self.bytes.as_chunks();
+        let in_words = words.iter().map(|it| u64::from_ne_bytes(*it).count_ones());
+        let counts = in_words.chain(rest.iter().map(|it| it.count_ones()));
+        let Range { start, end } = self.relative_bits();
+        let outside = (0..start).chain(end..8 * self.bytes.len() as u64);
+        counts.map(u64::from).sum::<u64>()
+            - outside.filter(|at| bit(&self.bytes, *at) == 1).count() as u64
+    }
+
+    /// Returns the offset of the first bit with this value.
+    fn position(&self, is_set: bool) -> Option<u64> {
+        let (bits, skipped) = (self.relative_bits(), [if is_set { 0 } else { u8::MAX }; 8]);
+        let (words, _) = self.bytes.as_chunks();
+        let candidates = (0..=words.len()).filter(|at| words.get(*at) != Some(&skipped));
+        let found = candidates
+            .flat_map(|at| 64 * at as u64..64 * (at as u64 + 1))
+            .find(|at| bits.contains(at) && bit(&self.bytes, *at) == u8::from(is_set))?;
+        Some(self.bits.start + found - bits.start)
+    }
+
+    /// Returns the range as offsets into `bytes`.
+    fn relative_bits(&self) -> Range<u64> {
+        let start = self.bits.start % 8;
+        start..start + self.bits.end - self.bits.start
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_and_positions_equal_those_of_single_bits_in_all_ranges() {
+        let string = Bytes::from([&[0x90][..], &[0; 17], &[0x0b], &[0xff; 17], &[0xe5]].concat());
+        let len = 8 * string.len() as u64;
+        for bits in (0..len).flat_map(|start| (start..=len).map(move |end| start..end)) {
+            let bytes = string.slice(bits.start as usize / 8..bits.end.div_ceil(8) as usize);
+            let range = BitRange { bits, bytes };
+            let (ones, zeros): (Vec<_>, Vec<_>) =
+                range.bits.clone().partition(|at| bit(&string, *at) == 1);
+            assert_eq!(range.count_ones(), ones.len() as u64);
+            assert_eq!(range.position(true), ones.first().copied());
+            assert_eq!(range.position(false), zeros.first().copied());
+        }
+    }
 }
