@@ -14,6 +14,7 @@ mod memory;
 mod overdraft;
 mod pipeline;
 mod read_ahead;
+mod read_order;
 mod reply_sizes;
 mod signals;
 mod subscriptions;

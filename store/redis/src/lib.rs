@@ -67,7 +67,7 @@ pub use cluster::clock::Clock;
 pub use cluster::functions;
 pub use cluster::units;
 pub use execute::flush::FlushableDatabases;
-pub use execute::local::{Freshness, LocalReads, RegionVersion, WouldWait};
+pub use execute::local::{Freshness, LocalReads, RegionVersion, ReplicaPosition, WouldWait};
 pub use execute::{ClusterSettings, ServerParts};
 pub use plan::legacy::MultiMode;
 pub use server::{Listener, RespServer};

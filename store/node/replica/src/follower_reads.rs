@@ -166,6 +166,13 @@ impl ReadState {
         (may_trail && !planted(Mutant::LeaderReadsBehindFollower)).then_some(commit.index)
     }
 
+    /// Returns whether every read that arrives from now on, at any replica, sees all that this follower has
+    /// applied. That needs a leader which already observes rule 4.
+    pub fn is_visible_everywhere(&self) -> bool {
+        self.applied
+            .is_some_and(|it| it.commit.term >= self.progress.commit.term)
+    }
+
     /// Records the leader's answer. Returns whether the replica has yet to learn of this commit.
     pub fn on_answer(&mut self, question: QuestionId, commit: EntryId, now: Duration) -> bool {
         let newest = self.unapplied[1].or(self.unapplied[0]).or(self.applied);

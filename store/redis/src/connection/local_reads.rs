@@ -4,7 +4,7 @@
 //! once whether its replicas are up to date, and then answers them in order. Any other command needs a
 //! trip to a leader anyway, so it turns the deferred reads into ordinary calls.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -14,11 +14,12 @@ use tinykv_types::reply::Reply;
 
 use super::Connection;
 use super::pipeline::SequenceNumber;
-use crate::execute::local::{self, Freshness, RegionVersion, WouldWait};
+use super::read_order::ReadOrder;
+use crate::execute::local::{self, Freshness, WouldWait};
 use crate::limits::{CONNECTION_BYTES_MAX, CONNECTION_BYTES_MIN};
 use crate::plan::Call;
 
-/// The number of further confirmations above which ordinary calls are expected to be faster.
+/// The number of confirmations that cost about as much as an ordinary call across regions.
 const CONFIRMATIONS_MAX: usize = 8;
 
 /// The reads that wait for a confirmation. The pipeline's limits bound them.
@@ -26,6 +27,8 @@ const CONFIRMATIONS_MAX: usize = 8;
 pub(super) struct DeferredReads<'a> {
     reads: VecDeque<DeferredRead>,
     confirmation: Option<Confirmation<'a>>,
+    /// The number of consecutive confirmations that have answered only some of their reads.
+    interruptions: usize,
 }
 
 struct DeferredRead {
@@ -41,9 +44,8 @@ struct Confirmation<'a> {
     confirmed: BoxFuture<'a, Freshness>,
     /// The number of reads that had arrived when it began.
     count: usize,
-    /// The only region to read, if the reads include a job. The replicas of two regions lag by different
-    /// times, so a later read could miss a write that preceded one which an earlier read saw.
-    only_region: Option<RegionVersion>,
+    /// `None` if the reads include no job, and may take effect in any order.
+    order: Option<ReadOrder>,
 }
 
 impl<'a> Connection<'a> {
@@ -93,9 +95,9 @@ impl<'a> Connection<'a> {
         let mut confirms_again = false;
         if let Some(confirmation) = &mut self.deferred.confirmation {
             let confirmed = ready!(confirmation.confirmed.poll_unpin(context));
-            let (count, only_region) = (confirmation.count, confirmation.only_region);
+            let (count, order) = (confirmation.count, confirmation.order.take());
             self.deferred.confirmation = None;
-            confirms_again = self.on_confirmed(confirmed, count, only_region);
+            confirms_again = self.on_confirmed(confirmed, count, order);
         }
         if !confirms_again {
             self.queue_deferred_reads();
@@ -118,19 +120,19 @@ impl<'a> Connection<'a> {
     fn start_confirmation(&self) -> Option<Confirmation<'a>> {
         let (local, reads) = (&self.executor.local, &self.deferred.reads);
         let has_job = reads.iter().any(|it| matches!(it.call, Call::Job(_)));
-        let (mut keys, mut last, mut runs) = (BTreeMap::new(), None, 0);
+        let (mut order, mut keys) = (ReadOrder::default(), Vec::new());
+        let (mut last, mut runs) = (None, 0);
         for read in reads {
-            let region = local.region(&read.home)?;
-            if last.replace(region) != Some(region) {
+            let position = local.position(&read.home)?;
+            if last.replace(position.region) != Some(position.region) {
                 runs += 1;
-                if runs == 1 || !has_job {
-                    keys.insert(region, &read.home);
-                }
+                keys.extend(order.add(position).then(|| read.home.clone()));
             }
         }
-        (!has_job || runs <= 1 + CONFIRMATIONS_MAX).then(|| Confirmation {
-            only_region: keys.keys().next().copied().filter(|_| has_job),
-            confirmed: local.confirm(keys.into_values().cloned().collect()),
+        // While the regions keep changing, each run needs its own confirmation.
+        (self.deferred.interruptions.min(runs) <= CONFIRMATIONS_MAX).then(|| Confirmation {
+            order: has_job.then_some(order),
+            confirmed: local.confirm(keys),
             count: reads.len(),
         })
     }
@@ -140,11 +142,15 @@ impl<'a> Connection<'a> {
         &mut self,
         confirmed: Freshness,
         count: usize,
-        only_region: Option<RegionVersion>,
+        mut order: Option<ReadOrder>,
     ) -> bool {
         let answered = (0..count)
-            .take_while(|_| self.answer_next(confirmed, only_region).is_ok())
+            .take_while(|_| self.answer_next(confirmed, order.as_mut()).is_ok())
             .count();
+        self.deferred.interruptions = match answered < count {
+            true => self.deferred.interruptions + 1,
+            false => 0,
+        };
         while let Some(next) = self.deferred.reads.front() {
             if let Err(reason) = self.answer_next(next.freshness, None) {
                 return reason == WouldWait::Unconfirmed && answered > 0;
@@ -156,12 +162,17 @@ impl<'a> Connection<'a> {
     fn answer_next(
         &mut self,
         freshness: Freshness,
-        only_region: Option<RegionVersion>,
+        order: Option<&mut ReadOrder>,
     ) -> Result<(), WouldWait> {
         let DeferredRead { home, call, .. } = &self.deferred.reads[0];
         let reply = self.read_at_once(home, call, freshness)?;
-        // This follows the read, because the region may split at any moment.
-        if only_region.is_some() && self.executor.local.region(home) != only_region {
+        if let Some(order) = order
+            && !self
+                .executor
+                .local
+                .position(home)
+                .is_some_and(|it| order.accept(it))
+        {
             return Err(WouldWait::Unconfirmed);
         }
         let read = self.deferred.reads.pop_front().expect("it was just read");

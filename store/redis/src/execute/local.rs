@@ -45,8 +45,8 @@ pub trait LocalReads: fmt::Debug + Send + Sync {
         freshness: Freshness,
     ) -> Result<Reply, WouldWait>;
 
-    /// Returns a key's region, if this store has a replica of it.
-    fn region(&self, key: &Bytes) -> Option<RegionVersion>;
+    /// Returns the position of this store's replica of a key, if it has one.
+    fn position(&self, key: &Bytes) -> Option<ReplicaPosition>;
 
     /// Waits briefly until the replicas with these keys have all writes from before this call. Returns
     /// the freshness for the reads that had arrived by then.
@@ -71,6 +71,17 @@ pub struct RegionVersion {
     pub id: u64,
     /// The version of its range.
     pub version: u64,
+}
+
+/// A replica's position in its region's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaPosition {
+    /// The region.
+    pub region: RegionVersion,
+    /// An index that all later linearizable reads see, at any replica.
+    pub visible: Option<u64>,
+    /// An index that no earlier read of this replica has passed.
+    pub commit: u64,
 }
 
 /// The error of a read that cannot be answered at once.

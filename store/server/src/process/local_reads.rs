@@ -10,7 +10,7 @@ use tinykv_machine::raw::read::{Values, require_string};
 use tinykv_machine::space::Space;
 use tinykv_proto::kvrpcpb::RawGetRequest;
 use tinykv_proto::store::RawGetExpiryRequest;
-use tinykv_redis::{Freshness, LocalReads, RegionVersion, WouldWait};
+use tinykv_redis::{Freshness, LocalReads, RegionVersion, ReplicaPosition, WouldWait};
 use tinykv_types::reader::ReadCommand;
 use tinykv_types::reply::Reply;
 
@@ -104,19 +104,24 @@ impl LocalReads for OwnReplicas {
             .run_at_once(home, command, self.convert(freshness))?)
     }
 
-    fn region(&self, key: &Bytes) -> Option<RegionVersion> {
-        let view = self
-            .raw
-            .shared
-            .platform
-            .directory()
-            .find_nearest(key)?
-            .view();
+    fn position(&self, key: &Bytes) -> Option<ReplicaPosition> {
+        let entry = self.raw.shared.platform.directory().find_nearest(key)?;
+        let (progress, is_visible) = entry
+            .reads()
+            .with(|it| (it.progress(), it.is_visible_everywhere()));
+        let view = entry.view();
         let region = &view.state.as_ref()?.region;
-        Space::Plain.contains(region, key).then_some(RegionVersion {
-            id: region.id.0,
-            version: region.epoch.version,
-        })
+        let leads = view.leads && view.term >= progress.commit.term;
+        Space::Plain
+            .contains(region, key)
+            .then_some(ReplicaPosition {
+                region: RegionVersion {
+                    id: region.id.0,
+                    version: region.epoch.version,
+                },
+                visible: (leads || is_visible).then_some(progress.applied.0),
+                commit: progress.commit.index.0,
+            })
     }
 
     fn confirm(&self, keys: Vec<Bytes>) -> BoxFuture<'_, Freshness> {

@@ -113,8 +113,11 @@ fn a_snapshot_is_void_after_a_split_a_stop_or_an_election() {
 #[test]
 fn an_answer_is_void_in_a_later_term() {
     let mut state = replica();
+    assert!(!state.is_visible_everywhere());
     state.on_answer(question(4, ms(0)), entry(1, 10), ms(1));
+    assert!(state.is_visible_everywhere());
     state.on_commit(applied(entry(2, 11)));
+    assert!(!state.is_visible_everywhere());
     assert_eq!(obstacle(&state, 4, ms(1)), Some(NotFresh::Unanswered));
 }
 
