@@ -95,6 +95,9 @@ pub async fn overload(
     let cluster = replicated_cluster(binary).await?;
     let target = Target::fill(&cluster).await?;
     for &kind in kinds {
+        if kind == CallKind::LargeTransactions {
+            calls::separate_leaders(&cluster.placements()).await?;
+        }
         let offer = Offer {
             kind,
             clients,

@@ -11,7 +11,9 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, copy_bu
 use tokio::net::TcpStream;
 
 use crate::Cluster;
+use crate::health::overview;
 use crate::load::client;
+use crate::operator::{region_of, transfer_leader};
 use crate::resp::{Answer, Connection, command};
 
 /// Number of small keys, and the number of them that a scan reads.
@@ -31,6 +33,9 @@ const FILL: &str = "local part = tonumber(ARGV[1])
 /// Runs for the number of iterations in its argument, and then writes.
 const SPIN: &str =
     "local sum = 0 for n = 1, ARGV[1] do sum = sum + n end return redis.call('INCR', KEYS[1])";
+
+/// Timeout of a leader transfer.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A kind of call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
@@ -192,6 +197,29 @@ impl Caller {
         self.stream = Some(stream);
         Ok(has_succeeded)
     }
+}
+
+/// Gives the large values another leader than the keys that large transactions write.
+///
+/// With one leader for both, a transaction is three times as fast. The scheduler then separates the two busy
+/// regions at some point, and the peak would be that of another layout than the overload.
+pub(super) async fn separate_leaders(placements: &[String]) -> Result<(), String> {
+    for key in (0..LARGE_KEYS).map(large_key) {
+        let whole = overview(placements)
+            .await
+            .ok_or("placement does not answer")?;
+        let leader = |key: &str| Some(region_of(&whole, key)?.leader?.store_id);
+        let mut stores = whole
+            .stores
+            .iter()
+            .filter_map(|it| Some(it.store.as_ref()?.id));
+        if leader(&key) == leader("a0")
+            && let Some(other) = stores.find(|id| Some(*id) != leader("a0"))
+        {
+            transfer_leader(placements, &key, other, TRANSFER_TIMEOUT).await?;
+        }
+    }
+    Ok(())
 }
 
 fn large_key(number: u64) -> String {
