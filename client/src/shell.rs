@@ -17,6 +17,7 @@ mod parts;
 mod rpc;
 mod silence;
 mod task;
+mod upload_window;
 
 pub(crate) use clock::Clock;
 pub(crate) use connections::{Connections, is_unsent, root_cause};

@@ -22,6 +22,7 @@ use tonic::{ConnectError, Status};
 use super::batch_stream::{BatchStream, OpenStream};
 use super::clock::Clock;
 use super::silence::Probe;
+use super::upload_window::UploadWindow;
 
 /// Age at which a connection through a relay is replaced, by a direct one if the link is repaired.
 const RELAYED_AGE_MAX: Duration = Duration::from_secs(10);
@@ -65,6 +66,7 @@ struct State {
     /// The channel with the header that names a store.
     to_store: OnceLock<Channel>,
     probe: Probe,
+    uploads: UploadWindow,
     opened_at: Instant,
 }
 
@@ -143,6 +145,10 @@ impl Connections {
 impl Connection {
     pub(super) fn probe(&self) -> &Probe {
         &self.state.probe
+    }
+
+    pub(super) fn uploads(&self) -> &UploadWindow {
+        &self.state.uploads
     }
 
     /// Returns the channel for requests to a store of `cluster`.
@@ -227,6 +233,7 @@ impl Pool {
                 batch_stream: Arc::default(),
                 to_store: OnceLock::new(),
                 probe: Probe::default(),
+                uploads: UploadWindow::default(),
                 opened_at: Instant::now(),
             }),
         };

@@ -13,6 +13,7 @@ use super::Driver;
 use super::batch_stream::StreamError;
 use super::connections::{Connection, Connections, has_cause, is_unsent, root_cause};
 use super::messages::{Messages, Transport};
+use super::upload_window::SMALL_BYTES_MAX;
 use crate::retry::{Access, Call, Failure, Target};
 
 /// Sends the prepared request to its target. The request includes the deadline (K5).
@@ -40,13 +41,18 @@ pub(super) async fn exchange(
     }
     let pool = messages.pool();
     let connections = pool.as_deref().unwrap_or(connections);
-    let connection = tokio::select! {
-        biased;
-        connected = connections.get(&target.address) => {
-            connected.map_err(|cause| Failure::NotSent { cause: cause.to_string() })?
-        }
-        failure = driver.give_up_connecting(target, deadline) => return Err(failure),
-    };
+    let mut connection = connect(driver, connections, target, deadline).await?;
+    let (bytes, mut _room) = (messages.upload_bytes(), None);
+    if bytes > SMALL_BYTES_MAX {
+        _room = Some(
+            connection
+                .uploads()
+                .reserve(bytes, deadline.saturating_sub(clock.now()))
+                .await?,
+        );
+        // The connection may have failed meanwhile.
+        connection = connect(driver, connections, target, deadline).await?;
+    }
     let give_up = pin!(async {
         match call.access() {
             Access::Write => driver.give_up_write(target, &connection, deadline).await,
@@ -95,6 +101,22 @@ pub(super) async fn exchange(
             connections.on_timeout(&connection, began);
             Err(failure)
         }
+    }
+}
+
+/// Returns the connection to a target, and opens it if necessary.
+async fn connect(
+    driver: &Driver,
+    connections: &Connections,
+    target: &Target,
+    deadline: Duration,
+) -> Result<Connection, Failure> {
+    tokio::select! {
+        biased;
+        connected = connections.get(&target.address) => {
+            connected.map_err(|cause| Failure::NotSent { cause: cause.to_string() })
+        }
+        failure = driver.give_up_connecting(target, deadline) => Err(failure),
     }
 }
 

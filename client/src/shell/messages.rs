@@ -58,6 +58,11 @@ pub(super) trait Messages: Send {
     /// Builds the request of the next attempt. An error ends the call.
     fn prepare(&mut self, target: &Target, context: kvrpcpb::Context) -> Result<(), Error>;
 
+    /// Returns the size of the prepared request, or 0 if it is exempt from the upload window.
+    fn upload_bytes(&self) -> usize {
+        0
+    }
+
     /// Returns whether the request may be sent on this stream.
     fn may_share(&self, _stream: &OpenStream) -> bool {
         true
@@ -136,6 +141,12 @@ impl<R: Rpc> Messages for MessagesOf<'_, R> {
         let request = self.request.insert((self.make)(target)?);
         request.set_context(context);
         Ok(())
+    }
+
+    fn upload_bytes(&self) -> usize {
+        // A request that waits on purpose could fill the window of the one that it waits for.
+        let counted = self.request.as_ref().filter(|_| self.overtime.is_some());
+        counted.map_or(0, R::encoded_len)
     }
 
     fn may_share(&self, stream: &OpenStream) -> bool {
