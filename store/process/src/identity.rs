@@ -214,6 +214,13 @@ impl DataDir {
     }
 }
 
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        // A blocking thread may outlast its task, and must not write once the directory is unlocked.
+        self.record.close();
+    }
+}
+
 /// Writes a marker so that the next start knows an fsync failed (D4). This is best effort: the
 /// process exits anyway, and the disk has just proved unreliable.
 pub fn leave_marker(env: &dyn Env, data_dir: &Path, sentence: &str) -> io::Result<()> {

@@ -26,6 +26,8 @@ pub struct IdentityRecord {
     dir: PathBuf,
     /// The file's current contents. The lock is held while the file is written.
     written: Mutex<(Option<Identity>, Content)>,
+    /// Whether this process still has the directory. The lock is held during a write too.
+    is_open: Mutex<bool>,
 }
 
 impl IdentityRecord {
@@ -35,6 +37,7 @@ impl IdentityRecord {
             env,
             dir: dir.to_owned(),
             written: Mutex::new((None, content)),
+            is_open: Mutex::new(true),
         }
     }
 
@@ -107,7 +110,7 @@ impl IdentityRecord {
         let written = self.written.lock();
         let damage = read_checked(self.env.as_ref(), &self.dir, IDENTITY).err();
         if let (Some(identity), Some(_)) = (&written.0, &damage) {
-            write(self.env.as_ref(), &self.dir, identity, &written.1)?;
+            self.write(identity, &written.1)?;
         }
         Ok(damage)
     }
@@ -128,10 +131,23 @@ impl IdentityRecord {
             return Ok(());
         }
         if let Some(identity) = &written.0 {
-            write(self.env.as_ref(), &self.dir, identity, &changed)?;
+            self.write(identity, &changed)?;
         }
         written.1 = changed;
         Ok(())
+    }
+
+    fn write(&self, identity: &Identity, content: &Content) -> io::Result<()> {
+        let is_open = self.is_open.lock();
+        if !*is_open {
+            return Err(io::Error::other("the data directory is closed"));
+        }
+        write(self.env.as_ref(), &self.dir, identity, content)
+    }
+
+    /// Waits for a write in progress, and makes all later ones fail.
+    pub(super) fn close(&self) {
+        *self.is_open.lock() = false;
     }
 
     /// Persists a new start under this identity.
@@ -140,7 +156,7 @@ impl IdentityRecord {
         let mut content = written.1.clone();
         let process = self.env.random_u64().max(1);
         content.starts.begin(identity.start_number, process);
-        write(self.env.as_ref(), &self.dir, &identity, &content)?;
+        self.write(&identity, &content)?;
         *written = (Some(identity), content);
         Ok(())
     }
@@ -169,6 +185,19 @@ mod tests {
         assert_eq!(
             open(temp.path()).identity().map(|it| it.member_id),
             Some(11)
+        );
+    }
+
+    #[test]
+    fn the_record_of_a_closed_directory_does_not_overwrite_a_later_start() {
+        let temp = tempfile::tempdir().expect("temp dir");
+        open(temp.path()).establish(7, 11).expect("established");
+        let closed = open(temp.path()).record();
+        drop(open(temp.path()));
+        assert!(closed.confirm_start().is_err());
+        assert_eq!(
+            open(temp.path()).identity().map(|it| it.start_number),
+            Some(4)
         );
     }
 

@@ -74,6 +74,7 @@ pub(super) struct RunningStore {
     reach: Reachability,
     connected: BTreeSet<StoreId>,
     damaged: BTreeSet<GroupId>,
+    _dir: DataDir,
 }
 
 impl RunningStore {
@@ -104,13 +105,14 @@ impl RunningStore {
         });
         let failure = Arc::new(Mutex::new(None));
         let noted = Arc::clone(&failure);
+        let dir = open(env, host.id);
         let reporting = StoreContext {
             platform: platform.clone(),
             store: host.id,
             data_dir: PathBuf::new(),
             intervals: INTERVALS,
             clock: Arc::new(PlacementClock::default()),
-            cluster: Arc::new(ClusterState::new(open(env, host.id).record())),
+            cluster: Arc::new(ClusterState::new(dir.record())),
             long_reads: Arc::default(),
             feeds: Arc::default(),
             task_failures: Arc::default(),
@@ -140,6 +142,7 @@ impl RunningStore {
             reach: Reachability::default(),
             connected: BTreeSet::new(),
             damaged: BTreeSet::new(),
+            _dir: dir,
         }
     }
 
