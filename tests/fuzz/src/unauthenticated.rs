@@ -44,7 +44,7 @@ fn login(bytes: &[u8]) {
         .into_iter()
         .flatten()
     {
-        assert!(Policy::is_name(&login.user) && login.secret.len() <= SECRET_BYTES_MAX);
+        assert!(Policy::is_valid_name(&login.user) && login.secret.len() <= SECRET_BYTES_MAX);
         let again = Login::from_token(Login::token(&login.user, &[0; 32]).as_bytes());
         assert_eq!(again.map(|it| it.user), Some(login.user));
     }
