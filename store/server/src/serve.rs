@@ -4,7 +4,8 @@
 //! `access` checks the caller's grants, [`admission`] and `memory` bound the memory in use, and [`routing`]
 //! checks that this store leads the region. `read` serves a snapshot and `write` proposes a command; both
 //! wait for locked keys (`blocked`, [`lock_waits`]). [`outcome`] and `error_fields` turn a failure into
-//! a response, and `activity`, `metrics` and `load` record the call. Heavy calls queue in `lanes`.
+//! a response, and `activity`, `metrics` and `load` record the call. Heavy calls queue in `lanes`, and
+//! `write_rate` slows writes down while compactions are behind.
 
 pub(crate) mod access;
 pub(crate) mod activity;
@@ -27,6 +28,7 @@ pub(crate) mod read;
 pub(crate) mod request;
 pub mod routing;
 pub(crate) mod write;
+mod write_rate;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

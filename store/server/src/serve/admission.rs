@@ -2,18 +2,21 @@
 //!
 //! All checks run before a command is proposed, so a refusal means "definitely not applied".
 //! Requests wait out brief shortages here, because several clients pass a busy error straight to
-//! their user. Longer shortages cause a refusal with a retry hint (F2). Gradual throttling well
-//! below the engine's limit is the node's responsibility.
+//! their user. Longer shortages cause a refusal with a retry hint (F2). Below the engine's limit,
+//! `write_rate` limits the bytes of all commands, and the node adds a short delay to each.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tinykv_lsm::{Lsm, Pressure, PressureCause};
 use tinykv_machine::limits::COMMAND_BYTES_MAX;
 use tinykv_process::memory::{MemoryMonitor, MemoryPermit, MemoryPool, Shares};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::deadline::latest_start;
 use super::routing::RegionError;
+use super::write_rate::WriteRate;
 use crate::context::platform::PlatformFuture;
 
 /// Fixed cost of a command in bytes, added to its length.
@@ -44,6 +47,7 @@ pub struct Admission {
     /// The unused part of [`Shares::commands`].
     budget: Arc<Semaphore>,
     memory: MemoryMonitor,
+    rate: Mutex<WriteRate>,
 }
 
 /// A reservation of budget and memory, held while a command is in flight.
@@ -61,6 +65,7 @@ impl Admission {
             lsm,
             budget: Arc::new(Semaphore::new(units.min(Semaphore::MAX_PERMITS))),
             memory,
+            rate: Mutex::default(),
         }
     }
 
@@ -88,16 +93,39 @@ impl Admission {
         room.ok_or(MEMORY_IS_SHORT)
     }
 
-    /// Waits up to `patience` until a command of `bytes` bytes may be proposed.
+    /// Returns the delay that the engine's pressure imposes on a command.
+    fn reserve_rate(
+        &self,
+        bytes: usize,
+        now: Duration,
+        deadline: Duration,
+    ) -> Result<Duration, RegionError> {
+        let pressure = self.lsm.pressure();
+        if pressure.fraction <= 0.0 {
+            return Ok(Duration::ZERO);
+        }
+        let start_by = latest_start(now, deadline);
+        let mut rate = self.rate.lock();
+        rate.reserve(bytes, pressure.fraction, now, start_by)
+            .ok_or_else(|| refusal(pressure))
+    }
+
+    /// Waits until a command of `bytes` bytes may be proposed, at most up to `deadline`.
     pub async fn admit<'a>(
         &self,
         bytes: usize,
-        patience: Duration,
+        now: Duration,
+        deadline: Duration,
         sleep: impl Fn(Duration) -> PlatformFuture<'a, ()>,
     ) -> Result<Permit, RegionError> {
         debug_assert!(bytes <= COMMAND_BYTES_MAX, "refused by limits before");
         let units = (bytes + COMMAND_OVERHEAD).div_ceil(BUDGET_UNIT_BYTES);
         let units = u32::try_from(units).expect("commands are limited");
+        let delay = self.reserve_rate(bytes, now, deadline)?;
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+        let patience = deadline.saturating_sub(now + delay);
         let admitted = async {
             while self.lsm.pressure().fraction >= 1.0 {
                 sleep(POLL_INTERVAL).await;
@@ -113,19 +141,20 @@ impl Admission {
                 _room: room,
             }),
             // The block defers the timer's allocation until the command has to wait.
-            () = async { sleep(patience.min(WAIT_MAX)).await } => Err(RegionError::Busy {
-                reason: pressure_reason(self.lsm.pressure()),
-                wait: RETRY_DELAY,
-            }),
+            () = async { sleep(patience.min(WAIT_MAX)).await } => Err(refusal(self.lsm.pressure())),
         }
     }
 }
 
-fn pressure_reason(pressure: Pressure) -> &'static str {
-    match pressure.cause {
+fn refusal(pressure: Pressure) -> RegionError {
+    let reason = match pressure.cause {
         PressureCause::None => "too many bytes are being written to this store",
         PressureCause::Memtables => "flushing to disk is behind",
         PressureCause::LevelZero | PressureCause::Debt => "compaction is behind",
+    };
+    RegionError::Busy {
+        reason,
+        wait: RETRY_DELAY,
     }
 }
 
@@ -147,20 +176,16 @@ mod tests {
         let shares = Shares::from_budget(1 << 30);
         let admission = Admission::new(lsm, &shares, MemoryMonitor::new(&shares));
         let large = COMMAND_BYTES_MAX;
+        let admit = |deadline| admission.admit(large, Duration::ZERO, deadline, sleep);
         let patience = Duration::from_secs(10);
         let mut permits = Vec::new();
         for _ in 0..shares.commands as usize / (large + COMMAND_OVERHEAD) {
-            permits.push(admission.admit(large, patience, sleep).await.expect("room"));
+            permits.push(admit(patience).await.expect("room"));
         }
-        let refused = admission
-            .admit(large, Duration::from_millis(5), sleep)
-            .await;
+        let refused = admit(Duration::from_millis(5)).await;
         let refused = refused.expect_err("no room");
         assert!(matches!(refused, RegionError::Busy { .. }), "{refused:?}");
         permits.pop();
-        admission
-            .admit(large, patience, sleep)
-            .await
-            .expect("room again");
+        admit(patience).await.expect("room again");
     }
 }

@@ -104,9 +104,13 @@ impl Calls {
             false => Vec::new(),
         };
         let len = command.encoded_len();
-        let patience = deadline.saturating_sub(self.shared.platform.now());
+        let now = self.shared.platform.now();
         let sleep = |time| self.shared.platform.sleep(time);
-        let permit = self.shared.admission.admit(len, patience, sleep).await?;
+        let permit = self
+            .shared
+            .admission
+            .admit(len, now, deadline, sleep)
+            .await?;
         let (term, finish) = in_term.unzip();
         let commit = finish.and_then(|finish| finish(&mut command.operation));
         let envelope = self.shared.cluster.encode_entry(target.epoch, &command)?;
