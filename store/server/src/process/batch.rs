@@ -7,6 +7,9 @@
 //! holds at most those limits plus one message. When the client disconnects, reads are dropped and
 //! writes finish in separate tasks.
 //!
+//! Calls start only as fast as the client takes responses, and a stream cannot cancel one. A call that is
+//! late behind many others is therefore refused as busy, so that a backlog does not outlast its callers.
+//!
 //! A stopping store asks the client to close the stream, and keeps answering until it has done so.
 //! Closing first would leave the requests on their way undetermined.
 
@@ -32,7 +35,9 @@ use tonic::{Status, Streaming};
 
 use super::services::Services;
 use crate::serve::call::Service;
+use crate::serve::lanes::BACKLOG_MIN;
 use crate::serve::read::SHORT_SCAN_KEYS_MAX;
+use command::StreamCall;
 
 /// Limit on the bytes of calls in flight on one stream. No further call starts above it.
 const BYTES_MAX: usize = 16 << 20;
@@ -73,8 +78,12 @@ pub(crate) struct Batch {
     closes_at: Option<Instant>,
     /// Whether the last group was full, and should be sent before more work is done.
     is_group_full: bool,
+    /// Whether the last group was full after few calls, so that a backlog may be growing.
+    has_large_responses: bool,
     /// Calls that were received but not yet started.
     waiting: VecDeque<(u64, Option<Asked>)>,
+    /// The time at which the calls in `waiting` were received.
+    received_at: Duration,
     running: FuturesUnordered<RunningCall>,
     /// Total cost of the running calls.
     cost: usize,
@@ -113,7 +122,9 @@ impl Batch {
             open: true,
             closes_at: None,
             is_group_full: false,
+            has_large_responses: false,
             waiting: VecDeque::new(),
+            received_at: Duration::ZERO,
             running: FuturesUnordered::new(),
             cost: 0,
         }
@@ -150,15 +161,26 @@ impl Batch {
                 None => {}
             }
             self.begin();
+            // A call's wait counts from here, so it must not stay in the connection's buffer.
+            if self.has_large_responses
+                && self.may_receive()
+                && let Some(message) =
+                    receive_message(&self.services, &mut self.requests).now_or_never()
+            {
+                if let Err(status) = self.receive(message) {
+                    return Some(Err(status));
+                }
+                continue;
+            }
             if !self.open && self.running.is_empty() {
                 return None;
             }
+            let may_receive = self.may_receive();
             tokio::select! {
                 biased;
                 Some(done) = self.running.next() => return Some(Ok(self.group_responses(done))),
-                message = receive_message(&self.services, &mut self.requests), if self.open && self.waiting.is_empty() => {
+                message = receive_message(&self.services, &mut self.requests), if may_receive => {
                     if let Err(status) = self.receive(message) {
-                        self.open = false;
                         return Some(Err(status));
                     }
                 }
@@ -168,12 +190,17 @@ impl Batch {
         }
     }
 
+    fn may_receive(&self) -> bool {
+        self.open && self.waiting.is_empty()
+    }
+
+    /// Queues the calls of a message. The end of the stream or an error closes it.
     fn receive(
         &mut self,
         message: Result<Option<BatchCommandsRequest>, Status>,
     ) -> Result<(), Status> {
+        self.open = false;
         let Some(message) = message? else {
-            self.open = false;
             return Ok(());
         };
         let (requests, ids) = (message.requests, message.request_ids);
@@ -186,6 +213,7 @@ impl Batch {
         }
         let commands = requests.into_iter().map(|request| request.cmd);
         self.waiting.extend(ids.into_iter().zip(commands));
+        (self.open, self.received_at) = (true, self.services.calls().shared.platform.now());
         Ok(())
     }
 
@@ -199,10 +227,17 @@ impl Batch {
             self.cost += cost;
             let answer = match asked {
                 Some(asked) if is_long_scan(&asked) => self.spawn(asked),
-                Some(asked) => Arc::clone(&self.services).execute(asked),
+                Some(asked) => self.next_call().execute(asked),
                 None => std::future::ready(None).boxed(),
             };
             self.running.push(RunningCall { id, cost, answer });
+        }
+    }
+
+    fn next_call(&self) -> StreamCall {
+        StreamCall {
+            services: Arc::clone(&self.services),
+            queued_at: (self.running.len() >= BACKLOG_MIN).then_some(self.received_at),
         }
     }
 
@@ -215,10 +250,7 @@ impl Batch {
             let bytes = answer.as_ref().map_or(0, Answer::encoded_len);
             (answer, pool.charge(bytes))
         };
-        let (task, answer) = Arc::clone(&self.services)
-            .execute(asked)
-            .map(charge)
-            .remote_handle();
+        let (task, answer) = self.next_call().execute(asked).map(charge).remote_handle();
         shared.platform.spawn("scan", task.boxed());
         answer.map(|(answer, _)| answer).boxed()
     }
@@ -245,6 +277,7 @@ impl Batch {
             }
             next = self.running.next().now_or_never().flatten();
         }
+        self.has_large_responses = bytes >= GROUP_BYTES_MAX;
         group
     }
 }

@@ -90,9 +90,13 @@ pub(crate) async fn serve<C: Call>(
 /// # Errors
 /// Returns a status for a failure that the response cannot carry, such as unreadable data.
 pub(crate) async fn answer<C: Call>(service: &C::Service, call: C) -> Result<C::Response, Status> {
-    // Without metadata, only the context can supply the client's timeout.
-    let patience = deadline::request_timeout(&MetadataMap::new(), execution_ms(call.context()));
-    respond(service, call, service.calls().deadline(patience)).await
+    let deadline = service.calls().deadline(timeout(call.context()));
+    respond(service, call, deadline).await
+}
+
+/// Returns the timeout of a call that has no gRPC metadata.
+pub(crate) fn timeout(context: Option<&Context>) -> Duration {
+    deadline::request_timeout(&MetadataMap::new(), execution_ms(context))
 }
 
 /// Authorizes and executes a call, and builds the response from its result or its failure.

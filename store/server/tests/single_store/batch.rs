@@ -102,6 +102,7 @@ async fn every_call_of_a_stream_is_answered() {
         what_is_wrong(&running).await;
         a_value_far_over_the_limit(&running).await;
         a_client_that_goes_away(&running).await;
+        a_backlog_that_outlasts_its_callers(&running).await;
         health(&running).await;
         // A stream that its client never ends does not hold up the end of the store.
         let open = Calls::open(&running).await;
@@ -282,4 +283,37 @@ async fn a_client_that_goes_away(running: &Running) {
     let mut again = Calls::open(running).await;
     again.send([(1, Some(get(running, 100)))]).await;
     assert_eq!(again.receive(1).await.len(), 1);
+}
+
+/// Asks for 2,000 MiB in calls with a timeout of 100 ms. Most are refused, and the stream stays usable.
+async fn a_backlog_that_outlasts_its_callers(running: &Running) {
+    let mut calls = Calls::open(running).await;
+    let large = put(running, 700, Bytes::from(vec![7; 1 << 20]));
+    calls.send([(0, Some(large))]).await;
+    calls.receive(1).await;
+    let mut context = running.context(b"k").expect("a region");
+    context.max_execution_duration_ms = 100;
+    let hurried = Asked::RawGet(pb::RawGetRequest {
+        context: Some(context),
+        key: key(700),
+        ..pb::RawGetRequest::default()
+    });
+    for first in (0..2_000).step_by(20) {
+        let ids = first..first + 20;
+        calls.send(ids.map(|id| (id, Some(hurried.clone())))).await;
+    }
+    let mut served = 0;
+    for (id, answer) in calls.receive(2_000).await {
+        let Some(Answer::RawGet(found)) = answer else {
+            panic!("get {id} was answered by {answer:?}");
+        };
+        match found.region_error {
+            Some(error) => assert!(error.server_is_busy.is_some(), "{error:?}"),
+            None => served += found.value.len() >> 20,
+        }
+    }
+    assert!((16..1_000).contains(&served), "{served}");
+    calls.send([(0, Some(get(running, 700)))]).await;
+    let answer = calls.receive(1).await.remove(&0).flatten();
+    assert!(matches!(answer, Some(Answer::RawGet(it)) if it.value.len() == 1 << 20));
 }

@@ -10,15 +10,30 @@ use tinykv_proto::{errorpb, kvrpcpb, tikvpb as pb};
 use tonic::{Code, Status};
 
 use crate::process::services::Services;
-use crate::serve::ErrorFields;
-use crate::serve::call::Call;
+use crate::serve::call::{self, Call, Service};
+use crate::serve::deadline::latest_start;
+use crate::serve::routing::RegionError;
+use crate::serve::{ErrorFields, ServeError};
 
 /// Maximum delay that an `Empty` call may request.
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
-impl Services {
+/// The refusal of a late call. The call has waited already, so the client may repeat it at once.
+const STREAM_IS_BEHIND: RegionError = RegionError::Busy {
+    reason: "too many calls are waiting on this connection",
+    wait: Duration::ZERO,
+};
+
+/// The context of one call on a stream.
+pub(super) struct StreamCall {
+    pub(super) services: Arc<Services>,
+    /// The time at which the call was received, if it waits behind a backlog.
+    pub(super) queued_at: Option<Duration>,
+}
+
+impl StreamCall {
     /// Executes one call and returns a response of the same type, or `None` if there is no call.
-    pub(super) fn execute(self: Arc<Self>, asked: Asked) -> BoxFuture<'static, Option<Answer>> {
+    pub(super) fn execute(self, asked: Asked) -> BoxFuture<'static, Option<Answer>> {
         match asked {
             Asked::Get(request) => self.respond_on_stream(request, Answer::Get),
             Asked::Scan(request) => self.respond_on_stream(request, Answer::Scan),
@@ -77,7 +92,7 @@ impl Services {
     ///
     /// The future is boxed, so that a get does not carry and copy the state of the largest call.
     fn respond_on_stream<C: Call + Send + 'static>(
-        self: Arc<Self>,
+        self,
         call: C,
         wrap: fn(C::Response) -> Answer,
     ) -> BoxFuture<'static, Option<Answer>>
@@ -85,10 +100,22 @@ impl Services {
         Services: AsRef<C::Service>,
     {
         Box::pin(async move {
-            let response = self.answer(call).await;
+            let response = match self.is_late(&call) {
+                true => ServeError::Region(STREAM_IS_BEHIND)
+                    .into_fields(call.key_view())
+                    .map(C::Response::from),
+                false => self.services.answer(call).await,
+            };
             Some(wrap(
                 response.unwrap_or_else(|status| error_fields(&status).into()),
             ))
+        })
+    }
+
+    fn is_late(&self, call: &impl Call) -> bool {
+        self.queued_at.is_some_and(|at| {
+            let start_by = latest_start(at, at + call::timeout(call.context()));
+            start_by < self.services.calls().shared.platform.now()
         })
     }
 }
