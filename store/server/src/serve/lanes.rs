@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::Calls;
 use super::routing::RegionError;
 
-/// Number of calls that must be waiting, or must have gone first, for a wait to count as overload and not
+/// Number of calls that must wait together, or must have gone first, for a wait to count as overload and not
 /// as a stall.
 pub(crate) const BACKLOG_MIN: usize = 16;
 
@@ -59,6 +59,24 @@ impl Lanes {
             waiting: Arc::default(),
         }))
     }
+
+    /// Waits for a slot until `timeout` resolves.
+    async fn acquire(
+        &self,
+        lane: Lane,
+        timeout: impl Future<Output = ()>,
+    ) -> Result<Slot, RegionError> {
+        let slots = &self.0[lane as usize];
+        let waiting = Arc::clone(&slots.waiting);
+        let has_backlog = || Arc::strong_count(&waiting) > BACKLOG_MIN;
+        // Otherwise the last calls of an overload would be retried until all of them have run.
+        let had_backlog = has_backlog();
+        tokio::select! {
+            biased;
+            slot = Arc::clone(&slots.free).acquire_owned() => Ok(slot.expect("a lane is never closed")),
+            () = timeout => Err(if had_backlog || has_backlog() { OVERLOADED } else { NO_SLOT }),
+        }
+    }
 }
 
 impl Calls {
@@ -68,14 +86,34 @@ impl Calls {
         lane: Lane,
         until: Duration,
     ) -> Result<Slot, RegionError> {
-        let (platform, slots) = (&self.shared.platform, &self.shared.lanes.0[lane as usize]);
-        let waiting = Arc::clone(&slots.waiting);
-        tokio::select! {
-            biased;
-            slot = Arc::clone(&slots.free).acquire_owned() => Ok(slot.expect("a lane is never closed")),
-            () = async { platform.sleep(until.saturating_sub(platform.now())).await } => {
-                Err(if Arc::strong_count(&waiting) > BACKLOG_MIN { OVERLOADED } else { NO_SLOT })
-            }
-        }
+        let platform = &self.shared.platform;
+        let timeout = async { platform.sleep(until.saturating_sub(platform.now())).await };
+        self.shared.lanes.acquire(lane, timeout).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures::FutureExt;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[test]
+    fn a_call_is_refused_as_overload_only_if_it_met_a_backlog() {
+        let (lanes, (expire, expired)) = (Lanes::new(1), oneshot::channel::<()>());
+        let _slot = lanes.acquire(Lane::Scans, pending()).now_or_never();
+        let mut backlog =
+            Vec::from_iter((0..BACKLOG_MIN).map(|_| lanes.acquire(Lane::Scans, pending()).boxed()));
+        backlog.push(lanes.acquire(Lane::Scans, expired.map(drop)).boxed());
+        assert!(backlog.iter_mut().all(|it| it.now_or_never().is_none()));
+
+        let last = backlog.pop().expect("it was pushed");
+        drop((backlog, expire));
+        assert_eq!(last.now_or_never().and_then(Result::err), Some(OVERLOADED));
+        let alone = lanes.acquire(Lane::Scans, ready(()));
+        assert_eq!(alone.now_or_never().and_then(Result::err), Some(NO_SLOT));
     }
 }

@@ -29,6 +29,10 @@ pub(super) const WAITING_MAX: usize = 16 << 10;
 /// Maximum number of calls in one turn or transaction.
 pub(super) const CALLS_MAX: usize = 256;
 
+/// Number of turns that must have gone before a late call in a backlog of heavy ones, for its wait not to be a
+/// stall. [`BACKLOG_MIN`] such turns can outlast the call's request, which would leave a write in doubt.
+const HEAVY_TURNS_MIN: usize = 4;
+
 pub(super) const NO_TURN: RegionError = RegionError::Busy {
     reason: "too many Redis commands are waiting for the region",
     wait: Duration::from_millis(50),
@@ -58,6 +62,8 @@ pub(super) struct Job {
     is_heavy: bool,
     /// The value of [`Queue::turns`] at the call's arrival.
     turns_before: usize,
+    /// Whether the call is heavy, and has waited in a backlog of such calls.
+    met_backlog: bool,
     outcome: oneshot::Sender<Result<Outcome, ServeError>>,
 }
 
@@ -78,6 +84,7 @@ impl Job {
             start_by: latest_start(now, to.deadline),
             is_heavy: false,
             turns_before: 0,
+            met_backlog: false,
             outcome,
         };
         (job, async {
@@ -196,12 +203,18 @@ impl Queues {
         for job in jobs.drain(..).rev() {
             waiting[usize::from(job.is_heavy)].push_front(job);
         }
-        let mut refused = Vec::new();
+        let (mut refused, has_backlog) = (Vec::new(), waiting[1].len() > BACKLOG_MIN);
         for kind in [*turns % 2, 1 - *turns % 2] {
             while jobs.len() < count
-                && let Some(job) = waiting[kind].pop_front()
+                && let Some(mut job) = waiting[kind].pop_front()
             {
-                if job.start_by < now && *turns - job.turns_before >= BACKLOG_MIN {
+                job.met_backlog |= job.is_heavy && has_backlog;
+                let turns_min = if job.met_backlog {
+                    HEAVY_TURNS_MIN
+                } else {
+                    BACKLOG_MIN
+                };
+                if job.start_by < now && *turns - job.turns_before >= turns_min {
                     refused.push(job);
                 } else {
                     jobs.push(job);
@@ -246,6 +259,22 @@ mod tests {
             served.push(jobs.remove(0).is_heavy);
         }
         assert_eq!(served, [false, true, false, true, true, true]);
+    }
+
+    #[test]
+    fn a_late_backlog_of_heavy_calls_is_refused_after_a_few_turns() {
+        for (count, served) in [
+            (BACKLOG_MIN, BACKLOG_MIN),
+            (BACKLOG_MIN + 1, HEAVY_TURNS_MIN),
+        ] {
+            let (queues, mut jobs, mut turns) = (Queues::default(), Vec::new(), 0);
+            let _outcomes = Vec::from_iter((0..count).map(|_| push(&queues, true)));
+            while queues.refill(HOME, &mut jobs, CALLS_MAX, DEADLINE * 3 / 4) {
+                jobs.remove(0);
+                turns += 1;
+            }
+            assert_eq!(turns, served);
+        }
     }
 
     #[test]

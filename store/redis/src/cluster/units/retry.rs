@@ -66,7 +66,7 @@ impl Sender {
         let (mut patience, time_max) = time_limits(&attempts.call);
         let began = Instant::now();
         let (mut until, mut amendments, mut counts) = (began + time_max, 0, 0);
-        let mut is_short = true;
+        let (mut is_short, mut was_overloaded) = (true, false);
         while amendments < AMENDMENTS_MAX {
             let start = Instant::now();
             // A repeated copy may wait for a long first one, and get its response.
@@ -81,7 +81,11 @@ impl Sender {
                         attempts.on_undetermined();
                     }
                     let is_late = Instant::now() + ATTEMPT_TIMEOUT / 4 >= until;
-                    if is_late || matches!(error, SendError::Refused(_)) {
+                    // The rest of an overload would otherwise be retried until all of it has run.
+                    let is_excess = was_overloaded
+                        && !attempts.call.is_repeated
+                        && began.elapsed() >= OVERLOAD_TIME_MAX;
+                    if is_late || is_excess || matches!(error, SendError::Refused(_)) {
                         return Err(error);
                     }
                     patience = patience.max(2 * start.elapsed());
@@ -98,6 +102,7 @@ impl Sender {
                         "the store is overloaded with commands of this kind".to_owned(),
                     ));
                 }
+                Response::Overloaded => was_overloaded = true,
                 _ => {}
             }
             match attempts.on_response(response) {
