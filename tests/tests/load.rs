@@ -112,6 +112,31 @@ fn a_script_removes_a_backlog_with_its_side_keys_across_regions() {
 }
 
 #[test]
+fn a_long_transaction_that_waits_for_a_slot_beyond_its_request_runs_once() {
+    let cluster = one_store(&["--resp-time-limit-ms", "6000"]);
+    within_limit(split(&cluster.placements(), &["m"], TIME_LIMIT));
+    let mut endless = [connect(&cluster), connect(&cluster)];
+    for (number, client) in endless.iter_mut().enumerate() {
+        let command = format!("EVAL 'while true do end' 1 a{number}\r\n");
+        client.send(command.as_bytes()).expect("it is open");
+    }
+    // It needs locks for its second key, and only then proves too long for a shared transaction.
+    let script = "redis.call('INCR', 'a') redis.call('INCR', 'z')
+        for n = 1, 2e7 do end
+        return redis.call('INCR', 'z')";
+    let client = &mut connect(&cluster);
+    assert_eq!(eval(client, "a", script), Answer::Integer(2));
+    for client in &mut endless {
+        let reply = client.read().expect("a reply");
+        assert!(reply.is_error("ERR"), "{reply:?}");
+    }
+    assert_eq!(
+        ask(client, "MGET a z"),
+        Answer::Array(["1", "2"].map(Answer::bulk).into())
+    );
+}
+
+#[test]
 fn a_script_past_a_limit_changes_nothing_and_names_the_setting() {
     let cluster = one_store(&["--memory", "128MiB", "--resp-time-limit-ms", "200"]);
     let client = &mut connect(&cluster);

@@ -46,7 +46,7 @@ use crate::raw::keys::check_in_region;
 use crate::raw::keys::time_unknown;
 use crate::regions::splitting::Splitter;
 use crate::serve::call::{self, Destination, Service};
-use crate::serve::lanes::OVERLOADED;
+use crate::serve::lanes::{Lane, OVERLOADED};
 use crate::serve::routing::{RegionError, Target};
 use crate::serve::{Calls, ServeError};
 use batch::{Outcome, Step};
@@ -189,7 +189,7 @@ impl UnitService {
         let state = Arc::new(State {
             options,
             queues: queue::Queues::default(),
-            transactions: locked::Schedule::default(),
+            transactions: locked::Schedule::new(raw.shared.lanes.slots(Lane::LongUnits)),
             long_calls: locked::LongCalls::default(),
             costs: costs::RecentCosts::default(),
             waiters: waiters::Waiters::default(),
@@ -243,7 +243,10 @@ impl UnitService {
         );
         let (mut keys, mut arrival) = (Vec::new(), locked::Arrival::New);
         while platform.now() < to.deadline {
-            let is_long = pace == BudgetClass::Long || (only_reads && pace == BudgetClass::Quick);
+            // A call that leaves the stream only after an attempt under locks loses its promotion.
+            let is_long = pace == BudgetClass::Long
+                || (only_reads && pace == BudgetClass::Quick)
+                || (needs_locks && costs.may_be_long(&call, platform.now()));
             if self.shares_stream && is_long {
                 return Ok(Response::TooLongForStream.encode());
             }

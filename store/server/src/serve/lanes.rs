@@ -44,6 +44,7 @@ pub(crate) type Slot = OwnedSemaphorePermit;
 pub(crate) struct Lanes([Slots; 3]);
 
 struct Slots {
+    count: usize,
     free: Arc<Semaphore>,
     /// Each waiting call holds a clone.
     waiting: Arc<()>,
@@ -55,9 +56,15 @@ impl Lanes {
         // With two slots, one endless script does not stop all other long calls.
         let counts = [processors, (processors / 2).max(1), (processors / 2).max(2)];
         Lanes(counts.map(|count| Slots {
+            count,
             free: Arc::new(Semaphore::new(count)),
             waiting: Arc::default(),
         }))
+    }
+
+    /// Returns the number of a lane's slots.
+    pub(crate) fn slots(&self, lane: Lane) -> usize {
+        self.0[lane as usize].count
     }
 
     /// Waits for a slot until `timeout` resolves.

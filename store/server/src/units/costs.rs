@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::RwLock;
 use tinykv_types::call::Call;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -22,9 +23,6 @@ const CALLS_MAX: usize = 1_024;
 const WORDS_MAX: usize = 16;
 const WORD_BYTES_MAX: usize = 256;
 
-/// Number of leading words that similar calls share: the command, and its key or script.
-const SIMILAR_WORDS: usize = 2;
-
 /// The budget classes that recent calls have needed.
 #[derive(Debug, Default)]
 pub(super) struct RecentCosts(RwLock<Entries>);
@@ -40,7 +38,7 @@ struct Entries {
 impl RecentCosts {
     /// Records that a call needs at least this class.
     pub(super) fn record(&self, call: &Call, class: BudgetClass, now: Duration) {
-        let fingerprints = [WORDS_MAX, SIMILAR_WORDS].map(|words| fingerprint(call, words));
+        let fingerprints = [same_call(call), similar_calls(call)];
         let Entries { by_call, until } = &mut *self.0.write();
         by_call.retain(|_, (_, until)| *until > now);
         if by_call.len() < 2 * CALLS_MAX {
@@ -54,25 +52,41 @@ impl RecentCosts {
 
     /// Returns the class that the same call has recently needed.
     pub(super) fn class_of(&self, call: &Call, now: Duration) -> BudgetClass {
-        self.find(call, WORDS_MAX, now)
+        self.find(|| same_call(call), now)
             .unwrap_or(BudgetClass::Inline)
     }
 
     /// Returns whether a similar call was recently heavy.
     pub(super) fn is_heavy(&self, call: &Call, now: Duration) -> bool {
-        self.find(call, SIMILAR_WORDS, now).is_some()
+        self.find(|| similar_calls(call), now).is_some()
     }
 
-    fn find(&self, call: &Call, words: usize, now: Duration) -> Option<BudgetClass> {
+    /// Returns whether a similar call was recently long.
+    pub(super) fn may_be_long(&self, call: &Call, now: Duration) -> bool {
+        self.find(|| similar_calls(call), now) == Some(BudgetClass::Long)
+    }
+
+    fn find(&self, fingerprint: impl FnOnce() -> u64, now: Duration) -> Option<BudgetClass> {
         let entries = Some(self.0.read()).filter(|it| it.until > now)?;
-        let (class, until) = entries.by_call.get(&fingerprint(call, words))?;
+        let (class, until) = entries.by_call.get(&fingerprint())?;
         (*until > now).then_some(*class)
     }
 }
 
-fn fingerprint(call: &Call, words: usize) -> u64 {
-    let leading = call.units[0].commands.iter().flatten().take(words);
-    leading.fold(words as u64, |hash, word| {
+fn same_call(call: &Call) -> u64 {
+    fingerprint(0, call.units[0].commands.iter().flatten())
+}
+
+/// Similar calls have the same command with the same key or script, or the same sequence of several commands.
+fn similar_calls(call: &Call) -> u64 {
+    match &call.units[0].commands[..] {
+        [words] => fingerprint(1, words.iter().take(2)),
+        commands => fingerprint(2, commands.iter().filter_map(|words| words.first())),
+    }
+}
+
+fn fingerprint<'a>(seed: u64, words: impl Iterator<Item = &'a Bytes>) -> u64 {
+    words.take(WORDS_MAX).fold(seed, |hash, word| {
         xxh3_64_with_seed(&word[..word.len().min(WORD_BYTES_MAX)], hash)
     })
 }
@@ -83,8 +97,9 @@ mod tests {
 
     use super::*;
 
-    fn call(command: &'static str) -> Call {
-        let commands = vec![command.split(' ').map(Into::into).collect()];
+    fn call(commands: &'static str) -> Call {
+        let words = |command: &'static str| command.split(' ').map(Into::into).collect();
+        let commands = commands.split("; ").map(words).collect();
         Call {
             units: vec![Unit {
                 commands,
@@ -105,5 +120,15 @@ mod tests {
         assert!(costs.is_heavy(&first, now));
         assert!(!costs.is_heavy(&call("lpop list"), now));
         assert_eq!(costs.class_of(&whole, LIFETIME), BudgetClass::Inline);
+    }
+
+    #[test]
+    fn transactions_with_the_same_commands_are_similar() {
+        let (costs, now) = (RecentCosts::default(), Duration::ZERO);
+        costs.record(&call("incr a; bitcount b"), BudgetClass::Long, now);
+        costs.record(&call("incr a; strlen b"), BudgetClass::Quick, now);
+        assert!(costs.may_be_long(&call("incr x; bitcount y"), now));
+        assert!(!costs.may_be_long(&call("incr a; strlen b"), now));
+        assert!(!costs.may_be_long(&call("incr a"), now));
     }
 }

@@ -35,7 +35,7 @@ use crate::serve::blocked::RESPONSE_MARGIN;
 use crate::serve::call::Destination;
 use crate::serve::lanes::{BACKLOG_MIN, Lane, OVERLOADED};
 use records::{LockedRecords, Misses};
-use schedule::Group;
+use schedule::{Cost, Group};
 use transaction::{Abort, Transaction};
 
 pub(super) use long_calls::{LongCalls, STILL_RUNNING};
@@ -43,6 +43,10 @@ pub(super) use schedule::{Arrival, Schedule};
 
 /// Time limit of a long transaction. It outlasts its request, whose repetition finds the receipt.
 const LONG_TIME_MAX: Duration = Duration::from_secs(50);
+
+/// Maximum time for which a promoted call waits for a slot. If it gave up with its request, the next call
+/// would repeat its first attempt, and such attempts would leave little time for finishing any.
+const PROMOTED_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl UnitService {
     /// Executes a call under locks. `touched` has the keys that earlier attempts accessed. `arrival` is
@@ -60,15 +64,17 @@ impl UnitService {
         if let Some(grants) = &call.grants {
             keys.retain(|key| grants.readable.iter().any(|prefix| key.starts_with(prefix)));
         }
-        let pace = if keys.len() > KEYS_MAX {
-            BudgetClass::Long
-        } else {
-            pace
-        };
         let (platform, schedule) = (&self.shared.platform, &self.state.transactions);
+        let cost = if pace == BudgetClass::Long || keys.len() > KEYS_MAX {
+            Cost::Long
+        } else if self.state.costs.may_be_long(call, platform.now()) {
+            Cost::MaybeLong
+        } else {
+            Cost::Quick
+        };
         let (job, outcome) = Job::new(to, call, platform.now());
         let (home, mut outcome) = (job.home(), pin!(outcome));
-        let (ticket, groups) = schedule.push(job, keys, pace, *arrival)?;
+        let (ticket, groups) = schedule.push(job, keys, cost, *arrival)?;
         self.start(groups);
         let mut on_outcome = |outcome: &Outcome| {
             *arrival = match outcome.step {
@@ -81,6 +87,7 @@ impl UnitService {
         let latest = to.deadline.saturating_sub(RESPONSE_MARGIN);
         let refusals = [
             (ticket.start_by, BACKLOG_MIN, OVERLOADED),
+            (latest, BACKLOG_MIN, OVERLOADED),
             (latest, 0, NO_TURN),
         ];
         for (at, backlog, refusal) in refusals {
@@ -107,7 +114,7 @@ impl UnitService {
 
     async fn coordinate(self, mut group: Group) {
         let mut transaction = Transaction::new(self.raw.clone());
-        let decided = match group.budget_class {
+        let decided = match group.budget_class() {
             BudgetClass::Long => Box::pin(self.decide_long(&mut transaction, &mut group)).await,
             _ => self.decide_shared(&mut transaction, &mut group).await,
         };
@@ -118,7 +125,7 @@ impl UnitService {
                 .zip(outcomes)
                 .for_each(|(job, it)| job.end(Ok(it))),
             Err(Abort::Failed(failed)) => fail(jobs, &failed),
-            Err(Abort::TooLarge) if group.budget_class == BudgetClass::Long => {
+            Err(Abort::TooLarge) if group.budget_class() == BudgetClass::Long => {
                 fail(jobs, &RequestError::UnitTooLarge.into());
             }
             Err(Abort::TooLarge | Abort::NoMemory(_)) => jobs
@@ -142,13 +149,15 @@ impl UnitService {
         transaction
             .open(self.choose_primary_key(&to, &calls[0].home)?)
             .await?;
-        self.state.transactions.absorb_waiting(group);
+        self.state
+            .transactions
+            .absorb_waiting(group, platform.now());
         let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
         transaction.set_deadline(to.deadline.saturating_sub(RESPONSE_MARGIN));
         self.decide(transaction, group, &calls).await
     }
 
-    /// Runs one long call. Once it has a slot, it continues even if its request ends.
+    /// Runs one long call. Once it is promoted or has a slot, it continues even if its request ends.
     async fn decide_long(
         &self,
         transaction: &mut Transaction,
@@ -156,13 +165,13 @@ impl UnitService {
     ) -> Result<Vec<Outcome>, Abort> {
         let platform = &self.shared.platform;
         let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
-        let _slot = self
-            .acquire_slot(Lane::LongUnits, group.jobs[0].start_by)
-            .await?;
-        let (running, deadline) = (
-            self.state.long_calls.begin(calls[0].id),
-            platform.now() + LONG_TIME_MAX,
-        );
+        let (running, now) = (self.state.long_calls.begin(calls[0].id), platform.now());
+        let start_by = match group.is_promoted {
+            true => now + PROMOTED_WAIT_MAX,
+            false => group.jobs[0].start_by,
+        };
+        let _slot = self.acquire_slot(Lane::LongUnits, start_by).await?;
+        let deadline = now + LONG_TIME_MAX;
         loop {
             transaction.set_deadline(deadline);
             transaction
@@ -199,7 +208,7 @@ impl UnitService {
         group: &Group,
         calls: &Arc<[Arc<Call>]>,
     ) -> Result<Vec<Outcome>, Abort> {
-        let (platform, pace) = (&self.shared.platform, group.budget_class);
+        let (platform, pace) = (&self.shared.platform, group.budget_class());
         transaction.lock(&group.keys).await?;
         // The seed stays the same, so that every evaluation makes the same random choices.
         let seed = platform.env().random_u64();

@@ -3,6 +3,9 @@
 //! Transactions with disjoint keys run side by side. This is only an optimisation: the locks themselves
 //! keep transactions apart. Once a region runs as many as it may, unrelated calls share them too, so a
 //! backlog makes each call cheaper.
+//!
+//! Only a few groups that may be long run at a time. The others would wait for a slot, or make first attempts
+//! that cost as much as finishing a call. While they wait here, they can be refused in time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +17,7 @@ use tinykv_types::call::Call;
 
 use crate::raw::locks::KEYS_MAX;
 use crate::serve::blocked::RESPONSE_MARGIN;
+use crate::serve::lanes::BACKLOG_MIN;
 use crate::serve::routing::RegionError;
 use crate::units::budget::BudgetClass;
 use crate::units::queue::{CALLS_MAX, HomeRegion, Job, NO_TURN, WAITING_MAX};
@@ -32,8 +36,20 @@ const UNRELATED_CALLS_MAX: usize = 16;
 const CANDIDATES_MAX: usize = 2 * CALLS_MAX;
 
 /// The running and waiting transactions of each region.
-#[derive(Default)]
-pub(crate) struct Schedule(Mutex<BTreeMap<HomeRegion, RegionQueue>>);
+pub(crate) struct Schedule {
+    regions: Mutex<BTreeMap<HomeRegion, RegionQueue>>,
+    /// Maximum number of a region's running groups that may be long.
+    long_max: usize,
+}
+
+/// The expected cost of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cost {
+    Quick,
+    /// The call is tried as a quick one, but a similar call was recently long.
+    MaybeLong,
+    Long,
+}
 
 /// The history of a call, which decides its place in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +66,10 @@ pub(crate) enum Arrival {
 pub(crate) struct Ticket {
     /// See [`Job::start_by`].
     pub(super) start_by: Duration,
+    /// The value of [`RegionQueue::finished_for`] at the call's arrival.
     finished_before: usize,
+    /// Whether the call may be long, and arrived behind a backlog of such calls.
+    met_backlog: bool,
 }
 
 /// The calls of one transaction.
@@ -59,108 +78,133 @@ pub(super) struct Group {
     pub(super) jobs: Vec<Job>,
     /// The keys that the calls are known to need.
     pub(super) keys: Arc<BTreeSet<Bytes>>,
-    /// A long call is alone in its group.
-    pub(super) budget_class: BudgetClass,
-    /// The value of [`RegionQueue::finished`] at the group's arrival.
-    finished_before: usize,
-    is_promoted: bool,
+    /// The cost of the call that began the group. A long call is alone in its group.
+    cost: Cost,
+    ticket: Ticket,
+    /// See [`Arrival::Promoted`].
+    pub(super) is_promoted: bool,
 }
 
 #[derive(Default)]
 struct RegionQueue {
     /// The keys of the running groups.
     running: Vec<Arc<BTreeSet<Bytes>>>,
+    /// The number of running groups that may be long.
+    running_long: usize,
     /// Groups of one call each, in the order of their arrival. Promoted ones come first.
     waiting: Vec<Group>,
-    /// The number of groups that have finished.
+    /// The number of groups that have finished, and of those among them that may have been long.
     finished: usize,
+    finished_long: usize,
     /// The value of `finished` up to which unrelated calls stay apart, because a group has failed. Calls
     /// for an unavailable region would otherwise fail all others.
     apart_until: usize,
 }
 
+impl Group {
+    pub(super) fn budget_class(&self) -> BudgetClass {
+        match self.cost {
+            Cost::Quick | Cost::MaybeLong => BudgetClass::Quick,
+            Cost::Long => BudgetClass::Long,
+        }
+    }
+}
+
 impl Schedule {
+    /// Creates the schedule of a store that has this many slots for long calls.
+    pub(crate) fn new(long_slots: usize) -> Schedule {
+        Schedule {
+            regions: Mutex::default(),
+            long_max: 2 * long_slots,
+        }
+    }
+
     /// Adds a call, and returns its ticket and the groups to start.
     pub(super) fn push(
         &self,
         mut job: Job,
         keys: BTreeSet<Bytes>,
-        pace: BudgetClass,
+        cost: Cost,
         arrival: Arrival,
     ) -> Result<(Ticket, Vec<Group>), RegionError> {
-        let mut lanes = self.0.lock();
+        let mut lanes = self.regions.lock();
         let running_max = running_max(lanes.len());
         let lane = lanes.entry(job.home()).or_default();
         let mut position = lane.waiting.len();
         if position >= WAITING_MAX {
             return Err(NO_TURN);
         }
-        let mut finished_before = lane.finished;
+        let mut ticket = Ticket {
+            start_by: job.start_by,
+            finished_before: lane.finished_for(cost),
+            met_backlog: cost != Cost::Quick && lane.has_long_backlog(BACKLOG_MIN, self.long_max),
+        };
         match arrival {
             Arrival::New => {}
-            Arrival::Postponed(ticket) => {
-                job.start_by = ticket.start_by;
+            Arrival::Postponed(first) => {
+                ticket.start_by = first.start_by;
                 // A queue that was empty meanwhile counts from 0 again.
-                finished_before = finished_before.min(ticket.finished_before);
+                ticket.finished_before = ticket.finished_before.min(first.finished_before);
+                ticket.met_backlog |= first.met_backlog;
             }
             Arrival::Promoted => {
-                job.start_by = job.to.deadline.saturating_sub(RESPONSE_MARGIN);
+                ticket.start_by = job.to.deadline.saturating_sub(RESPONSE_MARGIN);
                 position = lane.waiting.partition_point(|it| it.is_promoted);
             }
         }
-        let ticket = Ticket {
-            start_by: job.start_by,
-            finished_before,
-        };
+        job.start_by = ticket.start_by;
         let group = Group {
             home: job.home(),
             jobs: vec![job],
             keys: Arc::new(keys),
-            budget_class: pace,
-            finished_before,
+            cost,
+            ticket,
             is_promoted: arrival == Arrival::Promoted,
         };
         lane.waiting.insert(position, group);
-        Ok((ticket, lane.start_from(position, running_max)))
+        Ok((
+            ticket,
+            lane.start_from(position, running_max, self.long_max),
+        ))
     }
 
-    /// Removes a call that is still waiting, if at least `backlog` other groups have finished since its
-    /// arrival or are long and wait too. Returns whether it was removed.
+    /// Removes a call that is still waiting, if it met a backlog, or if at least `backlog` other groups have
+    /// finished since its arrival or are long and wait too. Returns whether it was removed.
     pub(super) fn withdraw(&self, home: HomeRegion, call: &Arc<Call>, backlog: usize) -> bool {
-        let mut lanes = self.0.lock();
-        let Some(RegionQueue {
-            waiting, finished, ..
-        }) = lanes.get_mut(&home)
-        else {
+        let mut lanes = self.regions.lock();
+        let Some(lane) = lanes.get_mut(&home) else {
             return false;
         };
-        let Some(position) = waiting
-            .iter()
-            .position(|it| Arc::ptr_eq(&it.jobs[0].call, call))
-        else {
+        let is_call = |it: &Group| Arc::ptr_eq(&it.jobs[0].call, call);
+        let Some(position) = lane.waiting.iter().position(is_call) else {
             return false;
         };
-        let missing = backlog.saturating_sub(*finished - waiting[position].finished_before);
-        let long = waiting
-            .iter()
-            .filter(|it| it.budget_class == BudgetClass::Long);
-        let is_due = long.take(missing).count() == missing;
+        let Group { cost, ticket, .. } = lane.waiting[position];
+        let missing = backlog.saturating_sub(lane.finished_for(cost) - ticket.finished_before);
+        let is_due = ticket.met_backlog || lane.has_long_backlog(missing, self.long_max);
         if is_due {
-            waiting.remove(position);
+            lane.waiting.remove(position);
         }
         is_due
     }
 
-    /// Adds the calls that wait only for this running group, or only for room, to it.
-    pub(super) fn absorb_waiting(&self, group: &mut Group) {
-        let mut lanes = self.0.lock();
+    /// Adds the calls that wait only for this running group, or only for room, to it. Late calls go last,
+    /// because the group may have time for only one, whose request should outlast the attempt.
+    pub(super) fn absorb_waiting(&self, group: &mut Group, now: Duration) {
+        let mut lanes = self.regions.lock();
         let running_max = running_max(lanes.len());
+        let lane = lanes.entry(group.home).or_default();
+        // Their keys would be locked in vain, and they could not be refused meanwhile.
+        if group.cost == Cost::MaybeLong && lane.has_long_backlog(BACKLOG_MIN, self.long_max) {
+            return;
+        }
         let RegionQueue {
             running,
             waiting,
             finished,
             apart_until,
-        } = lanes.entry(group.home).or_default();
+            ..
+        } = lane;
         let takes_unrelated = running.len() >= running_max && finished >= apart_until;
         running.retain(|keys| !Arc::ptr_eq(keys, &group.keys));
         let mut oldest = None::<Arc<BTreeSet<Bytes>>>;
@@ -168,7 +212,7 @@ impl Schedule {
             let may_share = takes_unrelated
                 && group.jobs.len() < UNRELATED_CALLS_MAX
                 && oldest.iter().all(|keys| keys.is_disjoint(&other.keys));
-            let joins = ![group.budget_class, other.budget_class].contains(&BudgetClass::Long)
+            let joins = ![group.cost, other.cost].contains(&Cost::Long)
                 && group.jobs.len() < CALLS_MAX
                 && group.keys.len() < KEYS_MAX
                 && (may_share || !group.keys.is_disjoint(&other.keys))
@@ -184,19 +228,24 @@ impl Schedule {
         let candidates = waiting.len().min(CANDIDATES_MAX);
         waiting.extract_if(..candidates, absorb).for_each(drop);
         running.push(Arc::clone(&group.keys));
+        group.jobs.sort_by_key(|job| job.start_by < now);
     }
 
     /// Removes a group that has released its locks, and returns the groups to start.
     pub(super) fn finish(&self, group: &Group, has_failed: bool) -> Vec<Group> {
-        let mut lanes = self.0.lock();
+        let mut lanes = self.regions.lock();
         let running_max = running_max(lanes.len());
         let lane = lanes.entry(group.home).or_default();
         lane.running.retain(|keys| !Arc::ptr_eq(keys, &group.keys));
         lane.finished += 1;
+        if group.cost != Cost::Quick {
+            lane.running_long -= 1;
+            lane.finished_long += 1;
+        }
         if has_failed {
             lane.apart_until = lane.finished + RUNNING_MAX;
         }
-        let started = lane.start_from(0, running_max);
+        let started = lane.start_from(0, running_max, self.long_max);
         if lane.running.is_empty() {
             lanes.remove(&group.home);
         }
@@ -205,18 +254,36 @@ impl Schedule {
 }
 
 impl RegionQueue {
+    /// Returns the number of finished groups that count as a backlog for a call. Quick groups delay a long
+    /// call too little for that.
+    fn finished_for(&self, cost: Cost) -> usize {
+        match cost {
+            Cost::Quick => self.finished,
+            Cost::MaybeLong | Cost::Long => self.finished_long,
+        }
+    }
+
+    /// Returns whether `count` waiting calls are long, or may be long and wait for `long_max`.
+    fn has_long_backlog(&self, count: usize, long_max: usize) -> bool {
+        let is_full = self.running_long >= long_max;
+        let counts = |it: &&Group| it.cost == Cost::Long || (it.cost == Cost::MaybeLong && is_full);
+        self.waiting.iter().filter(counts).take(count).count() == count
+    }
+
     /// Starts the waiting groups from `position` on whose keys are free. None may overtake the oldest
     /// on one of its keys, so a call with many keys cannot starve.
-    fn start_from(&mut self, position: usize, running_max: usize) -> Vec<Group> {
+    fn start_from(&mut self, position: usize, running_max: usize, long_max: usize) -> Vec<Group> {
         let mut oldest = self.waiting[..position]
             .first()
             .map(|it| Arc::clone(&it.keys));
-        let running = &mut self.running;
+        let (running, running_long) = (&mut self.running, &mut self.running_long);
         let starts = |group: &mut Group| {
             let mut taken = running.iter().chain(&oldest);
-            let is_free =
-                running.len() < running_max && taken.all(|keys| keys.is_disjoint(&group.keys));
+            let is_free = running.len() < running_max
+                && (group.cost == Cost::Quick || *running_long < long_max)
+                && taken.all(|keys| keys.is_disjoint(&group.keys));
             if is_free {
+                *running_long += usize::from(group.cost != Cost::Quick);
                 running.push(Arc::clone(&group.keys));
             } else if oldest.is_none() {
                 oldest = Some(Arc::clone(&group.keys));
@@ -233,69 +300,4 @@ fn running_max(regions: usize) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::serve::call::Destination;
-
-    /// Adds a call with one key.
-    fn arrive(
-        schedule: &Schedule,
-        call: &Arc<Call>,
-        key: usize,
-        arrival: Arrival,
-    ) -> (Ticket, Vec<Group>) {
-        let to = Destination::new(None, "", Duration::from_secs(2)).expect("a destination");
-        let (job, _) = Job::new(to, call, Duration::ZERO);
-        let keys = BTreeSet::from([key.to_string().into()]);
-        schedule
-            .push(job, keys, BudgetClass::Quick, arrival)
-            .expect("room")
-    }
-
-    /// Adds new calls with one key each, and returns the groups that start.
-    fn push(schedule: &Schedule, keys: impl Iterator<Item = usize>) -> Vec<Group> {
-        keys.flat_map(|key| arrive(schedule, &Arc::default(), key, Arrival::New).1)
-            .collect()
-    }
-
-    #[test]
-    fn promoted_calls_start_in_order_before_the_backlog() {
-        let schedule = Schedule::default();
-        let mut running = push(&schedule, [7; 10].into_iter()).remove(0);
-        let promoted = [Arc::default(), Arc::default()];
-        for call in &promoted {
-            arrive(&schedule, call, 7, Arrival::Promoted);
-        }
-        for call in &promoted {
-            running = schedule.finish(&running, false).remove(0);
-            assert!(Arc::ptr_eq(&running.jobs[0].call, call));
-        }
-    }
-
-    #[test]
-    fn the_backlog_of_a_postponed_call_counts_from_its_first_arrival() {
-        let (schedule, call) = (Schedule::default(), Arc::default());
-        let (ticket, mut running) = arrive(&schedule, &call, 7, Arrival::New);
-        push(&schedule, [7; 10].into_iter());
-        for _ in 0..3 {
-            running = schedule.finish(&running[0], false);
-        }
-        arrive(&schedule, &call, 7, Arrival::Postponed(ticket));
-        assert!(!schedule.withdraw(running[0].home, &call, 4));
-        assert!(schedule.withdraw(running[0].home, &call, 3));
-    }
-
-    #[test]
-    fn a_backlog_of_unrelated_calls_shares_transactions_until_one_fails() {
-        let schedule = Schedule::default();
-        let mut running = push(&schedule, 0..200);
-        assert_eq!(running.len(), RUNNING_MAX);
-        schedule.absorb_waiting(&mut running[0]);
-        assert_eq!(running[0].jobs.len(), UNRELATED_CALLS_MAX);
-        assert_eq!(running[0].keys.len(), UNRELATED_CALLS_MAX);
-
-        let mut next = schedule.finish(&running[0], true).remove(0);
-        schedule.absorb_waiting(&mut next);
-        assert_eq!(next.jobs.len(), 1);
-    }
-}
+mod tests;
