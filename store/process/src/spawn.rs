@@ -83,6 +83,8 @@ impl Tasks {
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let fatal = self.fatal.clone();
         let abort = self.abort.clone();
+        // Each wrapper below would otherwise keep room for its own copy of the future.
+        let task = Box::pin(task);
         let guarded = async move {
             let run = AssertUnwindSafe(abort.run_until_cancelled(task)).catch_unwind();
             if run.await.is_err() {
