@@ -168,6 +168,14 @@ impl Feeds {
         }
     }
 
+    /// Returns whether the stores' pools stall now. A trim can then overtake the tail of a journal, which
+    /// needs a seed with low limits.
+    pub(super) fn stalls_pools(&self) -> bool {
+        self.source == Source::Writers
+            && self.settings.keep_ms != KEEP_MS_DEFAULT
+            && !self.net.is_closing()
+    }
+
     /// Records an entry that a replica has applied. `led` is the replica's term if it is the leader.
     pub(super) fn on_applied(
         &self,

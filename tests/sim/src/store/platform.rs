@@ -52,6 +52,10 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(1);
 const POOL_DELAY_ONE_IN: u64 = 6;
 const POOL_DELAY_MS_MAX: u64 = 80;
 
+/// A stalling pool delays one in this many results, by up to `POOL_STALL_MS_MAX`.
+const POOL_STALL_ONE_IN: u64 = 50;
+const POOL_STALL_MS_MAX: u64 = 3_000;
+
 /// The simulator's implementation of the store's `Platform`.
 pub(super) struct SimPlatform {
     pub(super) syscalls: Arc<Syscalls<ObservedMachine<StoreMachine>>>,
@@ -80,6 +84,8 @@ pub(super) struct Condition {
     pub(super) is_out_of_space: bool,
     pub(super) shortage_lasts: bool,
     pub(super) stalled_for: Option<Duration>,
+    /// Whether some results of the pool arrive seconds late.
+    pub(super) pool_stalls: bool,
 }
 
 impl SimPlatform {
@@ -194,11 +200,16 @@ impl Runtime for SimPlatform {
         work: Box<dyn FnOnce() + Send>,
     ) -> PlatformFuture<'_, Result<(), PoolClosed>> {
         work();
-        if self.has_slow_pool && self.env.random_u64().is_multiple_of(POOL_DELAY_ONE_IN) {
-            let delay = Duration::from_millis(self.env.random_u64() % POOL_DELAY_MS_MAX);
-            return Box::pin(self.syscalls.sleep(delay).map(Ok));
-        }
-        Box::pin(std::future::ready(Ok(())))
+        let chance = |one_in| self.env.random_u64().is_multiple_of(one_in);
+        let delay_ms_max = if self.condition(|it| it.pool_stalls) && chance(POOL_STALL_ONE_IN) {
+            POOL_STALL_MS_MAX
+        } else if self.has_slow_pool && chance(POOL_DELAY_ONE_IN) {
+            POOL_DELAY_MS_MAX
+        } else {
+            return Box::pin(std::future::ready(Ok(())));
+        };
+        let delay = Duration::from_millis(self.env.random_u64() % delay_ms_max);
+        Box::pin(self.syscalls.sleep(delay).map(Ok))
     }
 }
 

@@ -197,6 +197,7 @@ impl RunningStore {
             is_out_of_space: shortage.is_short(),
             shortage_lasts: shortage.is_lasting(host.local_time(context)),
             stalled_for: stalled_since.map(|since| host.local_time(context).saturating_sub(since)),
+            pool_stalls: context.feeds.as_ref().is_some_and(|it| it.stalls_pools()),
         });
         let damaged: BTreeSet<GroupId> = host.damaged_groups().into_iter().map(GroupId).collect();
         let changed_regions = &self.reporting.changed_regions;
