@@ -1,7 +1,8 @@
 //! Naming, creation, preallocation and reuse of the log's files.
 //!
 //! A segment file is zero-filled once and never changes size, so that `fdatasync` has no metadata
-//! to commit. When its segment is dead, the file is kept unchanged for reuse.
+//! to commit. When its segment is dead, the file is kept unchanged for reuse, unless it has another size than
+//! new segments.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -159,6 +160,18 @@ impl Pool {
             file: spare.file,
             len: self.segment_bytes,
         })
+    }
+
+    /// Like [`Pool::take`], but first enlarges the file to `len` bytes.
+    pub(crate) fn take_larger(&mut self, number: u32, len: u32) -> io::Result<Arc<Segment>> {
+        let mut spare = self.spare.pop().expect("the caller made sure of a spare");
+        spare.filled = 0;
+        if let Err(error) = spare.fill(len, len) {
+            self.add(spare.file, 0);
+            return Err(error);
+        }
+        let file = spare.file;
+        Ok(Arc::new(Segment { number, file, len }))
     }
 
     /// Fills one step of an unready file, creating a file if all are ready. After any error the

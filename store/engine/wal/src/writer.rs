@@ -384,14 +384,15 @@ impl Wal {
         records: Vec<StoredRecord>,
     ) -> Result<(), WalError> {
         self.ensure_spares(1, WritePurpose::Maintenance)?;
-        self.enter_segment(number);
+        let segment = self.pool.take(number);
+        self.enter_segment(segment);
         self.write_internal(records)?;
         self.sync()?;
         Ok(())
     }
 
-    fn enter_segment(&mut self, number: u32) {
-        let segment = self.pool.take(number);
+    fn enter_segment(&mut self, segment: Arc<Segment>) {
+        let number = segment.number;
         self.index.lock().segments.insert(
             number,
             SegmentUse {

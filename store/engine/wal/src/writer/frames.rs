@@ -2,7 +2,7 @@
 
 use super::{LogEnd, Wal, WritePurpose};
 use crate::codec::RECORD_HEADER_BYTES;
-use crate::frame::{FRAME_ALIGN, FRAME_HEADER_BYTES, FrameHeader};
+use crate::frame::{FRAME_ALIGN, FRAME_HEADER_BYTES, FrameHeader, SYNC_ALIGN, align};
 use crate::parts::{EncodedRecord, EncodedRecords};
 use crate::stored::StoredRecord;
 use crate::{Position, WalError};
@@ -46,7 +46,9 @@ impl Wal {
         Ok(self.end.previous_end)
     }
 
-    /// Writes parts that do not fit one segment.
+    /// Writes parts that do not fit one segment. A part that the log generates may exceed a segment by
+    /// itself: a group's state joins several payloads, and an entry may be from a larger segment. Such a part
+    /// gets a larger segment, and an error then leaves the earlier frames written.
     fn write_frames(
         &mut self,
         parts: &EncodedRecords,
@@ -58,11 +60,15 @@ impl Wal {
         let (mut rest, mut payload) = (&parts.list[..], parts.payload());
         let mut piece = EncodedRecords::default();
         for (i, frame) in plan.into_iter().enumerate() {
-            if frame.new_segment {
-                self.enter_next_segment();
-            }
             let (now, later) = rest.split_at(frame.parts);
             let len = now.iter().map(|part| part.len).sum();
+            if frame.new_segment && len > self.record_bytes_max() {
+                let bytes = align(FRAME_HEADER_BYTES + len as u32, SYNC_ALIGN);
+                let segment = self.pool.take_larger(self.next_segment_number(), bytes)?;
+                self.enter_segment(segment);
+            } else if frame.new_segment {
+                self.enter_next_segment();
+            }
             piece.reset(len);
             piece.frame.extend_from_slice(&payload[..len]);
             self.write_frame(&mut piece.frame, now, i == 0)?;
@@ -153,7 +159,7 @@ impl Wal {
                     new_segment: true,
                     parts: 0,
                 };
-                room = payload_max;
+                room = payload_max.max(bytes);
             }
             frame.parts += 1;
             room -= bytes;
@@ -163,8 +169,12 @@ impl Wal {
     }
 
     pub(crate) fn enter_next_segment(&mut self) {
-        let number = self.current.as_ref().map_or(0, |current| current.number);
-        self.enter_segment(number + 1);
+        let segment = self.pool.take(self.next_segment_number());
+        self.enter_segment(segment);
+    }
+
+    fn next_segment_number(&self) -> u32 {
+        self.current.as_ref().map_or(0, |current| current.number) + 1
     }
 }
 

@@ -505,3 +505,59 @@ fn appending_entries_after_a_gap_panics() {
     wal.append(&birth(GROUP)).expect("append");
     let _ = wal.append(&entries(GROUP, 2, 1, 10));
 }
+
+/// Writes `batches` to segments of 128 KiB, and then recycles the whole log twice with segments of 16 KiB. The
+/// machine stops at each I/O of that in turn.
+fn recycle_with_smaller_segments(batches: &[Batch]) {
+    const BUSY: GroupId = GroupId(10);
+    let mut first = Life::new(10);
+    first.options.segment_bytes = 128 << 10;
+    assert!(first.open());
+    for batch in batches.iter().chain([&birth(BUSY)]) {
+        assert!(first.append_batch(batch) && first.sync());
+    }
+    first.wal = None;
+    first.options = small_options();
+    for (steps, mode) in (0..).zip(CrashMode::ALL.into_iter().cycle()) {
+        let mut life = first.fork(first.env.duplicate());
+        life.env.crash(mode);
+        life.crash_at(life.env.io_count() + steps);
+        let has_ended = life.open()
+            && (1..=12).all(|index| {
+                let upto = entry(index, 0).id;
+                let truncated = Batch::from(vec![Record::Truncated { group: BUSY, upto }]);
+                life.append_batch(&entries(BUSY, index, 1, 9_000))
+                    && life.append_batch(&truncated)
+                    && life.sync()
+                    && life.maintain()
+            });
+        life.wal = None;
+        life.env.crash(mode);
+        assert!(life.fork(life.env.clone()).open());
+        if has_ended {
+            return assert!(life.recycled > 8, "{}", life.recycled);
+        }
+    }
+}
+
+#[test]
+fn an_entry_larger_than_a_segment_is_copied_forward() {
+    recycle_with_smaller_segments(&[birth(GROUP), entries(GROUP, 1, 1, 20_000)]);
+}
+
+#[test]
+fn a_state_larger_than_a_segment_is_copied_forward() {
+    let (group, payload) = (GROUP, Bytes::from(vec![7; 10_000]));
+    let installing = |index| Record::Installing {
+        group,
+        snapshot: entry(index, 0).id,
+        payload: payload.clone(),
+    };
+    let installed = Record::Installed {
+        group,
+        snapshot: entry(5, 0).id,
+        payload: payload.clone(),
+    };
+    let records = vec![installing(5), installed, installing(9)];
+    recycle_with_smaller_segments(&[birth(GROUP), Batch::from(records)]);
+}
