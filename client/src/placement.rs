@@ -15,6 +15,7 @@
 
 mod erased;
 mod error;
+mod first_contact;
 mod members;
 mod names;
 mod request;
@@ -25,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::stream::{self, FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tinykv_proto::pdpb;
 use tinykv_tls::{Channel, Credentials, Recipient, RelayGroup};
@@ -36,6 +37,7 @@ use tonic::{Code, Request, Status};
 use crate::address::Address;
 use crate::shell::{Clock, Connections, is_unsent, root_cause};
 use erased::{AnyRequest, AnyResponse, downcast};
+use first_contact::choose_cluster;
 use members::Members;
 
 pub use error::CallError;
@@ -317,7 +319,8 @@ impl Link {
 
     /// Asks the members for the leader. The queries are staggered and concurrent, so members that
     /// are down add little delay. The first response wins. However, only the `silent` leader itself
-    /// can confirm that it still leads, because others may not have noticed its failure yet.
+    /// can confirm that it still leads, because others may not have noticed its failure yet. A new
+    /// link first chooses its cluster.
     pub(crate) async fn find_leader(
         &self,
         deadline: Duration,
@@ -325,7 +328,8 @@ impl Link {
     ) -> Result<Address, CallError> {
         let members = self.members.lock().in_query_order();
         let mut asked: FuturesUnordered<_> = members
-            .into_iter()
+            .iter()
+            .cloned()
             .enumerate()
             .map(|(position, member)| async move {
                 sleep(STAGGER_DELAY * position as u32).await;
@@ -334,6 +338,14 @@ impl Link {
                 (member, answer.map(downcast::<pdpb::GetMembersRequest>))
             })
             .collect();
+        let (cluster, read) = match self.cluster_id() {
+            0 => choose_cluster(&members, &mut asked, self.clock.instant(deadline)).await,
+            _ => (None, Vec::new()),
+        };
+        if let Some(cluster) = cluster {
+            self.members.lock().adopt_cluster_id(cluster);
+        }
+        let mut asked = stream::iter(read).chain(asked);
         let (mut failure, mut other_cluster) = (None, None);
         while let Some((member, answer)) = asked.next().await {
             let mut members = self.members.lock();

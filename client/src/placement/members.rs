@@ -76,6 +76,13 @@ impl Members {
         self.cluster_id = cluster_id;
     }
 
+    /// Sets the cluster ID, unless it is already known.
+    pub(super) fn adopt_cluster_id(&mut self, cluster_id: u64) {
+        if self.cluster_id == 0 {
+            self.cluster_id = cluster_id;
+        }
+    }
+
     /// Returns the newest known generation of placement.
     pub(super) fn generation(&self) -> u64 {
         self.generation
@@ -155,9 +162,8 @@ impl Members {
     ) -> Result<Address, CallError> {
         let header = response.header.as_ref();
         let theirs = header.map_or(0, |header| header.cluster_id);
-        if self.cluster_id == 0 {
-            self.cluster_id = theirs;
-        } else if theirs != 0 && theirs != self.cluster_id {
+        self.adopt_cluster_id(theirs);
+        if theirs != 0 && theirs != self.cluster_id {
             return Err(CallError::OtherCluster {
                 address: member.to_string(),
                 theirs,
@@ -171,12 +177,8 @@ impl Members {
         self.generation = response.generation;
         // Removed members are forgotten.
         self.addresses.truncate(self.given);
-        let members = response.members.iter();
-        for url in members.flat_map(|member| &member.client_urls) {
-            if let Ok(address) = url.parse()
-                && !self.addresses.contains(&address)
-                && self.addresses.len() < ADDRESSES_MAX
-            {
+        for address in listed_addresses(response) {
+            if !self.addresses.contains(&address) && self.addresses.len() < ADDRESSES_MAX {
                 self.addresses.push(address);
             }
         }
@@ -187,6 +189,14 @@ impl Members {
                 message: format!("{member}: no member leads now"),
             })
     }
+}
+
+/// Returns the valid addresses of the members in a response.
+pub(super) fn listed_addresses(
+    response: &pdpb::GetMembersResponse,
+) -> impl Iterator<Item = Address> {
+    let urls = response.members.iter().flat_map(|it| &it.client_urls);
+    urls.filter_map(|url| url.parse().ok())
 }
 
 #[cfg(test)]

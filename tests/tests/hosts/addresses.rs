@@ -31,6 +31,26 @@ fn another_cluster_at_a_known_address_gets_no_call() {
 }
 
 #[test]
+fn a_new_client_ignores_another_cluster_at_the_first_members_address() {
+    on_hosts(3, |cluster, network| {
+        let first = Node::Placement(0);
+        let mut other = network
+            .cluster(binary(), Host::Neighbour, 1, 1)
+            .expect("a plan");
+        within_limit(scenario::stop(cluster, first));
+        network
+            .reassign(Host::Own(first), Host::Neighbour(first))
+            .expect("an address");
+        other.start_stores(1);
+        other.ctl_ok(&["put", "key", "other"]);
+
+        cluster.ctl_ok(&["put", "order", "paid"]);
+        assert_eq!(redis(cluster, 1, "GET order"), Answer::bulk("paid"));
+        assert_eq!(redis(&other, 0, "GET order"), Answer::Null);
+    });
+}
+
+#[test]
 fn two_stores_exchange_their_addresses() {
     on_hosts(1, |cluster, _| {
         assert_eq!(redis(cluster, 2, "SET key 1"), Answer::ok());
