@@ -7,7 +7,7 @@
 //!   that were killed with `kill -9`, and `cluster.jsonl.zst`: their contents, from
 //!   `tinykv-ctl export`.
 //! * `standalone.tar.zst`: the directory `data` of an embedded store with small options, and
-//!   `standalone.tsv.zst`: its keys and values, with Rust's escapes. 9625d27 has no such sample.
+//!   `standalone.tsv.zst`: its keys and values, with Rust's escapes. Only the first two have them.
 //! * `flags.txt`: every command with its usage and flags, and `metrics.txt`: the name and type of
 //!   every metric.
 //! * If the version supports them: `transactional.tsv.zst` and `users.json` of that cluster,

@@ -82,9 +82,7 @@ fn has_later_features(cluster: &Cluster, version: &Path) {
         );
     }
     if let Some(path) = sample("users.json") {
-        let expected: serde_json::Value =
-            serde_json::from_slice(&std::fs::read(path).expect("users")).expect("JSON");
-        assert_eq!(cluster.json("user list"), expected);
+        assert_eq!(cluster.json("user list"), users(&path));
     }
     if let Some(path) = sample("redis-commands.txt") {
         let mut connection = Connection::open(&cluster.resp()[0]).expect("a connection");
@@ -106,6 +104,10 @@ fn has_later_features(cluster: &Cluster, version: &Path) {
     }
 }
 
+fn users(path: &Path) -> serde_json::Value {
+    serde_json::from_slice(&std::fs::read(path).expect("users")).expect("JSON")
+}
+
 #[test]
 fn a_backup_of_every_version_restores() {
     let with_backups = versions()
@@ -114,13 +116,26 @@ fn a_backup_of_every_version_restores() {
     let with_backups: Vec<_> = with_backups.collect();
     assert!(!with_backups.is_empty());
     for version in with_backups {
-        let mut cluster = Cluster::new(binary(), 1, 1).expect("a plan");
-        cluster.start_stores(1);
+        // A saved rule asks for three stores.
+        let mut cluster = Cluster::new(binary(), 1, 3).expect("a plan");
+        cluster.start_stores(3);
         archive::unpack(&version.join("backup.tar.zst"), cluster.log_dir()).expect("an archive");
-        cluster.ctl_ok(&[
-            "restore",
-            &cluster.log_dir().join("backup").to_string_lossy(),
-        ]);
+        let backup = cluster.log_dir().join("backup").display().to_string();
+        cluster.ctl_ok(&["restore", &backup]);
+        if cluster.json(&format!("backup list {backup}"))[0]["with_users"] == true {
+            cluster.ctl_ok(&[
+                "restore",
+                &backup,
+                "--with-users",
+                "--with-settings",
+                "--yes",
+            ]);
+            assert_eq!(
+                cluster.json("user list"),
+                users(&version.join("users.json"))
+            );
+            assert!(cluster.ctl_ok(&["rule", "list"]).contains("item/"));
+        }
         let expected = archive::read(&version.join("backup.jsonl.zst")).expect("its content");
         assert_eq!(compare(&cluster, &expected), Ok(()));
     }

@@ -1,4 +1,4 @@
-//! Compiles the unchanged example programs of a release against today's libraries.
+//! Compiles the unchanged example programs of the releases against today's libraries.
 
 #![expect(dead_code, unreachable_pub, reason = "the programs are only compiled")]
 
@@ -16,3 +16,16 @@ mod transactions;
 mod waiting;
 #[path = "../../compat/9625d27/examples/watch.rs"]
 mod watch;
+
+#[path = "../../compat/71b9c70/examples/blocking.rs"]
+mod blocking_0_1_3;
+#[path = "../../compat/71b9c70/examples/cache.rs"]
+mod cache_0_1_3;
+#[path = "../../compat/71b9c70/examples/first_steps.rs"]
+mod first_steps_0_1_3;
+#[path = "../../compat/71b9c70/examples/outcomes.rs"]
+mod outcomes_0_1_3;
+#[path = "../../compat/71b9c70/examples/transactions.rs"]
+mod transactions_0_1_3;
+#[path = "../../compat/71b9c70/examples/watch.rs"]
+mod watch_0_1_3;
