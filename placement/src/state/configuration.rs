@@ -16,7 +16,7 @@ use super::{Command, Reply, RowChange, Settings, State};
 pub(crate) struct Restoration {
     /// The commands, in order. Together they are valid in the state for which they were planned.
     pub(crate) commands: Vec<Command>,
-    /// Descriptions of the changes that replace nothing but defaults.
+    /// Descriptions of the changes that replace nothing but defaults, and remove no replica.
     pub(crate) additions: Vec<String>,
     /// Descriptions of the other changes.
     pub(crate) overwrites: Vec<String>,
@@ -71,6 +71,15 @@ impl State {
         ]
     }
 
+    /// Returns the configured number of replicas for a key that equals `prefix`.
+    fn replicas_of(&self, prefix: &[u8]) -> u32 {
+        let mut rules = self.placement_rules.resolved().iter();
+        let innermost = rules.rfind(|it| prefix.starts_with(&it.prefix));
+        innermost
+            .and_then(|it| it.replicas)
+            .unwrap_or(self.settings.replica_count)
+    }
+
     /// Plans a restore by the user `caller`. The error is a sentence for that user.
     pub(crate) fn plan_restoration(
         &self,
@@ -100,7 +109,10 @@ impl State {
 
 impl Restoration {
     fn add_settings(&mut self, current: &State, saved: &State) {
-        let defaults = Settings::default().list();
+        let mut defaults = Settings::default().list().to_vec();
+        if saved.settings.replica_count < current.settings.replica_count {
+            defaults.retain(|(name, _)| *name != "replica_count");
+        }
         for (old, (name, new)) in current
             .settings
             .list()
@@ -128,6 +140,13 @@ impl Restoration {
             match current.placement_rules.declared().get(prefix) {
                 Some(old) if old == rule => continue,
                 Some(_) => self.overwrites.push(format!("replace {}", rule.name())),
+                None if rule
+                    .replicas
+                    .is_some_and(|it| it < current.replicas_of(prefix)) =>
+                {
+                    self.overwrites
+                        .push(format!("add {} ({rule})", rule.name()));
+                }
                 None => self.additions.push(format!("add {}", rule.name())),
             }
             self.commands.push(Command::SetRule(rule.clone()));

@@ -85,3 +85,34 @@ fn settings_that_do_not_fit_are_refused_before_any_change() {
         assert!(error.contains(words), "{error}");
     }
 }
+
+#[test]
+fn a_restore_that_removes_replicas_needs_confirmation() {
+    let rule = |prefix: &'static str, replicas| PlacementRule {
+        prefix: prefix.into(),
+        replicas: Some(replicas),
+        ..PlacementRule::default()
+    };
+    let mut saved = State::default();
+    saved.settings.replica_count = 1;
+    saved.placement_rules = Arc::new(
+        [rule("cache/", 1), rule("orders/", 3)]
+            .into_iter()
+            .collect(),
+    );
+    let mut state = cluster(Policy::default());
+    for id in 1_050..1_052 {
+        apply(&mut state, Command::PutStore(store(id)));
+    }
+    let plan = state
+        .plan_restoration(None, Some(&saved), None)
+        .expect("a plan");
+    assert_eq!(
+        plan.overwrites,
+        [
+            "set replica_count from 3 to 1",
+            "add the rule for `cache/` (1 replica)"
+        ]
+    );
+    assert_eq!(plan.additions, ["add the rule for `orders/`"]);
+}
