@@ -78,11 +78,11 @@ impl Member {
         let guard = Guard::open(
             &args.common.security,
             &credentials,
-            (&env, dir.path()),
+            dir.files(),
             [args.addr],
         )?;
         let listener = listener.with_guard(Arc::clone(&guard));
-        let known_members = KnownMembers::open(Arc::clone(&env), dir.path())?;
+        let known_members = KnownMembers::open(dir.files())?;
         let known_members = Arc::new(known_members);
         let (server, cluster) =
             find_cluster(args, founders, listener, &dir, &known_members, &credentials).await?;

@@ -21,14 +21,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tinykv_env::Env;
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{corruption_error, read_checked, write_checked};
+use tinykv_process::identity::{MetadataFiles, corruption_error};
 use tinykv_proto::placement;
 use tinykv_raft::PeerId;
 
@@ -46,8 +45,7 @@ const LISTED_MAX: usize = 64;
 /// The other members known to this one. Writes are serialized, and become visible only once they
 /// are durable.
 pub struct KnownMembers {
-    env: Arc<dyn Env>,
-    dir: PathBuf,
+    files: Arc<MetadataFiles>,
     known: Mutex<MembersFile>,
     listed: Mutex<BTreeMap<PeerId, ListedMember>>,
 }
@@ -131,16 +129,15 @@ impl KnownMembers {
     ///
     /// # Errors
     /// [`Failure::Storage`] when it cannot be read or is damaged.
-    pub fn open(env: Arc<dyn Env>, dir: &Path) -> Result<KnownMembers, Failure> {
-        let known = read(env.as_ref(), dir)?.unwrap_or(MembersFile {
+    pub fn open(files: &Arc<MetadataFiles>) -> Result<KnownMembers, Failure> {
+        let known = read(files)?.unwrap_or(MembersFile {
             format: FORMAT,
             took_part: false,
             incarnations: BTreeMap::new(),
             joined: None,
         });
         Ok(KnownMembers {
-            env,
-            dir: dir.to_owned(),
+            files: Arc::clone(files),
             known: Mutex::new(known),
             listed: Mutex::default(),
         })
@@ -237,25 +234,24 @@ impl KnownMembers {
         self.change(|known| known.took_part = true)
     }
 
-    /// Applies `edit` durably: writes a temporary file, syncs it, renames it and syncs the
-    /// directory (D2).
+    /// Applies `edit` durably.
     fn change(&self, edit: impl FnOnce(&mut MembersFile)) -> io::Result<()> {
         let mut known = self.known.lock();
         let mut changed = known.clone();
         edit(&mut changed);
         changed.format = FORMAT;
         let body = serde_json::to_string(&changed)?;
-        write_checked(self.env.as_ref(), &self.dir, FILE, &body)?;
+        self.files.write(FILE, &body)?;
         *known = changed;
         Ok(())
     }
 }
 
-fn read(env: &dyn Env, dir: &Path) -> Result<Option<MembersFile>, Failure> {
-    let Some(body) = read_checked(env, dir, FILE)? else {
+fn read(files: &MetadataFiles) -> Result<Option<MembersFile>, Failure> {
+    let Some(body) = files.read(FILE)? else {
         return Ok(None);
     };
-    let path = dir.join(FILE);
+    let path = files.dir().join(FILE);
     match serde_json::from_str::<MembersFile>(&body) {
         Ok(known) if known.format <= FORMAT => Ok(Some(known)),
         Ok(known) => Err(Failure::storage(format!(

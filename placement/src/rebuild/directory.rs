@@ -42,9 +42,9 @@ impl EmptyDirectory {
         let EmptyDirectory(mut dir) = self;
         let env = Arc::clone(dir.env());
         let group = env.random_u64().max(1);
-        save_policy(env.as_ref(), dir.path(), &plan.state.policy()).map_err(Failure::storage)?;
-        plan.write_state(Arc::clone(&env), &dir.engine_dir())?;
-        plan.write_group(&KnownMembers::open(env, dir.path())?, group)?;
+        save_policy(dir.files(), &plan.state.policy()).map_err(Failure::storage)?;
+        plan.write_state(env, &dir.engine_dir())?;
+        plan.write_group(&KnownMembers::open(dir.files())?, group)?;
         dir.record()
             .adopt_version(plan.state.cluster_version())
             .map_err(Failure::storage)?;

@@ -4,12 +4,12 @@
 //! when it was set up, and its number of starts. Every start increments the start number and
 //! persists it before doing anything else. An old copy of a disk therefore presents a start number
 //! that the cluster has already seen, and a wiped disk presents a different incarnation. Two copies
-//! that have both been started are distinguished by the [`StartHistory`] that each has recorded. The file
-//! is replaced atomically: write under another name, sync, rename, sync the directory.
+//! that have both been started are distinguished by the [`StartHistory`] that each has recorded.
 //!
 //! The directory also holds the process's lock file, the marker left by a failed fsync (D4), and
 //! subdirectories for the engine and for snapshots.
 
+mod files;
 mod record;
 mod starts;
 
@@ -21,16 +21,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tinykv_env::{DirLock, Env, is_unsupported};
 
+pub use files::{MetadataFiles, corruption_error, read_checked, write_checked};
 pub use record::IdentityRecord;
 pub use starts::{STARTS_MAX, Start, StartHistory};
 
 use crate::failure::Failure;
 use crate::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Versions};
+use files::{TEMP_SUFFIX, read_whole};
 use record::Content;
 
 const IDENTITY: &str = "IDENTITY";
-/// Suffix of the temporary file that atomically replaces another file.
-const TEMP_SUFFIX: &str = ".new";
 const FAILED_SYNC_MARKER: &str = "FSYNC-FAILED";
 const ENGINE: &str = "engine";
 const SNAPSHOTS: &str = "snapshots";
@@ -123,7 +123,8 @@ impl DataDir {
         let found = read_identity(env.as_ref(), path, role)?;
         let (identity, content) = found.unzip();
         let marker = read_marker(env.as_ref(), path).map_err(fail)?;
-        let record = IdentityRecord::new(Arc::clone(&env), path, content.unwrap_or_default());
+        let files = MetadataFiles::new(Arc::clone(&env), path);
+        let record = IdentityRecord::new(files, content.unwrap_or_default());
         let mut dir = DataDir {
             env,
             path: path.to_owned(),
@@ -178,6 +179,11 @@ impl DataDir {
         Arc::clone(&self.record)
     }
 
+    /// Returns the directory's small files.
+    pub fn files(&self) -> &Arc<MetadataFiles> {
+        self.record.files()
+    }
+
     /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
@@ -217,7 +223,7 @@ impl DataDir {
 impl Drop for DataDir {
     fn drop(&mut self) {
         // A blocking thread may outlast its task, and must not write once the directory is unlocked.
-        self.record.close();
+        self.files().close();
     }
 }
 
@@ -299,12 +305,8 @@ pub fn create_durably(env: &dyn Env, path: &Path) -> io::Result<()> {
 }
 
 fn read_marker(env: &dyn Env, path: &Path) -> io::Result<Option<String>> {
-    let marker = path.join(FAILED_SYNC_MARKER);
-    if !env.exists(&marker)? {
-        return Ok(None);
-    }
-    let bytes = read_whole(env, &marker)?;
-    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+    let bytes = read_whole(env, &path.join(FAILED_SYNC_MARKER))?;
+    Ok(bytes.map(|it| String::from_utf8_lossy(&it).into_owned()))
 }
 
 fn read_identity(
@@ -370,68 +372,14 @@ fn refuse_foreign(env: &dyn Env, path: &Path) -> Result<(), Failure> {
     }
 }
 
-fn write(env: &dyn Env, path: &Path, identity: &Identity, content: &Content) -> io::Result<()> {
+fn write(files: &MetadataFiles, identity: &Identity, content: &Content) -> io::Result<()> {
     let stored = IdentityFile {
         format: content.versions.required,
         cluster_version: content.versions.in_force,
         starts: content.starts.clone(),
         identity: serde_json::to_value(identity)?,
     };
-    write_checked(env, path, IDENTITY, &serde_json::to_string_pretty(&stored)?)
-}
-
-/// Atomically replaces a checksummed file: write a new file, sync, rename, sync the directory.
-pub fn write_checked(env: &dyn Env, dir: &Path, name: &str, body: &str) -> io::Result<()> {
-    let text = format!("{body}\n{}\n", checksum_line(body));
-    let new = dir.join(format!("{name}{TEMP_SUFFIX}"));
-    if env.exists(&new)? {
-        env.remove_file(&new)?;
-    }
-    let file = env.create(&new)?;
-    file.write_at(text.as_bytes(), 0)?;
-    file.sync_data()?;
-    env.rename(&new, &dir.join(name))?;
-    env.sync_dir(dir)
-}
-
-/// Reads and verifies a file written by [`write_checked`]. Returns `None` if it does not exist.
-pub fn read_checked(env: &dyn Env, dir: &Path, name: &str) -> Result<Option<String>, Failure> {
-    let fail = |error: io::Error| Failure::storage(format!("data directory {error}"));
-    let file = dir.join(name);
-    if !env.exists(&file).map_err(fail)? {
-        return Ok(None);
-    }
-    let bytes = read_whole(env, &file).map_err(fail)?;
-    let checked = std::str::from_utf8(&bytes)
-        .ok()
-        .and_then(|text| text.trim_end().rsplit_once('\n'))
-        .filter(|(body, checksum)| *checksum == checksum_line(body));
-    match checked {
-        Some((body, _)) => Ok(Some(body.to_owned())),
-        None => Err(corruption_error(&file)),
-    }
-}
-
-/// Returns the failure for a file that was corrupted or modified externally.
-pub fn corruption_error(file: &Path) -> Failure {
-    Failure::storage(format!(
-        "the file {} is damaged: its checksum is wrong",
-        file.display()
-    ))
-}
-
-fn checksum_line(body: &str) -> String {
-    format!("crc32c {:08x}", crc32c::crc32c(body.as_bytes()))
-}
-
-fn read_whole(env: &dyn Env, path: &Path) -> io::Result<Vec<u8>> {
-    /// Far larger than any file written here, so a longer file is not ours.
-    const LEN_MAX: u64 = 64 << 20;
-    let file = env.open(path)?;
-    let len = file.len()?.min(LEN_MAX);
-    let mut bytes = vec![0; usize::try_from(len).unwrap_or(0)];
-    file.read_exact_at(&mut bytes, 0)?;
-    Ok(bytes)
+    files.write(IDENTITY, &serde_json::to_string_pretty(&stored)?)
 }
 
 #[cfg(test)]

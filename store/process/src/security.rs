@@ -23,16 +23,15 @@ pub(crate) mod saved_policy;
 mod session;
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tinykv_access::{Policy, SecretHash};
-use tinykv_env::Env;
 use tinykv_tls::{Credentials, Tls};
 
 use crate::failure::Failure;
+use crate::identity::MetadataFiles;
 use audit::Audit;
 use handshake::AddressCounts;
 use logins::Logins;
@@ -82,20 +81,20 @@ impl Guard {
     pub fn open(
         args: &SecurityArgs,
         credentials: &Credentials,
-        (env, data_dir): (&Arc<dyn Env>, &Path),
+        files: &Arc<MetadataFiles>,
         addresses: impl IntoIterator<Item = SocketAddr>,
     ) -> Result<Arc<Guard>, Failure> {
         let tls = credentials.tls().cloned();
-        let (saved, policy) = SavedPolicy::open(Arc::clone(env), data_dir)?;
+        let (saved, policy) = SavedPolicy::open(files)?;
         if policy.is_enabled && tls.is_none() {
             return Err(Failure::configuration(
                 "authentication is enabled in this cluster: give --tls-ca, --tls-cert and --tls-key",
             ));
         }
-        let beside = tls.as_ref().map(|_| data_dir.join("audit.log"));
+        let beside = tls.as_ref().map(|_| files.dir().join("audit.log"));
         Ok(Arc::new(Guard {
             audit: Audit::open(args.audit_log.clone().or(beside))?,
-            redis_password: redis_port::load_password(args, env.as_ref())?,
+            redis_password: redis_port::load_password(args, files.env().as_ref())?,
             args: args.clone(),
             tls,
             exposed: addresses.into_iter().find(|it| !it.ip().is_loopback()),

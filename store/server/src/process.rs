@@ -109,12 +109,7 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     let has_password = settings.resp_security.resp_password_file.is_some();
     let addresses =
         std::iter::once(settings.addr).chain(settings.resp_addr.filter(|_| !has_password));
-    let guard = Guard::open(
-        &settings.security(),
-        &credentials,
-        (&env, dir.path()),
-        addresses,
-    )?;
+    let guard = Guard::open(&settings.security(), &credentials, dir.files(), addresses)?;
     let memory = MemoryMonitor::new(&budget);
     let server = listener
         .with_guard(Arc::clone(&guard))
@@ -211,9 +206,8 @@ impl Store {
         let was_damaged = storage.was_damaged();
         let identity = dir.identity().expect("established before");
         let listening_on = listeners.grpc.address();
-        let (address, data_dir) = (settings.advertised(listening_on), &settings.data_dir);
-        let stores = Stores::new(Arc::clone(&placement), address, Arc::clone(&env), data_dir);
-        let stores = Arc::new(stores);
+        let address = settings.advertised(listening_on);
+        let stores = Arc::new(Stores::new(Arc::clone(&placement), address, dir.files()));
         let cluster = Arc::new(ClusterState::new(dir.record()));
         let hooks = Arc::new(StoreHooks::new(&cluster, &shares));
         let node = Node::start(NodeParts {

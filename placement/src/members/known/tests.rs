@@ -7,7 +7,8 @@ use super::*;
 #[test]
 fn incarnations_and_participation_survive_a_restart() {
     let dir = tempfile::tempdir().expect("a directory");
-    let open = || KnownMembers::open(OsEnv::shared(), dir.path()).expect("it opens");
+    let open =
+        || KnownMembers::open(&MetadataFiles::new(OsEnv::shared(), dir.path())).expect("it opens");
     let first = open();
     assert_eq!(first.incarnation(PeerId(2)), None);
     assert!(!first.has_participated());
@@ -24,7 +25,7 @@ fn incarnations_and_participation_survive_a_restart() {
 #[test]
 fn a_damaged_or_newer_file_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
-    let open = || KnownMembers::open(OsEnv::shared(), dir.path());
+    let open = || KnownMembers::open(&MetadataFiles::new(OsEnv::shared(), dir.path()));
     let path = dir.path().join(FILE);
     let refused = |text: &str| {
         std::fs::write(&path, text).expect("written");
@@ -43,7 +44,8 @@ fn a_damaged_or_newer_file_is_refused() {
 #[test]
 fn the_latest_address_of_a_member_is_kept_only_in_memory() {
     let dir = tempfile::tempdir().expect("a directory");
-    let open = || KnownMembers::open(OsEnv::shared(), dir.path()).expect("it opens");
+    let open =
+        || KnownMembers::open(&MetadataFiles::new(OsEnv::shared(), dir.path())).expect("it opens");
     let known = open();
     let named = |url: &str| placement::KnownMember {
         member_id: 4,

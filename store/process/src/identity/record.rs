@@ -1,15 +1,12 @@
 //! The part of the file `IDENTITY` that changes while a process runs.
 
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tinykv_env::Env;
 
 use super::starts::StartHistory;
-use super::{IDENTITY, Identity, read_checked, write};
-use crate::failure::Failure;
+use super::{Identity, MetadataFiles, write};
 use crate::version::{CLUSTER_VERSION_MIN, Versions};
 
 /// The mutable fields of the file.
@@ -22,33 +19,26 @@ pub(super) struct Content {
 /// The mutable part of the file `IDENTITY`. Its getters return only durable values.
 #[derive(Debug)]
 pub struct IdentityRecord {
-    env: Arc<dyn Env>,
-    dir: PathBuf,
-    /// The file's current contents. The lock is held while the file is written.
+    files: Arc<MetadataFiles>,
+    /// The file's current contents.
     written: Mutex<(Option<Identity>, Content)>,
-    /// Whether this process still has the directory. The lock is held during a write too.
-    is_open: Mutex<bool>,
+    /// Held while the file is written, so that getters do not wait for the disk.
+    write_lock: Mutex<()>,
 }
 
 impl IdentityRecord {
     /// Creates the record from the contents that the previous process left.
-    pub(super) fn new(env: Arc<dyn Env>, dir: &Path, content: Content) -> IdentityRecord {
+    pub(super) fn new(files: Arc<MetadataFiles>, content: Content) -> IdentityRecord {
         IdentityRecord {
-            env,
-            dir: dir.to_owned(),
+            files,
             written: Mutex::new((None, content)),
-            is_open: Mutex::new(true),
+            write_lock: Mutex::default(),
         }
     }
 
-    /// Returns the environment of the data directory.
-    pub fn env(&self) -> &Arc<dyn Env> {
-        &self.env
-    }
-
-    /// Returns the path of the data directory.
-    pub fn dir(&self) -> &Path {
-        &self.dir
+    /// Returns the small files of the data directory.
+    pub fn files(&self) -> &Arc<MetadataFiles> {
+        &self.files
     }
 
     /// Returns the directory's identity, once it is established.
@@ -101,20 +91,6 @@ impl IdentityRecord {
         self.raise_versions(version, version)
     }
 
-    /// Verifies the file. If it cannot be read, writes it again and returns the reason. Blocks on
-    /// disk I/O.
-    ///
-    /// # Errors
-    /// The file cannot be written.
-    pub fn verify(&self) -> io::Result<Option<Failure>> {
-        let written = self.written.lock();
-        let damage = read_checked(self.env.as_ref(), &self.dir, IDENTITY).err();
-        if let (Some(identity), Some(_)) = (&written.0, &damage) {
-            self.write(identity, &written.1)?;
-        }
-        Ok(damage)
-    }
-
     fn raise_versions(&self, in_force: u32, required: u32) -> io::Result<()> {
         self.change(|content| {
             let versions = &mut content.versions;
@@ -124,46 +100,34 @@ impl IdentityRecord {
     }
 
     fn change(&self, edit: impl FnOnce(&mut Content)) -> io::Result<()> {
-        let mut written = self.written.lock();
-        let mut changed = written.1.clone();
+        self.update(|(_, content)| edit(content))
+    }
+
+    fn update(&self, edit: impl FnOnce(&mut (Option<Identity>, Content))) -> io::Result<()> {
+        let _one_at_a_time = self.write_lock.lock();
+        let mut changed = self.written.lock().clone();
         edit(&mut changed);
-        if changed == written.1 {
-            return Ok(());
+        if let (Some(identity), content) = &changed {
+            write(&self.files, identity, content)?;
         }
-        if let Some(identity) = &written.0 {
-            self.write(identity, &changed)?;
-        }
-        written.1 = changed;
+        *self.written.lock() = changed;
         Ok(())
-    }
-
-    fn write(&self, identity: &Identity, content: &Content) -> io::Result<()> {
-        let is_open = self.is_open.lock();
-        if !*is_open {
-            return Err(io::Error::other("the data directory is closed"));
-        }
-        write(self.env.as_ref(), &self.dir, identity, content)
-    }
-
-    /// Waits for a write in progress, and makes all later ones fail.
-    pub(super) fn close(&self) {
-        *self.is_open.lock() = false;
     }
 
     /// Persists a new start under this identity.
-    pub(super) fn record_start(&self, identity: Identity) -> io::Result<()> {
-        let mut written = self.written.lock();
-        let mut content = written.1.clone();
-        let process = self.env.random_u64().max(1);
-        content.starts.begin(identity.start_number, process);
-        self.write(&identity, &content)?;
-        *written = (Some(identity), content);
-        Ok(())
+    pub(super) fn record_start(&self, new: Identity) -> io::Result<()> {
+        let process = self.files.env().random_u64().max(1);
+        self.update(|(identity, content)| {
+            *identity = Some(new);
+            content.starts.begin(new.start_number, process);
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use tinykv_env::OsEnv;
 
     use super::*;
@@ -171,21 +135,6 @@ mod tests {
 
     fn open(path: &Path) -> DataDir {
         DataDir::open(OsEnv::shared(), path, Role::Store).expect("our own directory")
-    }
-
-    #[test]
-    fn a_damaged_file_is_written_again() {
-        let temp = tempfile::tempdir().expect("temp dir");
-        let mut dir = open(temp.path());
-        dir.establish(7, 11).expect("established");
-        assert!(dir.record().verify().expect("read").is_none());
-        std::fs::write(temp.path().join(IDENTITY), "rot").expect("damaged");
-        assert!(dir.record().verify().expect("written").is_some());
-        drop(dir);
-        assert_eq!(
-            open(temp.path()).identity().map(|it| it.member_id),
-            Some(11)
-        );
     }
 
     #[test]

@@ -83,7 +83,7 @@ fn foreign_used_newer_and_damaged_directories_are_refused() {
 
     let newer = CLUSTER_VERSION_MAX + 1;
     let body = format!("{{\"format\": {newer}, \"identity\": \"unheard of\"}}");
-    let newer = format!("{body}\n{}\n", checksum_line(&body));
+    let newer = format!("{body}\n{}\n", files::checksum_line(&body));
     fs::write(path.join(IDENTITY), newer).expect("write");
     let refusal = open(&path, Role::Store).expect_err("newer");
     assert!(

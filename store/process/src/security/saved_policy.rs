@@ -1,22 +1,19 @@
 //! The file `POLICY` in a data directory. A process enforces it if placement is unavailable at
 //! startup.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tinykv_access::Policy;
-use tinykv_env::Env;
 
 use crate::failure::Failure;
-use crate::identity::{read_checked, write_checked};
+use crate::identity::MetadataFiles;
 
 pub(crate) const FILE: &str = "POLICY";
 
 #[derive(Debug)]
 pub(super) struct SavedPolicy {
-    env: Arc<dyn Env>,
-    dir: PathBuf,
+    files: Arc<MetadataFiles>,
     /// The revision in the file.
     revision: Mutex<Option<u64>>,
     /// Whether the last write failed. The lock is held while the file is written.
@@ -25,15 +22,14 @@ pub(super) struct SavedPolicy {
 
 impl SavedPolicy {
     /// Reads the file. Returns an empty policy if it does not exist.
-    pub(super) fn open(env: Arc<dyn Env>, dir: &Path) -> Result<(SavedPolicy, Policy), Failure> {
-        let policy = read(env.as_ref(), dir).map_err(|failure| {
+    pub(super) fn open(files: &Arc<MetadataFiles>) -> Result<(SavedPolicy, Policy), Failure> {
+        let policy = read(files).map_err(|failure| {
             Failure::storage(format!(
                 "{failure}; remove {FILE}, and the process gets the policy from placement again"
             ))
         })?;
         let saved = SavedPolicy {
-            env,
-            dir: dir.to_owned(),
+            files: Arc::clone(files),
             revision: Mutex::new(policy.as_ref().map(|policy| policy.revision)),
             has_failed: Mutex::new(false),
         };
@@ -50,7 +46,7 @@ impl SavedPolicy {
         if self.revision() >= Some(policy.revision) {
             return;
         }
-        let written = save_policy(self.env.as_ref(), &self.dir, policy);
+        let written = save_policy(&self.files, policy);
         match &written {
             Ok(()) => *self.revision.lock() = Some(policy.revision),
             Err(error) if !*has_failed => tracing::warn!("cannot save the policy yet: {error}"),
@@ -61,19 +57,19 @@ impl SavedPolicy {
 }
 
 /// Writes the policy that the next process on the directory enforces from its start.
-pub fn save_policy(env: &dyn Env, dir: &Path, policy: &Policy) -> std::io::Result<()> {
+pub fn save_policy(files: &MetadataFiles, policy: &Policy) -> std::io::Result<()> {
     let text = String::from_utf8(policy.encode()).expect("JSON is text");
-    write_checked(env, dir, FILE, &text)
+    files.write(FILE, &text)
 }
 
-fn read(env: &dyn Env, dir: &Path) -> Result<Option<Policy>, Failure> {
+fn read(files: &MetadataFiles) -> Result<Option<Policy>, Failure> {
     let unknown = || {
         Failure::storage(format!(
             "{} was written by a newer release",
-            dir.join(FILE).display()
+            files.dir().join(FILE).display()
         ))
     };
-    let text = read_checked(env, dir, FILE)?;
+    let text = files.read(FILE)?;
     text.map(|text| Policy::decode(text.as_bytes()).ok_or_else(unknown))
         .transpose()
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use tinykv_command::{Command, Operation};
 use tinykv_keys::cluster_version::PAGED_STRINGS_FROM;
 use tinykv_machine::limits::RequestError;
-use tinykv_process::identity::IdentityRecord;
+use tinykv_process::identity::{IdentityRecord, MetadataFiles};
 use tinykv_process::version::CLUSTER_VERSION_MIN;
 use tinykv_proto::metapb;
 use tinykv_replica::{Command as Envelope, RegionEpoch};
@@ -49,7 +49,7 @@ impl ClusterState {
     pub fn new(record: Arc<IdentityRecord>) -> ClusterState {
         ClusterState {
             id: record.identity().map_or(0, |it| it.cluster_id),
-            state_copy: StateCopyFile::open(Arc::clone(record.env()), record.dir()),
+            state_copy: StateCopyFile::open(record.files()),
             registration: OnceLock::new(),
             wanted_replicas: AtomicU32::default(),
             replicas_to_replace: AtomicU64::default(),
@@ -121,6 +121,11 @@ impl ClusterState {
     /// Returns the metadata that the data directory keeps alongside the store's identity.
     pub fn persisted_metadata(&self) -> &Arc<IdentityRecord> {
         &self.record
+    }
+
+    /// Returns the small files of the data directory.
+    pub(crate) fn files(&self) -> &MetadataFiles {
+        self.record.files()
     }
 
     /// Returns the number of voters a region needs before it acknowledges its first write, or

@@ -5,15 +5,13 @@
 //! the copy again.
 
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::Message;
-use tinykv_env::Env;
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{corruption_error, read_checked, write_checked};
+use tinykv_process::identity::{MetadataFiles, corruption_error};
 use tinykv_proto::pdpb::StoreHeartbeatResponse;
 use tinykv_proto::rebuild::{Report, SavedState};
 
@@ -26,8 +24,7 @@ const DRIFT_MS_MAX: u64 = 3_000;
 /// The copy in memory, and its file.
 #[derive(Debug)]
 pub(crate) struct StateCopyFile {
-    env: Arc<dyn Env>,
-    dir: PathBuf,
+    files: Arc<MetadataFiles>,
     contents: Mutex<Contents>,
     /// Held while the file is written.
     write_lock: Mutex<()>,
@@ -45,14 +42,13 @@ struct Contents {
 }
 
 impl StateCopyFile {
-    pub(crate) fn open(env: Arc<dyn Env>, dir: &Path) -> StateCopyFile {
-        let state = read(env.as_ref(), dir).unwrap_or_else(|failure| {
+    pub(crate) fn open(files: &Arc<MetadataFiles>) -> StateCopyFile {
+        let state = read(files).unwrap_or_else(|failure| {
             tracing::warn!("cannot read the copy of placement's state: {failure}");
             SavedState::default()
         });
         StateCopyFile {
-            env,
-            dir: dir.to_owned(),
+            files: Arc::clone(files),
             contents: Mutex::new(Contents {
                 state,
                 ..Contents::default()
@@ -75,7 +71,7 @@ impl StateCopyFile {
     /// Takes the copy and the timestamp bound from a response. Returns true if the caller must call
     /// [`StateCopyFile::save`].
     pub(crate) fn on_response(&self, response: &StoreHeartbeatResponse) -> bool {
-        let (now, wall_clock_ms) = (self.env.now(), to_millis(self.env.wall_clock()));
+        let (now, wall_clock_ms) = self.clocks();
         let contents = &mut *self.contents.lock();
         let (state, bound_ms) = (&mut contents.state, response.timestamp_bound_ms);
         contents.last_bound = Some((bound_ms, now));
@@ -111,7 +107,7 @@ impl StateCopyFile {
             contents.state.clone()
         };
         let text = to_hex(&state.encode_to_vec());
-        let written = write_checked(self.env.as_ref(), &self.dir, FILE, &text);
+        let written = self.files.write(FILE, &text);
         let mut contents = self.contents.lock();
         contents.is_dirty |= written.is_err();
         contents.is_saving = false;
@@ -120,7 +116,7 @@ impl StateCopyFile {
 
     /// Returns a report with the generation, the copy and the timestamp bound.
     pub(crate) fn report(&self) -> Report {
-        let (now, wall_clock_ms) = (self.env.now(), to_millis(self.env.wall_clock()));
+        let (now, wall_clock_ms) = self.clocks();
         let contents = self.contents.lock();
         Report {
             generation: contents.state.generation,
@@ -134,16 +130,22 @@ impl StateCopyFile {
             ..Report::default()
         }
     }
+
+    /// Returns the monotonic time, and the wall clock in milliseconds.
+    fn clocks(&self) -> (Duration, u64) {
+        let env = self.files.env();
+        (env.now(), to_millis(env.wall_clock()))
+    }
 }
 
 fn predicted_bound_ms(state: &SavedState, wall_clock_ms: u64) -> u64 {
     state.timestamp_bound_ms + wall_clock_ms.saturating_sub(state.wall_clock_ms)
 }
 
-fn read(env: &dyn Env, dir: &Path) -> Result<SavedState, Failure> {
-    let text = read_checked(env, dir, FILE)?.unwrap_or_default();
+fn read(files: &MetadataFiles) -> Result<SavedState, Failure> {
+    let text = files.read(FILE)?.unwrap_or_default();
     let state = from_hex(&text).and_then(|bytes| SavedState::decode(&bytes[..]).ok());
-    state.ok_or_else(|| corruption_error(&dir.join(FILE)))
+    state.ok_or_else(|| corruption_error(&files.dir().join(FILE)))
 }
 
 fn to_hex(bytes: &[u8]) -> String {

@@ -67,7 +67,7 @@ impl Schedule {
 impl Integrity {
     /// Restores the state that an earlier start has saved.
     pub(super) fn load(context: &StoreContext) -> Integrity {
-        let record = Record::load(context.platform.env(), &context.data_dir);
+        let record = Record::load(context.cluster.files());
         context.platform.lsm().suspect(&record.damaged_tables);
         let saved = (record.clone(), context.platform.now());
         Integrity {

@@ -122,7 +122,11 @@ impl Member {
     }
 
     fn known_members(&self) -> KnownMembers {
-        KnownMembers::open(self.env.shared(), Path::new("")).expect("nothing fails on that disk")
+        KnownMembers::open(&tinykv_process::identity::MetadataFiles::new(
+            self.env.shared(),
+            Path::new(""),
+        ))
+        .expect("nothing fails on that disk")
     }
 
     /// Starts the core on the recovered state.

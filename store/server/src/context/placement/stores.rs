@@ -1,21 +1,18 @@
 //! Resolves the addresses of other stores.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tinykv_env::Env;
 use tinykv_node::transport::{Destination, Resolver};
-use tinykv_process::identity::Start;
+use tinykv_process::identity::{MetadataFiles, Start};
 use tinykv_proto::metapb;
 use tinykv_replica::StoreId;
 use tinykv_tls::{Credentials, RelayGroup};
 
-use super::address_book::AddressBook;
-use super::{Addresses, CALL_TIME_MAX, KnownAddresses, Placement};
+use super::{Addresses, CALL_TIME_MAX, KnownAddresses, Placement, address_book};
 
 /// Timeout for an address lookup at placement, if there is a cached address to use instead.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(900);
@@ -29,7 +26,7 @@ pub struct Stores {
     known: Mutex<KnownAddresses>,
     /// The last list that was passed to the book.
     saved: Mutex<Option<Addresses>>,
-    book: Arc<AddressBook>,
+    files: Arc<MetadataFiles>,
 }
 
 impl Stores {
@@ -37,16 +34,14 @@ impl Stores {
     pub fn new(
         placement: Arc<Placement>,
         own_address: String,
-        env: Arc<dyn Env>,
-        data_dir: &Path,
+        files: &Arc<MetadataFiles>,
     ) -> Stores {
-        let book = AddressBook::new(env, data_dir);
         let stores = Stores {
             placement,
             own_address,
-            known: Mutex::new(KnownAddresses::from_list(book.read())),
+            known: Mutex::new(KnownAddresses::from_list(address_book::read(files))),
             saved: Mutex::default(),
-            book: Arc::new(book),
+            files: Arc::clone(files),
         };
         stores.list_relays();
         stores
@@ -112,8 +107,8 @@ impl Stores {
         if self.saved.lock().replace(addresses.clone()).as_ref() == Some(&addresses) {
             return;
         }
-        let book = Arc::clone(&self.book);
-        let written = tokio::task::spawn_blocking(move || book.write(&addresses));
+        let files = Arc::clone(&self.files);
+        let written = tokio::task::spawn_blocking(move || address_book::write(&files, &addresses));
         match written.await {
             Ok(Ok(())) => {}
             // Not fatal: the previously saved addresses, or placement, can be used instead.
@@ -158,6 +153,8 @@ fn addresses(stores: &[metapb::Store]) -> Addresses {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use tinykv_env::OsEnv;
 
     use super::*;
@@ -166,7 +163,11 @@ mod tests {
         // A port on which nothing listens.
         let address = "127.0.0.1:1".parse().expect("an address");
         let away = Arc::new(Placement::new(&[address], None, Credentials::default()));
-        Stores::new(away, "own:1".to_owned(), OsEnv::shared(), data_dir)
+        Stores::new(
+            away,
+            "own:1".to_owned(),
+            &MetadataFiles::new(OsEnv::shared(), data_dir),
+        )
     }
 
     #[tokio::test]

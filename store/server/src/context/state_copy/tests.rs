@@ -1,10 +1,13 @@
+use std::path::Path;
+
 use tinykv_env::{CrashMode, SimEnv};
+use tinykv_process::identity::write_checked;
 use tinykv_proto::pdpb::{StateCopy, StateRow};
 
 use super::*;
 
 fn open(env: &SimEnv) -> StateCopyFile {
-    StateCopyFile::open(env.shared(), Path::new(""))
+    StateCopyFile::open(&MetadataFiles::new(env.shared(), Path::new("")))
 }
 
 fn response(timestamp_bound_ms: u64, generation: Option<u64>) -> StoreHeartbeatResponse {

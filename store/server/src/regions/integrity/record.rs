@@ -4,12 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tinykv_env::Env;
-use tinykv_process::identity::{read_checked, write_checked};
+use tinykv_process::identity::MetadataFiles;
 use tinykv_proto::pdpb::PassStats;
 
 const FILE: &str = "VERIFICATION";
@@ -56,8 +54,9 @@ pub(crate) struct Counts {
 
 impl Record {
     /// Reads the file. A missing or damaged one yields an empty record.
-    pub(super) fn load(env: &dyn Env, dir: &Path) -> Record {
-        let text = read_checked(env, dir, FILE)
+    pub(super) fn load(files: &MetadataFiles) -> Record {
+        let text = files
+            .read(FILE)
             .inspect_err(|error| tracing::warn!("verification starts again: {error}"));
         text.ok()
             .flatten()
@@ -65,8 +64,8 @@ impl Record {
             .unwrap_or_default()
     }
 
-    pub(super) fn save(&self, env: &dyn Env, dir: &Path) -> io::Result<()> {
-        write_checked(env, dir, FILE, &serde_json::to_string(self)?)
+    pub(super) fn save(&self, files: &MetadataFiles) -> io::Result<()> {
+        files.write(FILE, &serde_json::to_string(self)?)
     }
 
     /// Returns whether the records differ in more than the progress of a pass.
@@ -145,9 +144,9 @@ mod tests {
 
     /// Saves the record, and loads it on the given day.
     fn restart(record: &mut Record, day: u64) -> &mut Search<u64> {
-        let (env, dir) = (SimEnv::new(1), Path::new(""));
-        record.save(&env, dir).expect("saved");
-        *record = Record::load(&env, dir);
+        let files = MetadataFiles::new(SimEnv::new(1).shared(), std::path::Path::new(""));
+        record.save(&files).expect("saved");
+        *record = Record::load(&files);
         assert_eq!(record.comparison.stats(0), None, "it is switched off");
         record.comparison.enable(7 * DAY, day * DAY_MS);
         &mut record.comparison

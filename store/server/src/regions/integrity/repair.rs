@@ -158,7 +158,7 @@ fn maybe_save(context: &RegionsContext) {
     state.saved = (record.clone(), now);
     drop(state);
     if context.cluster.cluster_version() >= VERIFICATION_FROM
-        && let Err(error) = record.save(context.platform.env(), &context.data_dir)
+        && let Err(error) = record.save(context.cluster.files())
     {
         tracing::warn!("cannot save the progress of verification: {error}");
     }

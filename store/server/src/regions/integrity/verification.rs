@@ -111,7 +111,9 @@ fn verify_metadata(context: &RegionsContext) -> StepResult {
     let engine = context.platform.engine();
     count_damage(context, engine.lsm().verify_manifest()?);
     count_damage(context, engine.log_reader().verify_identity()?);
-    count_damage(context, context.cluster.persisted_metadata().verify()?);
+    for path in context.cluster.files().verify()? {
+        count_damage(context, Some(path.display()));
+    }
     Ok(None)
 }
 
