@@ -27,7 +27,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{MetadataFiles, corruption_error};
+use tinykv_process::identity::{FileError, MetadataFiles};
 use tinykv_proto::placement;
 use tinykv_raft::PeerId;
 
@@ -260,7 +260,7 @@ fn read(files: &MetadataFiles) -> Result<Option<MembersFile>, Failure> {
             path.display(),
             known.format
         ))),
-        Err(_) => Err(corruption_error(&path)),
+        Err(_) => Err(FileError::Damaged(path).into()),
     }
 }
 

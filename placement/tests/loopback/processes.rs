@@ -206,7 +206,7 @@ async fn a_member_that_lost_its_data_is_refused() {
     std::fs::remove_dir_all(hollow.path().join("engine")).expect("it was there");
     let (status, said) = ended(group.command(victim, hollow.path())).await;
     assert_eq!(status.code(), Some(3), "{said}");
-    assert!(said.contains("has lost its log"), "{said}");
+    assert!(said.contains("its log in `engine` is missing"), "{said}");
 
     // None of this has harmed the others, and the right one comes back.
     group.launch(victim);

@@ -11,12 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tinykv_engine::{Engine, EngineError, EngineOptions, ErrorKind, GroupRecovery, Recovery};
-use tinykv_lsm::Lsm;
+use tinykv_env::is_shortage;
+use tinykv_lsm::{Lsm, LsmError};
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::DataDir;
+use tinykv_process::identity::{DataDir, lost_part};
 use tinykv_raft::{Entry, GroupId, LogIndex};
 use tinykv_replica::{InstallRecord, RecoveredReplica, RecoveredTombstone, StateMachine};
-use tinykv_wal::{Batch, Record, RecoveredGroup, Wal, WalReader};
+use tinykv_wal::{Batch, Record, RecoveredGroup, Wal, WalError, WalReader};
 
 use crate::transport::snapshot::SnapshotFiles;
 use install::Ingestion;
@@ -47,13 +48,26 @@ impl Storage {
     /// earlier process had a failed fsync, all its replicas are marked as damaged (D4, D6).
     ///
     /// # Errors
-    /// [`Failure::Storage`] if they are damaged, in a newer format or in use,
+    /// [`Failure::Storage`] if they are lost, outdated, damaged, in a newer format or in use,
     /// [`Failure::FailedSync`] if they cannot be made durable, [`Failure::Configuration`] if
     /// options contradict each other.
     pub fn open(dir: &DataDir, options: EngineOptions) -> Result<Storage, Failure> {
-        let env = Arc::clone(dir.env());
-        let (engine, recovery) = Engine::open(env, &dir.engine_dir(), options)
-            .map_err(|error| to_process_failure(&error))?;
+        dir.check_engine()?;
+        let opened = Engine::open(Arc::clone(dir.env()), &dir.engine_dir(), options);
+        let (engine, recovery) = opened.map_err(|error| match error {
+            EngineError::Damaged { .. }
+            | EngineError::Wal(WalError::Unusable { .. })
+            | EngineError::Lsm(LsmError::Corruption { .. }) => lost_part(&error),
+            _ => to_process_failure(&error),
+        })?;
+        match dir.claim_engine() {
+            Ok(()) => {}
+            // A full disk must not prevent the start that can free it.
+            Err(error) if is_shortage(&error) && !recovery.groups.is_empty() => {
+                tracing::warn!("cannot record this start in the engine: {error}");
+            }
+            Err(error) => return Err(Failure::storage(format!("data directory {error}"))),
+        }
         let Recovery {
             writer: mut wal,
             mut groups,

@@ -7,8 +7,9 @@
 //! that have both been started are distinguished by the [`StartHistory`] that each has recorded.
 //!
 //! The directory also holds the process's lock file, the marker left by a failed fsync (D4), and
-//! subdirectories for the engine and for snapshots.
+//! subdirectories for the engine and for snapshots. `claim` ties the engine to the identity.
 
+mod claim;
 mod files;
 mod record;
 mod starts;
@@ -21,12 +22,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tinykv_env::{DirLock, Env, is_unsupported};
 
-pub use files::{MetadataFiles, corruption_error, read_checked, write_checked};
+pub use files::{FileError, MetadataFiles, lost_part, read_checked, write_checked};
 pub use record::IdentityRecord;
 pub use starts::{STARTS_MAX, Start, StartHistory};
 
 use crate::failure::Failure;
 use crate::version::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Versions};
+use claim::{Claim, Mismatch};
 use files::{TEMP_SUFFIX, read_whole};
 use record::Content;
 
@@ -81,6 +83,9 @@ struct IdentityFile {
     /// The start history, which distinguishes copies of the directory.
     #[serde(default)]
     starts: StartHistory,
+    /// The number of the last start that has claimed the engine.
+    #[serde(default)]
+    claimed: Option<u64>,
     identity: serde_json::Value,
 }
 
@@ -172,6 +177,57 @@ impl DataDir {
         };
         self.record_start(identity)?;
         Ok(identity)
+    }
+
+    /// Checks that the engine is the one that the last start used. Call this before it is opened.
+    ///
+    /// # Errors
+    /// [`Failure::Storage`] if the engine is missing, foreign, or from another time than the identity.
+    pub fn check_engine(&self) -> Result<(), Failure> {
+        let Some(identity) = &self.identity else {
+            return Ok(());
+        };
+        let found = self.files().read(claim::FILE)?;
+        let found = found.map(|text| serde_json::from_str(&text)).transpose();
+        let found = found.map_err(|_| FileError::Damaged(self.path.join(claim::FILE)))?;
+        let exists = |name| {
+            self.env
+                .exists(&self.path.join(name))
+                .map_err(Failure::storage)
+        };
+        // Every release creates the directory of snapshots after the log.
+        let checked = if exists(SNAPSHOTS)? && !exists("engine/wal/FORMAT")? {
+            Err(Mismatch::Missing)
+        } else {
+            claim::check(
+                identity,
+                &self.record.starts(),
+                self.record.claimed(),
+                found,
+            )
+        };
+        let path = self.path.display();
+        checked.map_err(|it| lost_part(&format_args!("the data directory {path} is refused: {it}")))
+    }
+
+    /// Records that this start uses the engine. Call this once it is open, before any peer acts.
+    ///
+    /// # Errors
+    /// A file cannot be written. The previous claim then stays valid.
+    pub fn claim_engine(&self) -> io::Result<()> {
+        let Some(identity) = &self.identity else {
+            return Ok(());
+        };
+        let claim = Claim {
+            incarnation: identity.incarnation,
+            start: Start {
+                number: identity.start_number,
+                process: self.record.starts().last().process,
+            },
+        };
+        self.files()
+            .write(claim::FILE, &serde_json::to_string(&claim)?)?;
+        self.record.set_claimed(identity.start_number)
     }
 
     /// Returns the part of `IDENTITY` that changes while the directory is in use.
@@ -319,7 +375,7 @@ fn read_identity(
         refuse_foreign(env, path)?;
         return Ok(None);
     };
-    let damaged = |_| corruption_error(&path.join(IDENTITY));
+    let damaged = |_| FileError::Damaged(path.join(IDENTITY));
     let stored: IdentityFile = serde_json::from_str(&body).map_err(damaged)?;
     if stored.format > CLUSTER_VERSION_MAX {
         return Err(Failure::storage(format!(
@@ -339,8 +395,11 @@ fn read_identity(
         in_force: stored.cluster_version,
         required: stored.format,
     };
-    let starts = stored.starts;
-    let content = Content { versions, starts };
+    let content = Content {
+        versions,
+        starts: stored.starts,
+        claimed: stored.claimed,
+    };
     Ok(Some((identity, content)))
 }
 
@@ -365,7 +424,8 @@ fn refuse_foreign(env: &dyn Env, path: &Path) -> Result<(), Failure> {
     {
         None => Ok(()),
         Some(entry) => Err(Failure::storage(format!(
-            "{} is not a TinyKV data directory: it holds `{}` but no identity",
+            "{} is not a TinyKV data directory: it holds `{}` but no identity; give an empty directory, and \
+             move this one away if it has lost its file {IDENTITY}",
             path.display(),
             entry.name
         ))),
@@ -377,6 +437,7 @@ fn write(files: &MetadataFiles, identity: &Identity, content: &Content) -> io::R
         format: content.versions.required,
         cluster_version: content.versions.in_force,
         starts: content.starts.clone(),
+        claimed: content.claimed,
         identity: serde_json::to_value(identity)?,
     };
     files.write(IDENTITY, &serde_json::to_string_pretty(&stored)?)

@@ -5,6 +5,7 @@
 //! after the directory's lock is released, and so that verification covers them all.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,6 +20,26 @@ pub(super) const TEMP_SUFFIX: &str = ".new";
 
 /// Far larger than any file written here, so a longer file is not ours.
 const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// The reason why a file with a checksum cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// The operating system has failed.
+    #[error("data directory {0}")]
+    Io(#[from] io::Error),
+    /// The file at this path was corrupted or modified externally.
+    #[error("the file {} is damaged: its checksum is wrong", .0.display())]
+    Damaged(PathBuf),
+}
+
+impl From<FileError> for Failure {
+    fn from(error: FileError) -> Failure {
+        match error {
+            FileError::Io(_) => Failure::storage(error),
+            FileError::Damaged(_) => lost_part(&error),
+        }
+    }
+}
 
 /// The small files of one data directory. All methods that take a name block on disk I/O.
 #[derive(Debug)]
@@ -51,7 +72,7 @@ impl MetadataFiles {
     }
 
     /// Reads and verifies a file with a checksum. Returns `None` if it does not exist.
-    pub fn read(&self, name: &'static str) -> Result<Option<String>, Failure> {
+    pub fn read(&self, name: &'static str) -> Result<Option<String>, FileError> {
         let body = read_checked(self.env.as_ref(), &self.dir, name)?;
         if let Some(body) = &body {
             self.remember(name, with_checksum(body));
@@ -118,10 +139,9 @@ pub fn write_checked(env: &dyn Env, dir: &Path, name: &str, body: &str) -> io::R
 }
 
 /// Reads and verifies a file with a checksum. Returns `None` if it does not exist.
-pub fn read_checked(env: &dyn Env, dir: &Path, name: &str) -> Result<Option<String>, Failure> {
-    let fail = |error: io::Error| Failure::storage(format!("data directory {error}"));
+pub fn read_checked(env: &dyn Env, dir: &Path, name: &str) -> Result<Option<String>, FileError> {
     let file = dir.join(name);
-    let Some(bytes) = read_whole(env, &file).map_err(fail)? else {
+    let Some(bytes) = read_whole(env, &file)? else {
         return Ok(None);
     };
     let checked = std::str::from_utf8(&bytes)
@@ -130,15 +150,15 @@ pub fn read_checked(env: &dyn Env, dir: &Path, name: &str) -> Result<Option<Stri
         .filter(|(body, checksum)| *checksum == checksum_line(body));
     match checked {
         Some((body, _)) => Ok(Some(body.to_owned())),
-        None => Err(corruption_error(&file)),
+        None => Err(FileError::Damaged(file)),
     }
 }
 
-/// Returns the failure for a file that was corrupted or modified externally.
-pub fn corruption_error(file: &Path) -> Failure {
+/// Returns the failure for a data directory with a missing, damaged or outdated part.
+pub fn lost_part(cause: &dyn Display) -> Failure {
     Failure::storage(format!(
-        "the file {} is damaged: its checksum is wrong",
-        file.display()
+        "{cause}; mount the right volume, or else move the whole data directory away, and this \
+         process joins with an empty one"
     ))
 }
 
@@ -194,7 +214,7 @@ mod tests {
         drop(dir);
         let dir = open();
         let files = dir.files();
-        assert_eq!(files.read("READ"), Ok(Some("old".to_owned())));
+        assert_eq!(files.read("READ").expect("read").as_deref(), Some("old"));
         files
             .write_unchecked("PLAIN", b"new".to_vec())
             .expect("written");

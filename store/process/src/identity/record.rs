@@ -14,6 +14,7 @@ use crate::version::{CLUSTER_VERSION_MIN, Versions};
 pub(super) struct Content {
     pub(super) versions: Versions,
     pub(super) starts: StartHistory,
+    pub(super) claimed: Option<u64>,
 }
 
 /// The mutable part of the file `IDENTITY`. Its getters return only durable values.
@@ -89,6 +90,15 @@ impl IdentityRecord {
     /// The file cannot be written; nothing is changed.
     pub fn adopt_version(&self, version: u32) -> io::Result<()> {
         self.raise_versions(version, version)
+    }
+
+    /// Returns the number of the last start that has claimed the engine.
+    pub(super) fn claimed(&self) -> Option<u64> {
+        self.written.lock().1.claimed
+    }
+
+    pub(super) fn set_claimed(&self, start_number: u64) -> io::Result<()> {
+        self.change(|content| content.claimed = Some(start_number))
     }
 
     fn raise_versions(&self, in_force: u32, required: u32) -> io::Result<()> {

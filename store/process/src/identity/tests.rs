@@ -62,7 +62,7 @@ fn foreign_used_newer_and_damaged_directories_are_refused() {
     fs::write(foreign.join("thesis.tex"), "").expect("write");
     let refusal = open(&foreign, Role::Store).expect_err("foreign");
     assert!(
-        refusal.ends_with("it holds `thesis.tex` but no identity"),
+        refusal.contains("it holds `thesis.tex` but no identity; give an empty directory"),
         "{refusal}"
     );
 
@@ -95,7 +95,7 @@ fn foreign_used_newer_and_damaged_directories_are_refused() {
         fs::write(path.join(IDENTITY), broken).expect("write");
         let refusal = open(&path, Role::Store).expect_err("damaged");
         assert!(
-            refusal.ends_with("is damaged: its checksum is wrong"),
+            refusal.contains("is damaged: its checksum is wrong; mount the right volume"),
             "{refusal}"
         );
     }

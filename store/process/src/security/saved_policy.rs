@@ -23,9 +23,9 @@ pub(super) struct SavedPolicy {
 impl SavedPolicy {
     /// Reads the file. Returns an empty policy if it does not exist.
     pub(super) fn open(files: &Arc<MetadataFiles>) -> Result<(SavedPolicy, Policy), Failure> {
-        let policy = read(files).map_err(|failure| {
+        let policy = read(files).map_err(|cause| {
             Failure::storage(format!(
-                "{failure}; remove {FILE}, and the process gets the policy from placement again"
+                "{cause}; remove {FILE}, and the process gets the policy from placement again"
             ))
         })?;
         let saved = SavedPolicy {
@@ -69,7 +69,7 @@ fn read(files: &MetadataFiles) -> Result<Option<Policy>, Failure> {
             files.dir().join(FILE).display()
         ))
     };
-    let text = files.read(FILE)?;
+    let text = files.read(FILE).map_err(Failure::storage)?;
     text.map(|text| Policy::decode(text.as_bytes()).ok_or_else(unknown))
         .transpose()
 }

@@ -15,7 +15,7 @@ use tinykv_machine::apply::MachineState;
 use tinykv_machine::space;
 use tinykv_mutants::{Mutant, planted};
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{DataDir, Role, corruption_error, read_checked, write_checked};
+use tinykv_process::identity::{DataDir, FileError, Role, read_checked, write_checked};
 use tinykv_proto::backup::ManageRequest;
 use tinykv_replica::{BirthParams, Peer, ReadError, Region, RegionState, StoreId};
 
@@ -80,7 +80,7 @@ pub(crate) fn peers_to_create(
             .collect::<Option<_>>()
     };
     read_checked(env, dir, INHERITED_FILE)?
-        .map(|text| births(text).ok_or_else(|| corruption_error(&dir.join(INHERITED_FILE))))
+        .map(|text| births(text).ok_or_else(|| FileError::Damaged(dir.join(INHERITED_FILE)).into()))
         .transpose()
 }
 

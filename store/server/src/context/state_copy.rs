@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::Message;
-use tinykv_process::failure::Failure;
-use tinykv_process::identity::{MetadataFiles, corruption_error};
+use tinykv_process::identity::{FileError, MetadataFiles};
 use tinykv_proto::pdpb::StoreHeartbeatResponse;
 use tinykv_proto::rebuild::{Report, SavedState};
 
@@ -142,10 +141,10 @@ fn predicted_bound_ms(state: &SavedState, wall_clock_ms: u64) -> u64 {
     state.timestamp_bound_ms + wall_clock_ms.saturating_sub(state.wall_clock_ms)
 }
 
-fn read(files: &MetadataFiles) -> Result<SavedState, Failure> {
+fn read(files: &MetadataFiles) -> Result<SavedState, FileError> {
     let text = files.read(FILE)?.unwrap_or_default();
     let state = from_hex(&text).and_then(|bytes| SavedState::decode(&bytes[..]).ok());
-    state.ok_or_else(|| corruption_error(&files.dir().join(FILE)))
+    state.ok_or_else(|| FileError::Damaged(files.dir().join(FILE)))
 }
 
 fn to_hex(bytes: &[u8]) -> String {
