@@ -9,8 +9,9 @@
 //! [`QUIET_PERIOD`], which is longer than a message stays in flight.
 //!
 //! A single silent store blocks the deletion of all tombstones, because its peers are unknown. A
-//! store that has permanently left the cluster does not, because its messages are ignored. A
-//! cluster keeps its tombstones until it has been free of changes for [`QUIET_PERIOD`].
+//! store that has permanently left the cluster does not: the response that releases a tombstone lists
+//! those stores, and its receiver refuses them durably first. A cluster keeps its tombstones until it
+//! has been free of changes for [`QUIET_PERIOD`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;

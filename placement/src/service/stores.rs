@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tinykv_process::identity::StartHistory;
 use tinykv_proto::pdpb;
+use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Region, StoreId};
 use tonic::Status;
 
@@ -299,7 +300,6 @@ impl Service {
             // The allocation keeps the persisted bound current. The next start checks its clock
             // against that bound.
             time_ms: drawn.map_or(0, |_| group.time_ms()),
-            forgotten: removed_to_proto(&collected.deletable),
             wants_presence: collected.wants_presence,
             version,
             version_wanted,
@@ -307,7 +307,12 @@ impl Service {
             move_bytes_per_s: u64::from(settings.move_kib_per_s) << 10,
             verify_region_ids: to_verify.iter().map(|it| it.0).collect(),
             load_splits,
-            ..state_for_store(&group.state().read(), id, message.state_revision)
+            ..state_for_store(
+                &group.state().read(),
+                id,
+                message.state_revision,
+                &collected.deletable,
+            )
         })
     }
 
@@ -397,6 +402,7 @@ fn state_for_store(
     state: &State,
     store: StoreId,
     known_revision: u64,
+    deletable: &[(GroupId, PeerId)],
 ) -> pdpb::StoreHeartbeatResponse {
     let is_outdated = known_revision != state.revision();
     pdpb::StoreHeartbeatResponse {
@@ -404,6 +410,9 @@ fn state_for_store(
         cleared: state.history().cleared,
         timestamp_bound_ms: state.timestamp_bound_ms(),
         replicas_to_replace: state.replicas_to_replace(store) as u64,
+        forgotten: removed_to_proto(deletable),
+        registrations: (is_outdated || !deletable.is_empty())
+            .then(|| state.registrations().to_proto()),
         state_copy: is_outdated.then(|| state_copy(state)).flatten(),
         ..pdpb::StoreHeartbeatResponse::default()
     }

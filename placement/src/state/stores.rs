@@ -4,7 +4,7 @@
 //! never decreases. A store that has left can never rejoin, even after its record is forgotten.
 
 use tinykv_keys::cluster_version::{ADDRESS_REUSE_FROM, STORE_REPLACEMENT_FROM};
-use tinykv_process::identity::StartHistory;
+use tinykv_process::identity::{Registrations, StartHistory};
 use tinykv_replica::StoreId;
 
 use super::records::{StoreLifecycle, StoreRecord};
@@ -12,6 +12,21 @@ use super::rows::RowChange;
 use super::{FIRST_ID, Refusal, Reply, State};
 
 impl State {
+    /// Returns the facts by which stores refuse each other's outdated directories.
+    pub fn registrations(&self) -> Registrations {
+        let all = self.stores.keys().chain(&self.forgotten);
+        let present = self.present_stores();
+        Registrations {
+            departed: all
+                .filter(|id| self.has_left(**id))
+                .map(|id| id.0)
+                .collect(),
+            starts: present
+                .map(|id| (id.0, self.stores[&id].last_start()))
+                .collect(),
+        }
+    }
+
     pub(super) fn put_store(
         &mut self,
         mut store: StoreRecord,

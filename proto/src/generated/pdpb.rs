@@ -926,6 +926,29 @@ pub struct StoreHeartbeatResponse {
     /// The busy regions that the store should split. Each response replaces the previous list.
     #[prost(message, repeated, tag = "1028")]
     pub load_splits: ::prost::alloc::vec::Vec<LoadSplit>,
+    /// Present with `state_copy` and with `forgotten`.
+    #[prost(message, optional, tag = "1029")]
+    pub registrations: ::core::option::Option<Registrations>,
+}
+/// TinyKV: the data directories that may act as stores of the cluster.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Registrations {
+    /// The stores that have left the cluster permanently.
+    #[prost(uint64, repeated, tag = "1")]
+    pub departed_store_ids: ::prost::alloc::vec::Vec<u64>,
+    /// The last registered start of each other store.
+    #[prost(message, repeated, tag = "2")]
+    pub starts: ::prost::alloc::vec::Vec<RegisteredStart>,
+}
+/// TinyKV: a start of a store that placement has admitted.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RegisteredStart {
+    /// The store.
+    #[prost(uint64, tag = "1")]
+    pub store_id: u64,
+    /// Always present.
+    #[prost(message, optional, tag = "2")]
+    pub start: ::core::option::Option<super::metapb::ProcessStart>,
 }
 /// TinyKV: a request to split a region that has too large a share of the cluster's load.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tinykv_engine::Engine;
 use tinykv_env::Env;
 use tinykv_lsm::Lsm;
-use tinykv_process::identity::Identity;
+use tinykv_process::identity::{Identity, Registrations};
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{
     AdminAction, AdminRequest, BirthParams, BusyReason, Command, Event, GroupStatus, Outcome,
@@ -318,6 +318,11 @@ impl<S: StateMachine> NodeHandle<S> {
     /// Returns the stores that local peers have messages for but cannot reach.
     pub fn unreachable_stores(&self) -> Vec<Unreachable> {
         self.inner.transport.unreachable_stores()
+    }
+
+    /// Refuses the stores that have left, and the older copies of the others.
+    pub fn set_registrations(&self, registrations: Arc<Registrations>) {
+        self.inner.transport.set_registrations(registrations);
     }
 
     /// Limits the bandwidth of all snapshots in each direction.

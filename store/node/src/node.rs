@@ -271,6 +271,7 @@ impl<S: StateMachine> SharedState<S> {
             metrics.clone(),
             Arc::clone(&env),
         );
+        transport.set_registrations(parts.dir.record().registrations());
         Ok(SharedState {
             fatal_errors: FatalErrors::new(
                 Arc::clone(&env),

@@ -16,7 +16,8 @@
 //!
 //! The receiving side (`service`) verifies the sender before it reads a frame (M12). The cluster
 //! and store must match, the incarnation and start number must not be stale, and the sender must
-//! not run on a copy of the registered directory (`tinykv_process::identity`).
+//! neither have left the cluster nor run on a copy of the registered directory
+//! (`tinykv_process::identity`).
 //!
 //! The parts that need no socket are public, so that the simulator can use them for traffic between
 //! stores: message encoding, frame checksums and hello validation.
@@ -47,7 +48,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tinykv_env::Env;
-use tinykv_process::identity::{Identity, StartHistory};
+use tinykv_process::identity::{Identity, Registrations, StartHistory};
 use tinykv_process::spawn::Tasks;
 use tinykv_raft::{EntryId, GroupId, MessageBody, VoteKind};
 use tinykv_replica::{
@@ -348,6 +349,11 @@ impl Transport {
         control
             .filter_map(|it| Some((it.store(), it.outgoing().as_ref()?.round_trip()?)))
             .collect()
+    }
+
+    /// Refuses the stores that have left, and the older copies of the others.
+    pub(crate) fn set_registrations(&self, registrations: Arc<Registrations>) {
+        self.shared.roster.set_registrations(registrations);
     }
 
     /// Limits the bandwidth of snapshots in each direction.

@@ -12,6 +12,7 @@
 mod claim;
 mod files;
 mod record;
+mod registrations;
 mod starts;
 
 use std::fmt;
@@ -24,6 +25,7 @@ use tinykv_env::{DirLock, Env, is_unsupported};
 
 pub use files::{FileError, MetadataFiles, lost_part, read_checked, write_checked};
 pub use record::IdentityRecord;
+pub use registrations::Registrations;
 pub use starts::{STARTS_MAX, Start, StartHistory};
 
 use crate::failure::Failure;
@@ -86,6 +88,9 @@ struct IdentityFile {
     /// The number of the last start that has claimed the engine.
     #[serde(default)]
     claimed: Option<u64>,
+    /// A store's knowledge of the other stores.
+    #[serde(default)]
+    stores: Registrations,
     identity: serde_json::Value,
 }
 
@@ -399,6 +404,7 @@ fn read_identity(
         versions,
         starts: stored.starts,
         claimed: stored.claimed,
+        registrations: Arc::new(stored.stores),
     };
     Ok(Some((identity, content)))
 }
@@ -438,6 +444,7 @@ fn write(files: &MetadataFiles, identity: &Identity, content: &Content) -> io::R
         cluster_version: content.versions.in_force,
         starts: content.starts.clone(),
         claimed: content.claimed,
+        stores: Registrations::clone(&content.registrations),
         identity: serde_json::to_value(identity)?,
     };
     files.write(IDENTITY, &serde_json::to_string_pretty(&stored)?)

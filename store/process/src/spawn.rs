@@ -79,6 +79,11 @@ impl Tasks {
         }
     }
 
+    /// Returns the handler for fatal failures.
+    pub fn fatal(&self) -> &FatalHandler {
+        &self.fatal
+    }
+
     /// Starts a task; a panic in it is fatal to the process.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let fatal = self.fatal.clone();

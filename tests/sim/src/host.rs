@@ -122,7 +122,7 @@ pub(super) struct ProcessState<S: StateMachine> {
     /// Whether the log is waiting for space.
     log_is_stuck: bool,
     /// The processes that have contacted this one, with their start numbers.
-    roster: StoreRegistry,
+    pub(super) roster: Arc<StoreRegistry>,
     /// The liveness of other stores, on which hibernating groups rely.
     liveness: StoreLiveness,
     /// The published leases that other stores extend.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use tinykv_process::failure::Failure;
 use tinykv_proto::peer::deliver_request::Kind;
 use tinykv_proto::peer::peer_client::PeerClient;
 use tinykv_proto::peer::{DeliverRequest, Frame, Hello};
@@ -169,6 +170,14 @@ async fn open_link(
     match credentials.handshake(address, offer).await? {
         OfferOutcome::Accepted(stream) => Ok(Link::Direct(stream)),
         OfferOutcome::Refused(reason) => Err(ConnectionError::Rejected(reason)),
+        OfferOutcome::Expelled(reason) => {
+            let refusal = format!(
+                "store {} refuses this data directory: {reason}",
+                queue.store()
+            );
+            shared.tasks.fatal().report(Failure::storage(refusal));
+            Err(ConnectionError::Rejected(reason))
+        }
         OfferOutcome::Declined => Ok(Link::Grpc(credentials.open_channel(address).await?)),
     }
 }

@@ -4,7 +4,7 @@
 //! sender:   DIRECT_MARK, a hello frame, then frames of messages, heartbeats, reads and pings
 //! frame:    length:u32 crc32c:u32 payload        (little-endian; both describe the payload)
 //! payload:  kind:u8, then the messages, or a lane:u8 and a Hello, a Heartbeat, a ReadMessage, or nothing
-//! receiver: ACCEPTED, then any number of ALIVE and PONG; or at any time REFUSED and a sentence
+//! receiver: ACCEPTED, then any number of ALIVE and PONG; or REFUSED or EXPELLED and a sentence
 //! ```
 //!
 //! A payload of messages is that of a frame on the gRPC stream: its kind is the codec's format byte.
@@ -32,6 +32,9 @@ pub(super) const ALIVE: u8 = 0xf8;
 pub(super) const REFUSED: u8 = 0xf9;
 /// The receiver has read a ping on the control lane, which older releases do not open.
 pub(super) const PONG: u8 = 0xfa;
+/// The receiver refuses the sender's data directory permanently, for the reason that follows. Older
+/// releases take this for a decline, and are refused through gRPC.
+pub(super) const EXPELLED: u8 = 0xfb;
 
 /// The content of a frame whose checksum is correct.
 #[derive(Debug, PartialEq)]
@@ -117,7 +120,12 @@ pub(super) fn decode_frame(frame: &[u8]) -> Result<Payload<'_>, Rejection> {
 
 /// Returns the bytes with which a receiver ends a connection.
 pub(super) fn encode_refusal(refused: &Rejection) -> Vec<u8> {
-    [&[REFUSED], refused.to_string().as_bytes()].concat()
+    let kind = if refused.is_final() {
+        EXPELLED
+    } else {
+        REFUSED
+    };
+    [&[kind], refused.to_string().as_bytes()].concat()
 }
 
 #[cfg(test)]

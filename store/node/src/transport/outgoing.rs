@@ -33,6 +33,8 @@ pub(super) enum OfferOutcome {
     Accepted(Stream),
     /// The receiver rejected the hello, for this reason.
     Refused(String),
+    /// The receiver rejected this process's data directory permanently, for this reason.
+    Expelled(String),
     /// The other side serves only gRPC to this process.
     Declined,
 }
@@ -65,14 +67,18 @@ pub(super) async fn offer_direct(mut stream: Stream, lane: u8, hello: &Hello) ->
     };
     match answer.await {
         Ok(ACCEPTED) => OfferOutcome::Accepted(stream),
-        Ok(REFUSED) => {
+        Ok(kind @ (REFUSED | frames::EXPELLED)) => {
             let mut reason = Vec::new();
             // The part that has arrived is still worth reporting.
             let _cut_short = stream
                 .take(REASON_BYTES_MAX as u64)
                 .read_to_end(&mut reason)
                 .await;
-            OfferOutcome::Refused(String::from_utf8_lossy(&reason).into_owned())
+            let reason = String::from_utf8_lossy(&reason).into_owned();
+            match kind {
+                REFUSED => OfferOutcome::Refused(reason),
+                _ => OfferOutcome::Expelled(reason),
+            }
         }
         Ok(_) | Err(_) => OfferOutcome::Declined,
     }

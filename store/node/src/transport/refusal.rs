@@ -71,6 +71,23 @@ pub enum Rejection {
         /// The start number of the sender's process.
         start_number: u64,
     },
+    /// A hello from a store that has left the cluster (D9).
+    #[error("store {from} was removed from the cluster: join with an empty data directory")]
+    Departed {
+        /// The sending store.
+        from: StoreId,
+    },
+    /// A hello from a directory that lacks a start which placement has admitted (D9).
+    #[error(
+        "store {from} has run on a newer copy of this data directory (start {start_number}): use \
+         that copy, or join with an empty directory"
+    )]
+    OldCopy {
+        /// The sending store.
+        from: StoreId,
+        /// The number of the admitted start.
+        start_number: u64,
+    },
     /// A frame from a store that has restarted since the stream's hello.
     #[error("store {from} has restarted")]
     Superseded {
@@ -125,6 +142,11 @@ pub enum Rejection {
 }
 
 impl Rejection {
+    /// Returns whether the sender's data directory can never take part again, so that it should exit.
+    pub fn is_final(&self) -> bool {
+        matches!(self, Rejection::Departed { .. } | Rejection::OldCopy { .. })
+    }
+
     /// Returns the reason as a metric label.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
@@ -132,7 +154,8 @@ impl Rejection {
             Rejection::OtherCluster { .. } => "other_cluster",
             Rejection::OtherStore { .. } => "other_store",
             Rejection::Impostor { .. } => "impostor",
-            Rejection::Outdated { .. } => "outdated",
+            Rejection::Outdated { .. } | Rejection::OldCopy { .. } => "outdated",
+            Rejection::Departed { .. } => "departed",
             Rejection::Superseded { .. } => "superseded",
             Rejection::OutOfOrder { .. } => "out_of_order",
             Rejection::Checksum { .. } => "checksum",
@@ -159,6 +182,8 @@ impl Rejection {
             | Rejection::OtherStore { .. }
             | Rejection::Impostor { .. }
             | Rejection::Outdated { .. }
+            | Rejection::Departed { .. }
+            | Rejection::OldCopy { .. }
             | Rejection::Superseded { .. } => Code::FailedPrecondition,
         };
         Status::new(code, self.to_string())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tinykv_process::identity::{Identity, Start, StartHistory};
+use tinykv_process::identity::{Identity, Registrations, Start, StartHistory};
 use tinykv_proto::peer::Hello;
 use tinykv_replica::StoreId;
 
@@ -15,7 +15,14 @@ use super::{Destination, WIRE_VERSION};
 /// The stores that have connected to this process, each with its newest known start.
 #[derive(Debug, Default)]
 pub struct StoreRegistry {
-    stores: Mutex<BTreeMap<StoreId, KnownStore>>,
+    known: Mutex<Known>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    stores: BTreeMap<StoreId, KnownStore>,
+    /// Placement's decisions, which hold while it is unavailable too.
+    registrations: Arc<Registrations>,
 }
 
 #[derive(Debug)]
@@ -52,6 +59,20 @@ impl AdmittedStore {
 }
 
 impl StoreRegistry {
+    /// Enforces placement's decisions from now on, also on the streams that are open.
+    pub fn set_registrations(&self, registrations: Arc<Registrations>) {
+        let mut known = self.known.lock();
+        for (store, seen) in &known.stores {
+            let registered = registrations.starts.get(&store.0);
+            if registrations.departed.contains(&store.0)
+                || registered.is_some_and(|it| is_superseded(seen.start, *it))
+            {
+                seen.generation.fetch_add(1, Ordering::Release);
+            }
+        }
+        known.registrations = registrations;
+    }
+
     /// Checks a hello against this process's identity, the sender's registration, and the sender's
     /// earlier hellos.
     ///
@@ -94,7 +115,16 @@ impl StoreRegistry {
             number: hello.from_start_number,
             process: starts.last().process,
         };
-        let mut is_registered = false;
+        let mut known = self.known.lock();
+        if known.registrations.departed.contains(&from.0) {
+            return Err(Rejection::Departed { from });
+        }
+        let saved = known.registrations.starts.get(&from.0).copied();
+        if let Some(saved) = saved.filter(|it| start.number < it.number || !starts.follows(*it)) {
+            let start_number = saved.number;
+            return Err(Rejection::OldCopy { from, start_number });
+        }
+        let mut is_registered = start.process != 0 && saved == Some(start);
         if let Some(registered) = registered {
             let known = Start {
                 number: registered.start_number.unwrap_or(0),
@@ -106,25 +136,26 @@ impl StoreRegistry {
             if foreign || start.number < known.number || !starts.follows(known) {
                 return Err(outdated_directory(hello));
             }
-            is_registered = known.process != 0 && known == start;
+            is_registered |= known.process != 0 && known == start;
         }
-        self.record_start(hello, start, &starts, is_registered)
+        known.record_start(hello, start, &starts, is_registered)
     }
+}
 
+impl Known {
     /// Records a sender's start. Of two copies of a directory, the first to connect is accepted
     /// until the registered one connects. They cannot be distinguished while placement is
     /// unavailable.
     fn record_start(
-        &self,
+        &mut self,
         hello: &Hello,
         start: Start,
         starts: &StartHistory,
         is_registered: bool,
     ) -> Result<HelloOutcome, Rejection> {
         let store = StoreId(hello.from);
-        let mut seen = self.stores.lock();
         let mut restarted = false;
-        let known = seen.entry(store).or_insert_with(|| KnownStore {
+        let known = self.stores.entry(store).or_insert_with(|| KnownStore {
             incarnation: hello.from_incarnation,
             start,
             generation: Arc::default(),
@@ -164,6 +195,12 @@ pub fn destination_of(hello: &Hello, registered: Option<&Destination>) -> Option
         start_number: Some(hello.from_start_number),
         process: StartHistory::from_proto(&hello.from_starts).last().process,
     })
+}
+
+/// Returns whether `seen` is an earlier start than `registered`, or one on another copy.
+fn is_superseded(seen: Start, registered: Start) -> bool {
+    let is_other = seen.process != registered.process && seen.process.min(registered.process) != 0;
+    seen.number < registered.number || (seen.number == registered.number && is_other)
 }
 
 fn outdated_directory(hello: &Hello) -> Rejection {

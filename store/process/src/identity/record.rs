@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::starts::StartHistory;
-use super::{Identity, MetadataFiles, write};
+use super::{Identity, MetadataFiles, Registrations, write};
 use crate::version::{CLUSTER_VERSION_MIN, Versions};
 
 /// The mutable fields of the file.
@@ -15,6 +15,7 @@ pub(super) struct Content {
     pub(super) versions: Versions,
     pub(super) starts: StartHistory,
     pub(super) claimed: Option<u64>,
+    pub(super) registrations: Arc<Registrations>,
 }
 
 /// The mutable part of the file `IDENTITY`. Its getters return only durable values.
@@ -90,6 +91,19 @@ impl IdentityRecord {
     /// The file cannot be written; nothing is changed.
     pub fn adopt_version(&self, version: u32) -> io::Result<()> {
         self.raise_versions(version, version)
+    }
+
+    /// Returns the saved registrations of the cluster's stores.
+    pub fn registrations(&self) -> Arc<Registrations> {
+        Arc::clone(&self.written.lock().1.registrations)
+    }
+
+    /// Replaces the saved registrations. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// The file cannot be written; nothing is changed.
+    pub fn save_registrations(&self, registrations: Arc<Registrations>) -> io::Result<()> {
+        self.change(|content| content.registrations = registrations)
     }
 
     /// Returns the number of the last start that has claimed the engine.

@@ -9,6 +9,7 @@ mod node;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +24,7 @@ use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
 use tinykv_node::regions::directory::Directory;
 use tinykv_node::transport::Unreachable;
+use tinykv_process::identity::Registrations;
 use tinykv_process::process::Stop;
 use tinykv_proto::store::{
     RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
@@ -123,6 +125,8 @@ pub trait LocalNode {
     ) -> PlatformFuture<'_, Vec<(GroupId, PeerId)>>;
     /// Removes a tombstone that placement no longer needs.
     fn forget_tombstone(&self, group: GroupId, peer: PeerId);
+    /// Refuses the stores that have left, and the older copies of the others.
+    fn set_registrations(&self, registrations: Arc<Registrations>);
     /// Returns this store's peers and their epochs, or `None` if the process is shutting down.
     fn peer_digest(&self) -> PlatformFuture<'_, Option<PeerDigest>>;
     /// Returns the latencies of commands and syncs.

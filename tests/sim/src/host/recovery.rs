@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use tinykv_engine::{Engine, EngineError, GroupRecovery, Recovery};
 use tinykv_node::storage::flushed::FlushedIndexes;
-use tinykv_node::transport::StoreRegistry;
 use tinykv_raft::{GroupId, LogIndex};
 use tinykv_replica::{
     Effects, Factory, InstallRecord, LivenessConfig, RangeOwners, RecoveredReplica, RecoveredShard,
@@ -121,7 +120,7 @@ impl<S: StateMachine> Host<S> {
             idle_since: None,
             flush_wanted: false,
             log_is_stuck: false,
-            roster: StoreRegistry::default(),
+            roster: Arc::default(),
             supported: BTreeMap::new(),
             liveness: StoreLiveness::new(self.life, LivenessConfig::default()),
         });

@@ -17,8 +17,8 @@ use tinykv_node::handle::RequestTarget;
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::pool::PoolClosed;
 use tinykv_node::regions::directory::Directory;
-use tinykv_node::transport::Unreachable;
-use tinykv_process::identity::StartHistory;
+use tinykv_node::transport::{StoreRegistry, Unreachable};
+use tinykv_process::identity::{Registrations, StartHistory};
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::store::{
     RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
@@ -64,6 +64,7 @@ pub(super) struct SimPlatform {
     pub(super) generations: Generations,
     pub(super) starts: StartHistory,
     pub(super) directory: Arc<Directory>,
+    pub(super) roster: Arc<StoreRegistry>,
     pub(super) engine: Engine,
     pub(super) latencies: Latencies,
     pub(super) link: Arc<Link>,
@@ -309,6 +310,10 @@ impl LocalNode for SimPlatform {
     ) -> PlatformFuture<'_, Vec<(GroupId, PeerId)>> {
         self.syscalls
             .inspect(move |shard| shard.tombstones(above).take(count_max).collect())
+    }
+
+    fn set_registrations(&self, registrations: Arc<Registrations>) {
+        self.roster.set_registrations(registrations);
     }
 
     fn forget_tombstone(&self, group: GroupId, peer: PeerId) {

@@ -94,6 +94,7 @@ impl RunningStore {
             store: host.id,
             generations: context.generations.clone(),
             directory: Arc::clone(&running.directory),
+            roster: Arc::clone(&running.roster),
             engine: running.engine.clone(),
             latencies: Latencies::default(),
             link: Arc::clone(link),
@@ -106,6 +107,9 @@ impl RunningStore {
         let failure = Arc::new(Mutex::new(None));
         let noted = Arc::clone(&failure);
         let dir = open(env, host.id);
+        running
+            .roster
+            .set_registrations(dir.record().registrations());
         let reporting = StoreContext {
             platform: platform.clone(),
             store: host.id,

@@ -169,3 +169,34 @@ fn the_registered_store_supersedes_a_copy_admitted_earlier() {
     assert!(matches!(admitted, Ok(HelloOutcome::Restarted(_))));
     assert!(!copied.is_current());
 }
+
+#[test]
+fn saved_registrations_end_the_streams_of_a_removed_store_or_an_old_copy() {
+    let start = |number, process| Start { number, process };
+    let hello = Hello {
+        from_starts: StartHistory::from_iter([start(4, 40), start(5, 50)]).to_proto(),
+        ..hello()
+    };
+    for (departed, registered, is_admitted) in [
+        (None, start(4, 40), true),
+        (None, start(5, 50), true),
+        (None, start(5, 51), false),
+        (None, start(6, 60), false),
+        (Some(2), start(5, 50), false),
+    ] {
+        let registry = StoreRegistry::default();
+        let Ok(HelloOutcome::Known(guest)) = registry.admit(&HERE, &hello, None) else {
+            panic!("nothing is known against it yet");
+        };
+        registry.set_registrations(Arc::new(Registrations {
+            departed: departed.into_iter().collect(),
+            starts: [(2, registered)].into(),
+        }));
+        assert_eq!(guest.is_current(), is_admitted, "{registered:?}");
+        let refusal = registry.admit(&HERE, &hello, None).err();
+        assert_eq!(
+            refusal.map(|it| it.is_final()),
+            (!is_admitted).then_some(true)
+        );
+    }
+}

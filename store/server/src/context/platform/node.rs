@@ -20,6 +20,7 @@ use tinykv_node::pool::PoolClosed;
 use tinykv_node::readiness::Readiness;
 use tinykv_node::regions::directory::Directory;
 use tinykv_node::transport::Unreachable;
+use tinykv_process::identity::Registrations;
 use tinykv_process::spawn::Tasks;
 use tinykv_proto::store::{
     RawLockingRequest, RawLockingResponse, RawUnitsRequest, RawUnitsResponse,
@@ -195,6 +196,10 @@ impl LocalNode for NodePlatform {
                 unready => unready.to_string(),
             },
         })
+    }
+
+    fn set_registrations(&self, registrations: Arc<Registrations>) {
+        self.node.set_registrations(registrations);
     }
 
     fn limit_snapshots(&self, bytes_per_second: u64) {

@@ -7,10 +7,10 @@ use tinykv_node::metrics::slowness::Slowness;
 use tinykv_node::transport::Unreachable;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
 use tinykv_proto::pdpb::{self, ErrorType};
-use tinykv_raft::{GroupId, PeerId};
+use tinykv_raft::GroupId;
 
 use super::flows::{FlowBaseline, Interval};
-use super::tombstones::{self, TombstoneCursor};
+use super::tombstones::{self, RegistrationKeeper, TombstoneCursor};
 use super::{rebuild, version};
 use crate::context::background::task_failure;
 use crate::context::placement::{CallError, directory_failure};
@@ -36,6 +36,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
     let mut baseline = FlowBaseline::default();
     let mut slowness = Slowness::default();
     let mut turn = TombstoneCursor::default();
+    let mut registrations = RegistrationKeeper::new(&context);
     let mut wants_presence = false;
     loop {
         let (flow, now) = (context.flows.total(), platform.now());
@@ -86,6 +87,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
         match answer {
             Ok(answer) => {
                 wants_presence = answer.wants_presence;
+                registrations.on_response(&context, &answer);
                 interval = on_response(&context, &answer);
                 if version::adopt(&context, &answer).await {
                     interval = INTERVAL_MIN;
@@ -163,10 +165,6 @@ fn on_response(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) 
     context
         .cluster
         .set_gc_watermarks(answer.safe_point, answer.cleared);
-    for removed in &answer.forgotten {
-        let (group, peer) = (GroupId(removed.region_id), PeerId(removed.peer_id));
-        context.platform.forget_tombstone(group, peer);
-    }
     let interval = match answer.interval_ms {
         0 => INTERVAL,
         ms => Duration::from_millis(u64::from(ms)),
