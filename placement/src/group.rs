@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
+use tinykv_proto::pdpb::StateMark;
 use tinykv_raft::{PeerId, Term};
 use tinykv_replica::{AdminAction, Answer, Command as Envelope, Outcome, Refusal, Region};
 
 use crate::machine::SharedState;
 use crate::membership::Step;
 use crate::platform::Platform;
-use crate::state::{Command, Reply};
+use crate::state::{Command, Obsolescence, Reply};
 use crate::timestamps::clock::PhysicalClock;
 
 /// Timeout for a proposal.
@@ -164,6 +165,13 @@ impl Group {
         let lease = self.platform.lease();
         // The clock is read after the lease.
         lease.is_some_and(|(of, until)| of == term && self.now() < until)
+    }
+
+    /// Checks this member's state against a store's mark that has already arrived.
+    pub(crate) fn check_mark(&self, mark: &StateMark) -> Result<(), Obsolescence> {
+        // The state is read after the lease, so it has everything that any leader had sent.
+        let is_complete = mark.revision > 0 && self.holds_lease(self.known_leader().term);
+        self.state().read().check_mark(mark, is_complete)
     }
 
     /// Proposes a command and waits until it is applied locally. If `term` is given, the command is

@@ -119,10 +119,10 @@ impl LeaderLoop {
         &self.member
     }
 
-    /// Returns this member's leadership if its lease is currently valid.
+    /// Returns this member's leadership if its lease is currently valid, and its state is not obsolete.
     pub(crate) fn leadership(&self) -> Option<Arc<Leadership>> {
         let current = self.current.load_full()?;
-        self.group.holds_lease(current.term).then_some(current)
+        (self.group.holds_lease(current.term) && !self.succession.is_obsolete()).then_some(current)
     }
 
     /// Returns this member's leadership, even between two leases. With round trips above 230 ms, each
@@ -320,23 +320,23 @@ impl LeaderLoop {
         let Reply::Cluster { id } = self.group.propose(&found, Some(term)).await? else {
             return Err(ProposeError::Refused("the cluster has no id".into()));
         };
-        if self
-            .succession
-            .find_fenced_store(&self.group)
-            .await
-            .is_some()
-        {
-            return Err(ProposeError::Refused("placement was rebuilt".into()));
+        self.succession.prepare_to_lead(&self.group).await;
+        if self.succession.is_obsolete() {
+            return Err(ProposeError::Refused("a store knows a newer state".into()));
         }
-        self.register(term).await?;
         let found_ms = self.group.state().read().timestamp_bound_ms();
         self.start_clock(found_ms).await;
         let now_ms = self.group.time_ms();
         let bound_ms = Oracle::first_bound(found_ms, now_ms);
-        let raise = Command::RaiseTimestampBound { bound_ms };
+        let raise = self
+            .group
+            .state()
+            .read()
+            .first_command(self.group.random(), bound_ms);
         let Reply::TimestampBound { .. } = self.group.propose(&raise, Some(term)).await? else {
             return Err(ProposeError::Refused("no timestamp bound".into()));
         };
+        self.register(term).await?;
         let mut oracle = Oracle::default();
         oracle.begin(term.0, found_ms, now_ms, bound_ms);
         let leadership = {

@@ -26,7 +26,8 @@
 //! [`machine`] connects the state to the replication driver. `pages` serves HTTP, including the
 //! dashboard. [`config`] and [`process`] run a member as a process.
 //!
-//! [`rebuild`] replaces a group that has lost its majority, and `succession` ends its old members.
+//! [`rebuild`] replaces a group that has lost its majority, and `succession` ends the members of an
+//! old group or of an older copy.
 //!
 //! # Invariants
 //!

@@ -13,6 +13,7 @@ use std::time::Duration;
 use tinykv_env::Env;
 use tinykv_node::regions::directory::RegionView;
 use tinykv_process::identity::StartHistory;
+use tinykv_proto::pdpb::StateMark;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };
@@ -69,13 +70,13 @@ pub trait Platform: Send + Sync {
     /// supported, first marks the data directory so that it rejects programs without that version.
     fn prepare_for(&self, wanted: u32) -> PlatformFuture<'_, SupportedVersions>;
 
-    /// Asks a store for the oldest generation that it follows. The future may never resolve.
-    fn store_generation(
+    /// Asks a store for the newest state that it knows. The future may never resolve.
+    fn store_mark(
         &self,
         cluster: u64,
         store: StoreId,
         address: &str,
-    ) -> PlatformFuture<'static, Result<u64, Status>>;
+    ) -> PlatformFuture<'static, Result<StateMark, Status>>;
 
     /// Calls `Greet` on the member at `url`. The future may never resolve.
     fn greet(

@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use tinykv_access::Policy;
 use tinykv_keys::cluster_version::STATE_COPIES_FROM;
+use tinykv_proto::pdpb::{StateCopy, StateMark};
 use tinykv_proto::rebuild::Report;
 use tinykv_replica::{PeerRole, StoreId};
 
@@ -157,14 +158,33 @@ impl Survey {
     }
 
     fn newest_state(&self) -> Result<(&Report, State), PlanError> {
-        let copies = self
-            .reports
-            .values()
-            .filter_map(|it| Some((it, it.copy.as_ref()?)));
-        let newest = copies.max_by_key(|(report, copy)| (copy.revision, report.store_id == 0));
+        let mut copies = Vec::new();
+        for report in self.reports.values() {
+            let Some(copy) = &report.copy else {
+                continue;
+            };
+            if report.store_id != 0 || !self.has_diverged(report, copy)? {
+                copies.push((report, copy));
+            }
+        }
+        let newest = copies
+            .into_iter()
+            .max_by_key(|(report, copy)| (copy.revision, report.store_id == 0));
         let (report, copy) = newest.ok_or(PlanError::NoCopy)?;
         let state = state_from_rows(&copy.rows).map_err(|it| unreadable(report, &it))?;
         Ok((report, state))
+    }
+
+    /// Returns whether a member continues from an older copy of its directory than a store has seen.
+    fn has_diverged(&self, member: &Report, copy: &StateCopy) -> Result<bool, PlanError> {
+        let state = state_from_rows(&copy.rows).map_err(|it| unreadable(member, &it))?;
+        let stores = self.reports.values().filter(|it| it.store_id != 0);
+        let mut marks = stores.flat_map(|it| &it.copy).map(|it| StateMark {
+            revision: it.revision,
+            leadership: it.leadership,
+            ..StateMark::default()
+        });
+        Ok(marks.any(|mark| state.check_mark(&mark, false).is_err()))
     }
 
     fn has_store(&self, store: StoreId) -> bool {

@@ -43,6 +43,7 @@ use std::time::Duration;
 use futures::Stream;
 use tinykv_proto::pdpb;
 use tinykv_raft::PeerId;
+use tinykv_replica::StoreId;
 use tonic::{Response, Status};
 
 use crate::config::{InitialCluster, InitialMember};
@@ -192,25 +193,36 @@ impl Service {
         }
     }
 
-    /// Checks a request's cluster id and builds the response header.
+    /// Checks a request's cluster id and its mark of the state, and builds the response header.
     fn header(
         &self,
         request: Option<&pdpb::RequestHeader>,
     ) -> Result<pdpb::ResponseHeader, Status> {
         let own = self.cluster_id()?;
         let asked = request.map_or(0, |header| header.cluster_id);
-        let generation = request.map_or(0, |header| header.generation);
-        if asked == own && generation > self.group().state().read().generation() {
-            Err(Status::unavailable(
-                "placement was rebuilt without this member",
-            ))
-        } else if asked == own {
-            Ok(success_header(own))
-        } else {
-            Err(Status::failed_precondition(format!(
+        if asked != own {
+            return Err(Status::failed_precondition(format!(
                 "the request is for cluster {asked}, this is cluster {own}"
-            )))
+            )));
         }
+        let checked = self.group().check_mark(&mark_of(request));
+        checked.map_err(|reason| Status::unavailable(reason.to_string()))?;
+        Ok(success_header(own))
+    }
+
+    /// Like [`Service::header`], for a call that only stores may make. Such a caller's mark can prove
+    /// that this member must exit.
+    fn store_header(
+        &self,
+        request: Option<&pdpb::RequestHeader>,
+    ) -> Result<pdpb::ResponseHeader, Status> {
+        if let Some(header) =
+            request.filter(|it| self.cluster_id().is_ok_and(|own| own == it.cluster_id))
+        {
+            let succession = &self.leader_loop().succession;
+            succession.on_mark(self.group(), StoreId(header.sender_id), &mark_of(request));
+        }
+        self.header(request)
     }
 
     /// Like [`Service::header`], but accepts cluster id 0, because an administrator may not know
@@ -237,6 +249,13 @@ async fn respond<T>(
     answer: impl Future<Output = Result<T, Status>>,
 ) -> Result<Response<T>, Status> {
     answer.await.map(Response::new)
+}
+
+fn mark_of(request: Option<&pdpb::RequestHeader>) -> pdpb::StateMark {
+    pdpb::StateMark {
+        generation: request.map_or(0, |it| it.generation),
+        ..request.and_then(|it| it.state_mark).unwrap_or_default()
+    }
 }
 
 fn success_header(cluster_id: u64) -> pdpb::ResponseHeader {

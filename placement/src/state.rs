@@ -21,6 +21,7 @@ mod history;
 mod kept_prefixes;
 mod labels;
 mod levels;
+mod lineage;
 mod members;
 mod placement_rules;
 mod records;
@@ -53,6 +54,7 @@ pub(crate) use generation::Successor;
 pub use history::History;
 pub use kept_prefixes::KeptPrefixes;
 pub use levels::{LEVELS_MAX, Level, Levels};
+pub use lineage::Obsolescence;
 pub use members::MEMBERS_MAX;
 pub use placement_rules::{PlacementRule, PlacementRules};
 pub use records::{MemberRecord, StoreLifecycle, StoreRecord};
@@ -112,6 +114,7 @@ pub struct State {
     rows: BTreeMap<Bytes, Bytes>,
     /// The revision of that copy. It is 0 below cluster version 7, and never decreases.
     revision: u64,
+    lineage: lineage::Lineage,
 }
 
 impl Default for State {
@@ -138,6 +141,7 @@ impl Default for State {
             routes: Routes::default(),
             rows: BTreeMap::new(),
             revision: 0,
+            lineage: lineage::Lineage::default(),
         }
     }
 }
@@ -291,6 +295,9 @@ impl State {
             Command::RaiseTimestampBound { bound_ms } => {
                 Ok(self.raise_timestamp_bound(bound_ms, changes))
             }
+            Command::BeginLeadership { number, bound_ms } => {
+                Ok(self.begin_leadership(number, bound_ms, changes))
+            }
             Command::RecordClockLag { lag_ms, time_ms } => {
                 self.clock_lag_ms = lag_ms;
                 changes.push(RowChange::put_clock_lag(lag_ms));
@@ -364,6 +371,7 @@ impl State {
                 what: "there are no ids left".into(),
             })?;
         changes.push(self.cluster_row());
+        self.begin_revision(changes);
         Ok(Reply::Ids { first, count })
     }
 

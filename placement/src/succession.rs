@@ -1,9 +1,11 @@
-//! Detects that placement was rebuilt without this member (M14).
+//! Detects that this member's state is obsolete: placement was rebuilt without it (M14), or it is an
+//! older copy (M16).
 //!
-//! Stores refuse such a member, but a new client cannot recognise it. A member therefore asks the
-//! stores for their generation while it follows no leader and gets no heartbeats. It does so before
-//! it begins to lead, and once a second.
+//! Stores refuse such a member, but a new client cannot recognise it. Each registration and heartbeat
+//! of a store is therefore checked against the state, and once a second a member asks the stores from
+//! which it gets none. It also does so before it begins to lead. A follower leaves this to its leader.
 
+use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -11,81 +13,116 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tinykv_process::failure::Failure;
 use tinykv_process::process::Stop;
+use tinykv_proto::pdpb::StateMark;
 use tinykv_replica::StoreId;
 
 use crate::group::Group;
+use crate::state::Obsolescence;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time for which a heartbeat or a leader confirms the generation. It outlasts an election, so a
-/// failover does not wait for the stores.
+/// Time for which a heartbeat or a leader confirms the state. It outlasts an election, so a failover
+/// does not wait for the stores.
 const CONFIRMATION_LIFE: Duration = Duration::from_secs(3);
 
 /// Timeout of the call to a store. Placement must be able to start before its stores.
 const CALL_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// One member's knowledge of later generations.
+/// One member's knowledge of newer states.
 #[derive(Debug, Default)]
 pub(crate) struct Succession {
-    /// The last time at which this member's generation was known to be current.
-    confirmed_at: Mutex<Option<Duration>>,
-    /// A store that follows a later generation.
-    fenced_store: OnceLock<StoreId>,
+    /// The last time at which another member answered as the leader.
+    leader_heard_at: Mutex<Option<Duration>>,
+    /// The last time at which each store sent a heartbeat.
+    stores_heard_at: Mutex<BTreeMap<StoreId, Duration>>,
+    /// A store that knows a newer state.
+    witness: OnceLock<(StoreId, Obsolescence)>,
 }
 
 impl Succession {
-    /// Records that the generation was current at `now`: a store sent a heartbeat, or a member that
-    /// had passed this check answered as the leader. Raft's known leader may be outdated.
-    pub(crate) fn confirm(&self, now: Duration) {
-        *self.confirmed_at.lock() = Some(now);
+    /// Records that a member answered as the leader, and so has passed these checks. Raft's known
+    /// leader may be outdated.
+    pub(crate) fn on_leader_answer(&self, now: Duration) {
+        *self.leader_heard_at.lock() = Some(now);
     }
 
-    /// Returns a store that follows a later generation, if one is found.
-    pub(crate) async fn find_fenced_store(&self, group: &Group) -> Option<StoreId> {
-        let confirmed_at = *self.confirmed_at.lock();
-        if confirmed_at.is_none_or(|at| group.now() >= at + CONFIRMATION_LIFE) {
-            self.ask_stores(group).await;
+    /// Records the heartbeat of a registered store whose mark has been checked.
+    pub(crate) fn on_heartbeat(&self, store: StoreId, now: Duration) {
+        self.stores_heard_at.lock().insert(store, now);
+    }
+
+    /// Checks the mark of a caller that is known to be a store.
+    pub(crate) fn on_mark(&self, group: &Group, store: StoreId, mark: &StateMark) {
+        if let Err(reason) = group.check_mark(mark) {
+            self.witness.get_or_init(|| (store, reason));
         }
-        self.fenced_store.get().copied()
+    }
+
+    /// Returns whether a store has shown that this member's state is obsolete.
+    pub(crate) fn is_obsolete(&self) -> bool {
+        self.witness.get().is_some()
+    }
+
+    /// Asks the stores, unless the state was confirmed a moment ago.
+    pub(crate) async fn prepare_to_lead(&self, group: &Group) {
+        let latest = self.stores_heard_at.lock().values().max().copied();
+        if !is_recent(latest, group) {
+            self.ask_silent_stores(group).await;
+        }
     }
 
     /// Runs until `stop` is requested.
     ///
     /// # Errors
-    /// [`Failure::Storage`] once a later generation is found.
+    /// [`Failure::Storage`] once a newer state is found.
     pub(crate) async fn watch(&self, group: &Group, stop: &Stop) -> Result<(), Failure> {
         while group
             .with_timeout(POLL_INTERVAL, stop.requested())
             .await
             .is_none()
         {
-            if let Some(store) = self.find_fenced_store(group).await {
+            self.ask_silent_stores(group).await;
+            if let Some((store, reason)) = self.witness.get() {
+                let remedy = match reason {
+                    Obsolescence::Rebuilt => {
+                        "start this member with an empty data directory, and it joins the new group"
+                    }
+                    Obsolescence::OldCopy => {
+                        "mount the current ones, or else move these away and run `tinykv-ctl member rebuild`"
+                    }
+                };
                 return Err(Failure::storage(format!(
-                    "placement was rebuilt without this data directory, according to store {store}: \
-                     start this member with an empty one, and it joins the new group"
+                    "{reason}, according to store {store}: {remedy}"
                 )));
             }
         }
         Ok(())
     }
 
-    async fn ask_stores(&self, group: &Group) {
-        let (cluster, own, stores) = {
-            let state = group.state().read();
+    async fn ask_silent_stores(&self, group: &Group) {
+        if self.is_obsolete() || is_recent(*self.leader_heard_at.lock(), group) {
+            return;
+        }
+        let (cluster, stores) = {
+            let (state, heard_at) = (group.state().read(), self.stores_heard_at.lock());
             let Some(cluster) = state.cluster_id().filter(|_| state.revision() > 0) else {
                 return;
             };
-            let stores = state
+            let silent = state
                 .present_stores()
-                .map(|id| (id, state.stores()[&id].address.clone()));
-            (cluster, state.generation(), stores.collect::<Vec<_>>())
+                .filter(|id| !is_recent(heard_at.get(id).copied(), group));
+            let stores = silent.map(|id| (id, state.stores()[&id].address.clone()));
+            (cluster, stores.collect::<Vec<_>>())
         };
         let calls = stores.into_iter().map(|(store, address)| async move {
-            let theirs = group.platform().store_generation(cluster, store, &address);
-            if theirs.await.is_ok_and(|theirs| theirs > own) {
-                self.fenced_store.get_or_init(|| store);
+            if let Ok(mark) = group.platform().store_mark(cluster, store, &address).await {
+                self.on_mark(group, store, &mark);
             }
         });
         group.with_timeout(CALL_TIME_MAX, join_all(calls)).await;
     }
+}
+
+fn is_recent(at: Option<Duration>, group: &Group) -> bool {
+    at.is_some_and(|at| group.now() < at + CONFIRMATION_LIFE)
 }

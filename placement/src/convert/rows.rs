@@ -9,6 +9,7 @@ pub(crate) fn state_copy(state: &State) -> Option<StateCopy> {
     (state.revision() > 0).then(|| StateCopy {
         generation: state.generation(),
         revision: state.revision(),
+        leadership: state.leadership(),
         rows: state.copied_rows().map(row_to_proto).collect(),
     })
 }

@@ -126,7 +126,7 @@ impl Registration {
             && answer.leads
             && answer.time_ms > 0
         {
-            self.succession.confirm(asked_at);
+            self.succession.on_leader_answer(asked_at);
             let time = Duration::from_millis(answer.time_ms);
             self.group.clock().on_leader_time(time, self.group.now());
         }

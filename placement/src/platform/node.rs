@@ -12,6 +12,7 @@ use tinykv_node::regions::directory::RegionView;
 use tinykv_node::transport::Resolver;
 use tinykv_process::identity::{IdentityRecord, StartHistory};
 use tinykv_process::version::CLUSTER_VERSION_MAX;
+use tinykv_proto::pdpb::StateMark;
 use tinykv_proto::placement::members_client::MembersClient;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
@@ -164,12 +165,12 @@ impl Platform for NodePlatform {
         })
     }
 
-    fn store_generation(
+    fn store_mark(
         &self,
         cluster: u64,
         store: StoreId,
         address: &str,
-    ) -> BoxFuture<'static, Result<u64, Status>> {
+    ) -> BoxFuture<'static, Result<StateMark, Status>> {
         let mut channels = self.store_channels.lock();
         let channel = match channels.get(&store) {
             Some((known, channel)) if known == address => channel.clone(),
@@ -178,8 +179,11 @@ impl Platform for NodePlatform {
         channels.insert(store, (address.to_owned(), channel.clone()));
         let mut client = RebuildClient::new(channel.to(Recipient::store(cluster, store.0)));
         Box::pin(async move {
-            let response = client.generation(GenerationRequest {}).await?;
-            Ok(response.into_inner().generation)
+            let response = client.generation(GenerationRequest {}).await?.into_inner();
+            Ok(StateMark {
+                generation: response.generation,
+                ..response.state_mark.unwrap_or_default()
+            })
         })
     }
 

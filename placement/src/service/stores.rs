@@ -98,7 +98,7 @@ impl Service {
         message: pdpb::PutStoreRequest,
     ) -> Result<pdpb::PutStoreResponse, Status> {
         let leadership = self.require_leadership().await?;
-        let header = self.header(message.header.as_ref())?;
+        let header = self.store_header(message.header.as_ref())?;
         let store = store_from_request(message.store.as_ref(), message.header.as_ref())
             .map_err(Status::invalid_argument)?;
         let knowledge = SupportedVersions::from_proto(message.cluster_version_max, 0);
@@ -247,7 +247,7 @@ impl Service {
         message: pdpb::StoreHeartbeatRequest,
     ) -> Result<pdpb::StoreHeartbeatResponse, Status> {
         let leadership = self.require_leadership().await?;
-        let header = self.header(message.header.as_ref())?;
+        let header = self.store_header(message.header.as_ref())?;
         let id = message.stats.as_ref().map(|stats| stats.store_id);
         let id = id.ok_or_else(|| Status::invalid_argument("the heartbeat has no stats"))?;
         let id = StoreId(id);
@@ -287,7 +287,7 @@ impl Service {
         let collected =
             leadership.on_tombstone_report(id, &tombstone_report_from_proto(&message), group.now());
         let drawn = self.leader_loop().allocate_timestamps(&leadership, 1).await;
-        self.leader_loop().succession.confirm(group.now());
+        self.leader_loop().succession.on_heartbeat(id, group.now());
         let to_verify = Cluster::new(leadership.coordinator().view(), &settings, group.now())
             .regions_to_verify(id);
         let load_splits = load_splits_to_proto(leadership.coordinator().load_splits(id));
@@ -404,7 +404,7 @@ fn state_for_store(
     known_revision: u64,
     deletable: &[(GroupId, PeerId)],
 ) -> pdpb::StoreHeartbeatResponse {
-    let is_outdated = known_revision != state.revision();
+    let is_outdated = known_revision < state.revision();
     pdpb::StoreHeartbeatResponse {
         safe_point: state.history().safe_point,
         cleared: state.history().cleared,

@@ -64,6 +64,13 @@ pub enum Command {
         /// effect.
         bound_ms: u64,
     },
+    /// Records a new leadership, and raises the timestamp bound. From cluster version 8.
+    BeginLeadership {
+        /// A random number that identifies the leadership.
+        number: u64,
+        /// The new bound, in milliseconds since the Unix epoch.
+        bound_ms: u64,
+    },
     /// Records how far placement's time is behind the leader's wall clock. Needs cluster version 6.
     RecordClockLag {
         /// The difference in milliseconds.
@@ -220,6 +227,10 @@ impl Command {
             Command::RemoveMember { member } => out.u64(member.0),
             Command::ReserveIds { count } => out.u32(*count),
             Command::RaiseTimestampBound { bound_ms } => out.u64(*bound_ms),
+            Command::BeginLeadership { number, bound_ms } => {
+                out.u64(*number);
+                out.u64(*bound_ms);
+            }
             Command::RecordClockLag { lag_ms, time_ms } => {
                 out.u64(*lag_ms);
                 out.u64(*time_ms);
@@ -373,6 +384,10 @@ impl Command {
             30 => Command::RemoveRule {
                 prefix: from.bytes()?,
             },
+            31 => Command::BeginLeadership {
+                number: from.u64()?,
+                bound_ms: from.u64()?,
+            },
             _ => return Err(from.error("unknown kind of command").into()),
         };
         from.end()?;
@@ -414,6 +429,7 @@ impl Command {
             Command::RecordClockLag { .. } => 28,
             Command::SetRule(_) => 29,
             Command::RemoveRule { .. } => 30,
+            Command::BeginLeadership { .. } => 31,
         }
     }
 }

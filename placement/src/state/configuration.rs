@@ -60,6 +60,7 @@ impl State {
             routes: _,
             rows: _,
             revision: _,
+            lineage: _,
         } = self;
         [
             vec![RowChange::put_policy(policy)],

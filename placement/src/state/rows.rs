@@ -10,6 +10,7 @@
 //! | `f` + store id | the id of a forgotten store |
 //! | `g` | settings |
 //! | `h` | the safe point and the holds; no row: all history is readable |
+//! | `i` | the latest leaderships; no row: none |
 //! | `k` | the prefixes whose keys stay in one region; no row: none |
 //! | `l` | the lag of placement's time behind the wall clock; no row: 0 |
 //! | `m` + member id | a member |
@@ -37,6 +38,7 @@ use tinykv_replica::{Decoder, Encoder, FormatError, Region, StoreId};
 use super::access::decode_policy;
 use super::history::History;
 use super::kept_prefixes::KeptPrefixes;
+use super::lineage::Lineage;
 use super::records::{MemberRecord, StoreRecord};
 use super::settings::Settings;
 use super::{Backups, FIRST_ID, PlacementRule, PlacementRules, State};
@@ -51,6 +53,7 @@ const EVICTED: u8 = b'e';
 const FORGOTTEN: u8 = b'f';
 const SETTINGS: u8 = b'g';
 const HISTORY: u8 = b'h';
+const LINEAGE: u8 = b'i';
 const KEPT_PREFIXES: u8 = b'k';
 const CLOCK_LAG: u8 = b'l';
 const MEMBER: u8 = b'm';
@@ -124,6 +127,10 @@ impl RowChange {
 
     pub(super) fn put_history(history: &History) -> RowChange {
         put(HISTORY, None, |out| history.encode(out))
+    }
+
+    pub(super) fn put_lineage(lineage: &Lineage) -> RowChange {
+        put(LINEAGE, None, |out| lineage.encode(out))
     }
 
     pub(super) fn put_policy(policy: &Policy) -> RowChange {
@@ -307,6 +314,7 @@ impl State {
             BACKUPS => self.backups = Backups::decode(&mut from)?,
             SETTINGS => self.settings = Settings::decode(&mut from)?,
             HISTORY => self.history = History::decode(&mut from)?,
+            LINEAGE => self.lineage = Lineage::decode(&mut from)?,
             PLACEMENT_RULES => self.placement_rules = Arc::new(from.list(PlacementRule::decode)?),
             KEPT_PREFIXES => self.kept_prefixes = KeptPrefixes::decode(&mut from)?,
             MEMBER => {

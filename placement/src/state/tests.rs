@@ -5,6 +5,7 @@ mod copies;
 mod decoding;
 mod feeds;
 mod labels;
+mod lineage;
 mod placement_rules;
 mod replacement;
 mod restoring;

@@ -84,3 +84,6 @@ pub const PAGED_STRINGS_FROM: u32 = 7;
 
 /// Stores ask each other for commit indexes, to serve reads at followers.
 pub const FOLLOWER_READS_FROM: u32 = 7;
+
+/// Placement's record of its leaderships, by which it recognises an older copy of itself.
+pub const LINEAGE_FROM: u32 = 8;

@@ -27,6 +27,25 @@ pub struct RequestHeader {
     /// The newest generation of placement that the sender knows. An older one does not serve it.
     #[prost(uint64, tag = "1013")]
     pub generation: u64,
+    /// The newest state of placement that the sending store has seen. An older one does not serve it.
+    #[prost(message, optional, tag = "1029")]
+    pub state_mark: ::core::option::Option<StateMark>,
+}
+/// TinyKV: a store's proof of how far placement's state had come.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StateMark {
+    /// The oldest generation that the store follows.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    /// The revision of its copy; 0 if it has none.
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// The `leadership` of that copy.
+    #[prost(uint64, tag = "3")]
+    pub leadership: u64,
+    /// A timestamp bound that it has received, in milliseconds.
+    #[prost(uint64, tag = "4")]
+    pub timestamp_bound_ms: u64,
 }
 /// The header of every response.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -975,6 +994,9 @@ pub struct StateCopy {
     /// In key order.
     #[prost(message, repeated, tag = "3")]
     pub rows: ::prost::alloc::vec::Vec<StateRow>,
+    /// The random number of the leadership that made this revision; 0 below cluster version 8.
+    #[prost(uint64, tag = "4")]
+    pub leadership: u64,
 }
 /// TinyKV, stored: one row of placement's state. Only placement's code interprets it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -13,6 +13,9 @@ pub struct GenerationRequest {}
 pub struct GenerationResponse {
     #[prost(uint64, tag = "1")]
     pub generation: u64,
+    /// Older releases send none.
+    #[prost(message, optional, tag = "2")]
+    pub state_mark: ::core::option::Option<super::super::pdpb::StateMark>,
 }
 /// One process's knowledge of placement's state.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -197,7 +200,7 @@ pub mod rebuild_client {
                 .insert(GrpcMethod::new("tinykv.rebuild.Rebuild", "Fence"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
-        /// Returns the oldest generation that the store follows.
+        /// Returns the oldest generation that the store follows, and the newest state that it has seen.
         pub async fn generation(
             &mut self,
             request: impl tonic::IntoRequest<super::GenerationRequest>,
@@ -251,7 +254,7 @@ pub mod rebuild_server {
         ) -> std::result::Result<tonic::Response<super::Report>, tonic::Status> {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Returns the oldest generation that the store follows.
+        /// Returns the oldest generation that the store follows, and the newest state that it has seen.
         async fn generation(
             &self,
             request: tonic::Request<super::GenerationRequest>,

@@ -127,8 +127,10 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     let identity = dir.identity().expect("established before");
     let store = StoreId(identity.member_id);
     let card = join::store_descriptor(&settings, server.address(), store, env.wall_clock());
+    let cluster = Arc::new(ClusterState::new(dir.record()));
     if !is_new {
         placement.identify(identity, dir.record().starts());
+        placement.follow_state(cluster.state_copy.mark());
         join::rejoin(&placement, &card, &settings.data_dir).await?;
     }
     if !placement
@@ -144,7 +146,7 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         resp: resp.map(|listener| listener.with_guard(guard)),
         memory: (budget, memory),
     };
-    let store = Store::start(settings, listeners, env, dir, placement, &stop)?;
+    let store = Store::start(settings, listeners, cluster, dir, placement, &stop)?;
     store.reporters.spawn("policy", follow_policy);
     let outcome = match store.join(&card, &stop).await {
         Ok(()) => {
@@ -194,12 +196,12 @@ impl Store {
     fn start(
         settings: Settings,
         listeners: Listeners,
-        env: Arc<dyn Env>,
+        cluster: Arc<ClusterState>,
         dir: DataDir,
         placement: Arc<Placement>,
         stop: &Stop,
     ) -> Result<Store, Failure> {
-        let fatal = FatalHandler::exit_process();
+        let (env, fatal) = (Arc::clone(dir.env()), FatalHandler::exit_process());
         let expiry = Arc::new(Expiry::default());
         let (shares, memory) = listeners.memory;
         let storage = Storage::open(&dir, engine_options(&expiry, &shares))?;
@@ -208,7 +210,6 @@ impl Store {
         let listening_on = listeners.grpc.address();
         let address = settings.advertised(listening_on);
         let stores = Arc::new(Stores::new(Arc::clone(&placement), address, dir.files()));
-        let cluster = Arc::new(ClusterState::new(dir.record()));
         let hooks = Arc::new(StoreHooks::new(&cluster, &shares));
         let node = Node::start(NodeParts {
             dir,

@@ -20,6 +20,10 @@ fn samples() -> Vec<Command> {
         }),
         Command::ReserveIds { count: 7 },
         Command::RaiseTimestampBound { bound_ms: 8 },
+        Command::BeginLeadership {
+            number: 7,
+            bound_ms: 9,
+        },
         Command::RecordClockLag {
             lag_ms: 7,
             time_ms: 9,

@@ -31,9 +31,10 @@ fn command() -> impl Strategy<Value = Command> {
         Just(StoreLifecycle::Tombstone)
     ];
     prop_oneof![
-        1 => (0..3_u64, prop_oneof![1..3_u32, Just(7)]).prop_map(|(cluster_id, version)| Command::InitCluster { cluster_id, version }),
+        1 => (0..3_u64, prop_oneof![1..3_u32, 7..=8_u32]).prop_map(|(cluster_id, version)| Command::InitCluster { cluster_id, version }),
         2 => (0..200_u32).prop_map(|count| Command::ReserveIds { count }),
         1 => any::<u64>().prop_map(|bound_ms| Command::RaiseTimestampBound { bound_ms }),
+        1 => any::<(u64, u64)>().prop_map(|(number, bound_ms)| Command::BeginLeadership { number, bound_ms }),
         1 => any::<(u64, u64)>().prop_map(|(lag_ms, time_ms)| Command::RecordClockLag { lag_ms, time_ms }),
         4 => some_store.clone().prop_map(Command::PutStore),
         2 => some_store.prop_map(|store| {

@@ -259,9 +259,13 @@ impl Placement {
         self.link.header()
     }
 
-    /// Makes all further calls refuse placement groups before this generation.
-    pub fn follow_generation(&self, generation: u64) {
-        self.link.follow_generation(generation);
+    /// Makes all further calls refuse a placement whose state is older than `mark`.
+    pub fn follow_state(&self, mark: pdpb::StateMark) {
+        self.link.follow_generation(mark.generation);
+        self.link.set_sender(pdpb::RequestHeader {
+            state_mark: Some(mark),
+            ..self.link.header()
+        });
     }
 
     /// Forgets the placement leader, so that the next call rediscovers it.

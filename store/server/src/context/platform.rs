@@ -227,8 +227,8 @@ pub trait ClusterCalls {
     /// Forgets the placement leader, so that the next call rediscovers it.
     fn forget_leader(&self);
 
-    /// Makes all further calls refuse placement groups before this generation.
-    fn follow_generation(&self, generation: u64);
+    /// Makes all further calls refuse a placement whose state is older than `mark`.
+    fn follow_state(&self, mark: pdpb::StateMark);
 }
 
 impl dyn Platform {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prost::Message;
 use tinykv_process::identity::{FileError, MetadataFiles};
-use tinykv_proto::pdpb::StoreHeartbeatResponse;
+use tinykv_proto::pdpb::{StateMark, StoreHeartbeatResponse};
 use tinykv_proto::rebuild::{Report, SavedState};
 
 const FILE: &str = "PLACEMENT";
@@ -56,15 +56,18 @@ impl StateCopyFile {
         }
     }
 
-    /// Returns the oldest generation of placement that the store follows.
-    pub(crate) fn generation(&self) -> u64 {
-        self.contents.lock().state.generation
-    }
-
-    /// Returns the revision of the copy, or 0 if there is none.
-    pub(crate) fn revision(&self) -> u64 {
+    /// Returns the proof of the newest state that the store has seen.
+    pub(crate) fn mark(&self) -> StateMark {
         let contents = self.contents.lock();
-        contents.state.copy.as_ref().map_or(0, |it| it.revision)
+        let (state, copy) = (&contents.state, contents.state.copy.as_ref());
+        StateMark {
+            generation: state.generation,
+            revision: copy.map_or(0, |it| it.revision),
+            leadership: copy.map_or(0, |it| it.leadership),
+            timestamp_bound_ms: contents
+                .last_bound
+                .map_or(state.timestamp_bound_ms, |it| it.0),
+        }
     }
 
     /// Takes the copy and the timestamp bound from a response. Returns true if the caller must call
@@ -76,6 +79,10 @@ impl StateCopyFile {
         contents.last_bound = Some((bound_ms, now));
         if let Some(copy) = &response.state_copy
             && copy.generation >= state.generation
+            && state
+                .copy
+                .as_ref()
+                .is_none_or(|own| own.revision < copy.revision)
         {
             (state.generation, state.copy) = (copy.generation, Some(copy.clone()));
             contents.is_dirty = true;

@@ -12,6 +12,7 @@ use tinykv_placement::readiness::SupportedVersions;
 use tinykv_placement::state::Reply as Applied;
 use tinykv_process::identity::StartHistory;
 use tinykv_process::version::CLUSTER_VERSION_MAX;
+use tinykv_proto::pdpb::StateMark;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
 };
@@ -131,13 +132,16 @@ impl Platform for SimPlatform {
         Box::pin(std::future::ready(knowledge))
     }
 
-    fn store_generation(
+    fn store_mark(
         &self,
         _cluster: u64,
         store: StoreId,
         _address: &str,
-    ) -> PlatformFuture<'static, Result<u64, Status>> {
-        Box::pin(std::future::ready(Ok(self.generations.of(store))))
+    ) -> PlatformFuture<'static, Result<StateMark, Status>> {
+        Box::pin(std::future::ready(Ok(StateMark {
+            generation: self.generations.of(store),
+            ..StateMark::default()
+        })))
     }
 
     fn greet(

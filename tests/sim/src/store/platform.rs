@@ -535,7 +535,7 @@ impl ClusterCalls for SimPlatform {
     /// Does nothing, because the next failed call switches to another member.
     fn forget_leader(&self) {}
 
-    fn follow_generation(&self, generation: u64) {
-        self.generations.set(self.store, generation);
+    fn follow_state(&self, mark: pdpb::StateMark) {
+        self.generations.set(self.store, mark.generation);
     }
 }

@@ -309,8 +309,8 @@ impl ClusterCalls for NodePlatform {
         Box::pin(self.leaders.fetch_pages(key, request, patience))
     }
 
-    fn follow_generation(&self, generation: u64) {
-        self.placement.follow_generation(generation);
+    fn follow_state(&self, mark: pdpb::StateMark) {
+        self.placement.follow_state(mark);
     }
 
     fn forget_leader(&self) {

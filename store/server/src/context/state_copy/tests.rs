@@ -21,6 +21,7 @@ fn response(timestamp_bound_ms: u64, generation: Option<u64>) -> StoreHeartbeatR
             generation,
             revision: 7,
             rows,
+            leadership: 3,
         }),
         ..StoreHeartbeatResponse::default()
     }
@@ -61,10 +62,19 @@ fn only_a_change_or_a_failed_write_causes_a_write() {
 }
 
 #[test]
+fn an_older_copy_does_not_replace_a_newer_one() {
+    let (file, mut older) = (open(&SimEnv::new(1)), response(50_000, Some(0)));
+    file.on_response(&older);
+    older.state_copy.as_mut().expect("a copy").revision -= 1;
+    file.on_response(&older);
+    assert_eq!(file.mark().revision, 7);
+}
+
+#[test]
 fn a_damaged_file_counts_as_missing() {
     let env = SimEnv::new(1);
     for text in ["0", "zz", "ff", "aé0"] {
         write_checked(&env, Path::new(""), FILE, text).expect("written");
-        assert_eq!(open(&env).revision(), 0);
+        assert_eq!(open(&env).mark().revision, 0);
     }
 }

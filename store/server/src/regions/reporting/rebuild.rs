@@ -57,7 +57,7 @@ impl Rebuild for RebuildService {
     async fn fence(&self, request: Request<FenceRequest>) -> Result<Response<Report>, Status> {
         let (cluster, platform) = (Arc::clone(&self.0.cluster), &self.0.platform);
         let (previous, generation) = (
-            cluster.state_copy.generation(),
+            cluster.state_copy.mark().generation,
             request.get_ref().generation,
         );
         if cluster.placement_responds() {
@@ -66,7 +66,7 @@ impl Rebuild for RebuildService {
         if !cluster.state_copy.raise_generation(generation) {
             return Err(Status::failed_precondition("another rebuild has begun"));
         }
-        platform.follow_generation(generation);
+        platform.follow_state(cluster.state_copy.mark());
         let saved = platform.on_pool(move || cluster.state_copy.save()).await;
         saved
             .map_err(|_| Status::unavailable("the store is stopping"))?
@@ -85,19 +85,25 @@ impl Rebuild for RebuildService {
         &self,
         _: Request<GenerationRequest>,
     ) -> Result<Response<GenerationResponse>, Status> {
-        let generation = self.0.cluster.state_copy.generation();
-        Ok(Response::new(GenerationResponse { generation }))
+        let mark = self.0.cluster.state_copy.mark();
+        Ok(Response::new(GenerationResponse {
+            generation: mark.generation,
+            state_mark: Some(mark),
+        }))
     }
 }
 
 /// Keeps the copy from a heartbeat response. Another task writes it, because heartbeats must
 /// continue while the disk hangs.
 pub(super) fn keep_state_copy(context: &StoreContext, response: &StoreHeartbeatResponse) {
-    if !context.cluster.state_copy.on_response(response) {
+    let must_save = context.cluster.state_copy.on_response(response);
+    context
+        .platform
+        .follow_state(context.cluster.state_copy.mark());
+    if !must_save {
         return;
     }
     let (cluster, platform) = (Arc::clone(&context.cluster), Arc::clone(&context.platform));
-    platform.follow_generation(cluster.state_copy.generation());
     let save = async move {
         if let Ok(Err(error)) = platform.on_pool(move || cluster.state_copy.save()).await {
             tracing::debug!("the copy of placement's state is not saved yet: {error}");

@@ -14,7 +14,7 @@ impl RegionsContext {
     /// Fails if placement rejects the store.
     pub async fn register(&self, card: &metapb::Store) -> Result<bool, Failure> {
         let platform = self.platform.as_ref();
-        platform.follow_generation(self.cluster.state_copy.generation());
+        platform.follow_state(self.cluster.state_copy.mark());
         self.cluster.registration.get_or_init(|| card.clone());
         let put = || platform.put_store(card.clone());
         match platform.retry(&self.stop, put).await {

@@ -63,7 +63,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             stalled_ms: platform.stalled_for().map(|time| time.as_millis() as u64),
             tombstones: tombstones::to_proto(&removed),
             presence,
-            state_revision: context.cluster.state_copy.revision(),
+            state_revision: context.cluster.state_copy.mark().revision,
             cluster_version_max: CLUSTER_VERSION_MAX,
             cluster_version_required: context.cluster.persisted_metadata().versions().required,
             time_ms: context.clock.at(now).0,
