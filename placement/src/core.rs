@@ -21,9 +21,11 @@ use crate::members::registration::Registration;
 use crate::state::MemberRecord;
 
 pub use crate::leadership::Leadership;
-pub use crate::members::joining::{accept, joined_cluster};
+pub use crate::members::discovery::{Answer, Decision, Discovery, JoinAttempt};
+pub use crate::members::joining::accept;
 pub use crate::members::known::KnownMembers;
 pub use crate::members::resolver::MemberResolver;
+pub use crate::members::start::{StartMode, choose_start};
 pub use crate::platform::{Platform, PlatformFuture};
 pub use crate::service::Service;
 
@@ -118,11 +120,13 @@ impl Core {
     ) {
         let (leader_loop, asked) = (self.leader_loop, stop.clone());
         let (registration, member) = (self.registration, Arc::clone(&leader_loop));
+        let clients = Arc::clone(&registration.member_clients);
         (async move { leader_loop.run(asked).await }, async move {
             tokio::select! {
                 biased;
                 ended = registration.run(&stop) => ended,
                 ended = member.succession.watch(member.group(), &stop) => ended,
+                never = clients.keep_greeting() => match never {},
             }
         })
     }

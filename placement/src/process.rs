@@ -38,9 +38,11 @@ use crate::config::{Args, InitialCluster, InitialMember};
 use crate::core::{Core, CoreParts};
 use crate::machine::{Machine, SharedState};
 use crate::members::discovery::Discovery;
-use crate::members::joining::{accept, cluster_of, find_group};
+use crate::members::joining::{accept, join_with_retries};
 use crate::members::known::KnownMembers;
 use crate::members::resolver::MemberResolver;
+use crate::members::search::Search;
+use crate::members::start::{StartMode, choose_start};
 use crate::platform::NodePlatform;
 use crate::{cloning, pages};
 
@@ -87,7 +89,10 @@ impl Member {
         let (server, cluster) =
             find_cluster(args, founders, listener, &dir, &known_members, &credentials).await?;
         check_addresses(&cluster)?;
-        let identity = establish_identity(&mut dir, args, &cluster)?;
+        let identity = match dir.identity() {
+            Some(identity) => identity,
+            None => dir.establish(cluster.fingerprint(), cluster.own_member().id.0)?,
+        };
         if args.advertise_addr.is_none() {
             warn_if_wildcard(args.addr, &cluster.own_member().address);
         }
@@ -98,7 +103,7 @@ impl Member {
         let storage = Storage::open(&dir, options)?;
         let state = SharedState::default();
         let is_new = storage.is_empty();
-        known_members.check_log(is_new, &args.data_dir)?;
+        known_members.check_log(is_new, &cluster)?;
         let seen_by_machine = state.clone();
         let tasks = Tasks::new(Handle::current(), fatal.clone());
         let directory = dir.record();
@@ -311,34 +316,23 @@ async fn find_cluster(
 ) -> Result<(Server, InitialCluster), Failure> {
     let address = args.own_address(listener.address())?;
     let own = (args.name.as_str(), address.as_str());
-    let has_joined = known_members.joined().is_some();
-    let listed = match (listed, dir.identity()) {
-        (Some(listed), None) => listed,
-        (Some(listed), Some(identity)) if !has_joined => {
-            return Ok((
-                listener.start(),
-                listed.without_later_members(identity.cluster_id),
-            ));
-        }
-        _ => {
-            let (server, contacts) = (listener.start(), args.join_addresses()?);
-            return Ok((
-                server,
-                find_group(dir, known_members, own, &contacts, credentials).await?,
-            ));
+    let (joined, contacts) = (known_members.joined(), args.join_addresses()?);
+    let has_joined = joined.is_some();
+    let listed = match choose_start(listed, &address, dir.identity(), joined, dir.path())? {
+        StartMode::Resume(cluster) => return Ok((listener.start(), cluster)),
+        StartMode::Discover(listed) => listed,
+        StartMode::Join => {
+            let server = listener.start();
+            let admission = join_with_retries(own, &contacts, credentials).await?;
+            return Ok((server, accept(admission, own, known_members)?));
         }
     };
     check_addresses(&listed)?;
-    let (server, admission) =
-        match Discovery::new(&listed, args.founding_delay(), credentials, dir.env()) {
-            None => (listener.start(), None),
-            Some(discovery) => {
-                let server = listener.with_startup_handlers(discovery.handlers()).start();
-                (server, discovery.run().await?)
-            }
-        };
-    match admission {
-        Some(answer) => Ok((server, cluster_of(accept(answer, own, known_members)?))),
+    let discovery = Discovery::new(listed.clone(), args.founding_delay(), dir.env().now());
+    let search = Search::new(discovery, credentials, dir.env());
+    let server = listener.with_startup_handlers(search.handlers()).start();
+    match search.run().await? {
+        Some(admission) => Ok((server, accept(admission, own, known_members)?)),
         None if has_joined => Err(Failure::storage(format!(
             "the data directory {} has begun to join a group that no listed member belongs to: \
              empty it to found a new one",
@@ -357,26 +351,5 @@ fn check_addresses(cluster: &InitialCluster) -> Result<(), Failure> {
         Some(InitialMember { address, .. }) => Err(Failure::configuration(format!(
             "invalid --initial-cluster: `{address}` is not a valid address"
         ))),
-    }
-}
-
-/// Binds the data directory to this member at its first start.
-fn establish_identity(
-    dir: &mut DataDir,
-    args: &Args,
-    cluster: &InitialCluster,
-) -> Result<Identity, Failure> {
-    let own = cluster.own_member();
-    match dir.identity() {
-        None => dir.establish(cluster.fingerprint(), own.id.0),
-        Some(identity) if identity.member_id != own.id.0 => Err(Failure::storage(format!(
-            "the data directory {} belongs to member {} of its placement group, but {} is \
-                 member {} of --initial-cluster",
-            args.data_dir.display(),
-            identity.member_id,
-            own.name,
-            own.id
-        ))),
-        Some(identity) => Ok(identity),
     }
 }

@@ -1,9 +1,11 @@
 //! RPC clients for calls to the other members outside of Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use tinykv_process::identity::StartHistory;
 use tinykv_proto::placement::{
     GreetRequest, GreetResponse, JoinRequest, JoinResponse, RegisterRequest, RegisterResponse,
@@ -12,11 +14,13 @@ use tinykv_raft::PeerId;
 use tonic::Status;
 
 use super::known::KnownMembers;
-use crate::config::InitialCluster;
+use crate::config::{InitialCluster, InitialMember};
 use crate::group::Group;
 use crate::readiness::SupportedVersions;
 use crate::state::MemberRecord;
 
+/// Delay between two rounds of greetings. With their timeout, it is below the default founding delay.
+const GREETING_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for a greeting, which a live member answers from memory.
 const GREETING_TIME_MAX: Duration = Duration::from_secs(1);
 /// Timeout for a greeting that makes the member write to its disk before it responds.
@@ -29,8 +33,9 @@ pub(crate) struct MemberClients {
     /// The group's fingerprint.
     fingerprint: u64,
     own: PeerId,
-    /// The URLs of the members known at startup.
-    initial_urls: BTreeMap<PeerId, String>,
+    own_url: String,
+    /// The other members known at startup.
+    initial: BTreeMap<PeerId, InitialMember>,
     /// Provides the members that joined later, through the replicated state.
     group: Group,
     /// Provides the members that joined later, until the replicated state has arrived.
@@ -50,7 +55,8 @@ impl MemberClients {
         MemberClients {
             fingerprint: cluster.fingerprint(),
             own,
-            initial_urls: others.map(|member| (member.id, member.url())).collect(),
+            own_url: cluster.own_member().url(),
+            initial: others.map(|member| (member.id, member.clone())).collect(),
             group,
             known_members,
         }
@@ -63,7 +69,7 @@ impl MemberClients {
 
     /// Returns the ids of the other members known at startup.
     pub(crate) fn initial_ids(&self) -> impl Iterator<Item = PeerId> {
-        self.initial_urls.keys().copied()
+        self.initial.keys().copied()
     }
 
     /// Returns the ids of the other members from all sources.
@@ -90,8 +96,34 @@ impl MemberClients {
     fn url(&self, member: PeerId) -> Option<String> {
         let known = self.group.state().read().members().get(&member).cloned();
         let known = known.map(|record| record.url);
-        let known = known.or_else(|| self.initial_urls.get(&member).cloned());
+        let known = known.or_else(|| self.initial.get(&member).map(InitialMember::url));
         known.or_else(|| Some(self.known_members.listed_member(member)?.url))
+    }
+
+    /// Returns the name of a member that has not been removed.
+    fn name(&self, member: PeerId) -> Option<String> {
+        let state = self.group.state().read();
+        let initial = self
+            .initial
+            .get(&member)
+            .filter(|_| !state.has_removed_member(member));
+        let name = state.members().get(&member).map(|it| &it.name);
+        name.or(initial.map(|it| &it.name)).cloned()
+    }
+
+    /// Greets all members periodically, so that one with an empty directory learns that its group
+    /// exists. A follower leaves this to its leader.
+    pub(crate) async fn keep_greeting(&self) -> Infallible {
+        loop {
+            self.group.sleep(GREETING_INTERVAL).await;
+            let known = self.group.known_leader();
+            if known.leads || known.leader.is_none() {
+                let mut ids: BTreeSet<PeerId> = self.initial_ids().collect();
+                ids.extend(self.group.state().read().members().keys());
+                ids.retain(|id| *id != self.own && self.name(*id).is_some());
+                join_all(ids.into_iter().map(|id| self.greet(id))).await;
+            }
+        }
     }
 
     /// Calls a member. The call fails if it takes longer than `limit`.
@@ -139,6 +171,12 @@ impl MemberClients {
             from: self.own.0,
             to: member.0,
             cluster_version_wanted,
+            to_name: self.name(member).unwrap_or_default(),
+            from_url: if self.known_members.has_participated() {
+                self.own_url.clone()
+            } else {
+                String::new()
+            },
         };
         let platform = self.group.platform();
         self.call(member, limit, |url| platform.greet(member, url, request))

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::DataDir;
 use tinykv_proto::placement::members_client::MembersClient;
 use tinykv_proto::placement::{JoinRequest, JoinResponse};
 use tinykv_raft::PeerId;
@@ -23,36 +22,6 @@ const ROUNDS_PER_LOG: u32 = 10;
 /// Timeout for a join request. The contacted member may have to wait for a leader.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns the group of the member in this directory. A new member requests it from `contacts`.
-///
-/// # Errors
-/// [`Failure::Configuration`] if the group does not know this member, [`Failure::Storage`] if the
-/// directory belongs to a founding member.
-pub(crate) async fn find_group(
-    dir: &DataDir,
-    known_members: &KnownMembers,
-    own: (&str, &str),
-    contacts: &[String],
-    credentials: &Credentials,
-) -> Result<InitialCluster, Failure> {
-    match (dir.identity(), known_members.joined()) {
-        (Some(_), Some(mut joined)) => {
-            // The address may have changed since the member joined.
-            joined.own.address = own.1.to_owned();
-            Ok(cluster_of(joined))
-        }
-        (Some(_), None) => Err(Failure::storage(format!(
-            "the data directory {} belongs to a founding member: start it with --initial-cluster, \
-             not with --join",
-            dir.path().display()
-        ))),
-        (None, _) => {
-            let answer = join_with_retries(own, contacts, credentials).await?;
-            accept(answer, own, known_members).map(cluster_of)
-        }
-    }
-}
-
 /// Persists the group described in a join response. `own` is this member's name and address.
 ///
 /// # Errors
@@ -62,7 +31,7 @@ pub fn accept(
     answer: JoinResponse,
     own: (&str, &str),
     known_members: &KnownMembers,
-) -> Result<JoinedGroup, Failure> {
+) -> Result<InitialCluster, Failure> {
     let (joined, incarnations) = parse_response(answer, own)?;
     let remembered = known_members.persist_join(&joined, incarnations);
     remembered.map_err(|error| {
@@ -70,12 +39,7 @@ pub fn accept(
             "cannot persist the group that this member joins: {error}"
         ))
     })?;
-    Ok(joined)
-}
-
-/// Returns the group that this member joined, or `None` for a founding member.
-pub fn joined_cluster(known_members: &KnownMembers) -> Option<InitialCluster> {
-    known_members.joined().map(cluster_of)
+    Ok(cluster_of(joined))
 }
 
 pub(crate) fn cluster_of(joined: JoinedGroup) -> InitialCluster {
@@ -90,7 +54,11 @@ pub(crate) fn cluster_of(joined: JoinedGroup) -> InitialCluster {
 /// The group, and the incarnations of its members.
 type JoinOutcome = (JoinedGroup, BTreeMap<PeerId, u64>);
 
-async fn join_with_retries(
+/// Asks the `contacts` for admission until one responds.
+///
+/// # Errors
+/// [`Failure::Configuration`] if the group does not know this member.
+pub(crate) async fn join_with_retries(
     own: (&str, &str),
     contacts: &[String],
     credentials: &Credentials,
@@ -122,22 +90,19 @@ async fn join_with_retries(
     unreachable!("it asks for ever")
 }
 
-pub(super) async fn request_join(
+async fn request_join(
     contact: &str,
     request: JoinRequest,
     credentials: &Credentials,
 ) -> Result<JoinResponse, Status> {
-    with_timeout(connect(contact, credentials).await?.join(request)).await
+    with_timeout(MembersClient::new(connect(contact, credentials).await?).join(request)).await
 }
 
-pub(super) async fn connect(
-    contact: &str,
-    credentials: &Credentials,
-) -> Result<MembersClient<Channel>, Status> {
-    let channel = credentials.open_channel(contact).await;
-    channel
-        .map(MembersClient::new)
-        .map_err(|error| Status::unavailable(error.to_string()))
+pub(super) async fn connect(contact: &str, credentials: &Credentials) -> Result<Channel, Status> {
+    let channel = credentials
+        .open_channel(contact.trim_start_matches("http://"))
+        .await;
+    channel.map_err(|error| Status::unavailable(error.to_string()))
 }
 
 pub(super) async fn with_timeout<T>(

@@ -21,17 +21,16 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{FileError, MetadataFiles};
+use tinykv_process::identity::{FileError, MetadataFiles, lost_part};
 use tinykv_proto::placement;
 use tinykv_raft::PeerId;
 
-use crate::config::InitialMember;
+use crate::config::{InitialCluster, InitialMember};
 
 const FILE: &str = "MEMBERS";
 
@@ -143,19 +142,28 @@ impl KnownMembers {
         })
     }
 
-    /// Rejects a data directory without a log if the member has participated in the group with it.
+    /// Checks that the log and this file fit together. `is_empty` says whether the log is.
     ///
     /// # Errors
     /// [`Failure::Storage`] if the directory may not participate again.
-    pub fn check_log(&self, is_empty: bool, dir: &Path) -> Result<(), Failure> {
-        match is_empty && self.has_participated() {
-            false => Ok(()),
-            true => Err(Failure::storage(format!(
-                "the data directory {} has lost its log: a member cannot rejoin without the \
-                 record of its votes; restore the whole directory, or empty it",
-                dir.display()
-            ))),
-        }
+    pub fn check_log(&self, is_empty: bool, cluster: &InitialCluster) -> Result<(), Failure> {
+        let known = self.known.lock();
+        let lost = match is_empty {
+            true if known.took_part => "log",
+            // A member records the others before it creates its peer.
+            false
+                if cluster.members().len() > 1
+                    && !known.took_part
+                    && known.incarnations.is_empty() =>
+            {
+                "file MEMBERS"
+            }
+            _ => return Ok(()),
+        };
+        let dir = self.files.dir().display();
+        Err(lost_part(&format_args!(
+            "the data directory {dir} has lost its {lost}"
+        )))
     }
 
     /// Returns the incarnation of another member, or `None` until all members have been contacted.
@@ -196,7 +204,7 @@ impl KnownMembers {
     }
 
     /// Returns the group that this member joined, or `None` for a founding member.
-    pub(crate) fn joined(&self) -> Option<JoinedGroup> {
+    pub fn joined(&self) -> Option<JoinedGroup> {
         self.known.lock().joined.as_ref().map(JoinRecord::to_group)
     }
 

@@ -261,7 +261,7 @@ pub struct Deadlock {
     pub waits: ::prost::alloc::vec::Vec<LockWait>,
 }
 /// Identifies the caller and the callee.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GreetRequest {
     /// The group ID, shared by members started with the same `--initial-cluster`.
     #[prost(uint64, tag = "1")]
@@ -276,6 +276,12 @@ pub struct GreetRequest {
     /// data directory reject binaries that do not support this version.
     #[prost(uint32, tag = "4")]
     pub cluster_version_wanted: u32,
+    /// The callee's name. A callee with this name and an empty directory founds no cluster.
+    #[prost(string, tag = "5")]
+    pub to_name: ::prost::alloc::string::String,
+    /// The caller's URL; empty until it has data of the group.
+    #[prost(string, tag = "6")]
+    pub from_url: ::prost::alloc::string::String,
 }
 /// The callee's identity and state.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -46,7 +46,11 @@ fn empty_members_found_no_second_cluster() {
             until_unready(cluster, member, "is running, so no new cluster is founded");
         }
         remount(cluster, first);
-        until_unready(cluster, third, "placement-1 belongs to a group");
+        until_unready(
+            cluster,
+            third,
+            "placement-1.test:2379: it belongs to a group",
+        );
         remount(cluster, second);
         until_ready(cluster, third);
 

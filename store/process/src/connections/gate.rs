@@ -105,7 +105,10 @@ impl Gate {
                 return refuse(health.into_response());
             }
             // Other callers would take the refusal for a lost request, so they wait.
-            if recipient.is_some() {
+            // A member's successor must hear the greetings that are meant for it.
+            let is_greeting = matches!(recipient, Some(Recipient::Member { .. }))
+                && startup.is_some_and(|it| it.paths.contains(&path));
+            if recipient.is_some() && !is_greeting {
                 return refuse(Recipient::refusal("the process is starting").into_http());
             }
         }

@@ -7,7 +7,7 @@ use tinykv_env::{CrashMode, SimEnv};
 use tinykv_node::storage::leader_priority::ShortageDetector;
 use tinykv_placement::config::InitialCluster;
 use tinykv_placement::core::{
-    Core, CoreParts, KnownMembers, MemberResolver, Service, accept, joined_cluster,
+    Core, CoreParts, KnownMembers, MemberResolver, Service, StartMode, accept, choose_start,
 };
 use tinykv_placement::machine::{Machine, SharedState};
 use tinykv_placement::rebuild::Plan;
@@ -36,6 +36,7 @@ pub(crate) struct Member {
     pub(crate) host: Host<ObservedMachine<Machine>>,
     /// The replicated state, as applied on this member.
     pub(crate) state: SharedState,
+    name: String,
     /// The initial cluster that this member bootstraps, or `None` if it joined an existing one.
     initial_cluster: Option<InitialCluster>,
     /// The core's clocks, and a fault-free disk for the `MEMBERS` file.
@@ -77,6 +78,7 @@ impl Member {
         let cluster = InitialCluster::parse(&name, &address_of(&name), &entries);
         Member::new(
             host,
+            &name,
             Some(cluster.expect("the names are as they should be")),
         )
     }
@@ -87,7 +89,7 @@ impl Member {
         name: &str,
         told: JoinResponse,
     ) -> Member {
-        let member = Member::new(host, None);
+        let member = Member::new(host, name, None);
         let known = member.known_members();
         accept(told, (name, &address_of(name)), &known).expect("it was told whom it joins");
         member
@@ -95,7 +97,7 @@ impl Member {
 
     /// Creates the first member of a rebuilt group.
     pub(crate) fn rebuilt(host: Host<ObservedMachine<Machine>>, plan: &Plan) -> Member {
-        let member = Member::new(host, None);
+        let member = Member::new(host, &plan.member.name, None);
         let disk = &member.host.computer.env;
         plan.write_state(disk.shared(), Path::new("data"))
             .and_then(|()| plan.write_group(&member.known_members(), plan.member.id.0))
@@ -109,8 +111,13 @@ impl Member {
         Some(&self.life.as_ref()?.service)
     }
 
-    fn new(host: Host<ObservedMachine<Machine>>, founds: Option<InitialCluster>) -> Member {
+    fn new(
+        host: Host<ObservedMachine<Machine>>,
+        name: &str,
+        founds: Option<InitialCluster>,
+    ) -> Member {
         Member {
+            name: name.to_owned(),
             env: SimEnv::new(host.id.0),
             host,
             state: SharedState::default(),
@@ -133,12 +140,18 @@ impl Member {
     fn begin_core(&mut self, context: &Context) -> Result<(), HostError> {
         self.env.crash(CrashMode::DropUnsynced);
         let known_members = Arc::new(self.known_members());
-        let joined = || joined_cluster(&known_members);
-        let cluster = self
-            .initial_cluster
-            .clone()
-            .or_else(joined)
-            .expect("it joined one");
+        let (id, life) = (self.host.id, self.host.life);
+        let own = Some(identity(id, Role::Placement, life));
+        let start = choose_start(
+            self.initial_cluster.clone(),
+            &address_of(&self.name),
+            own,
+            known_members.joined(),
+            Path::new(""),
+        );
+        let Ok(StartMode::Resume(cluster)) = start else {
+            return Err(HostError::Violation(format!("D9: {start:?}")));
+        };
         let resolver = Arc::new(MemberResolver {
             credentials: tinykv_tls::Credentials::default(),
             cluster: cluster.clone(),
@@ -151,9 +164,8 @@ impl Member {
         };
         let is_new = running.is_new;
         known_members
-            .check_log(is_new, Path::new(""))
+            .check_log(is_new, &cluster)
             .map_err(|failure| HostError::Violation(format!("D9: {failure}")))?;
-        let (id, life) = (self.host.id, self.host.life);
         let directory = Arc::clone(&running.directory);
         let syscalls = Arc::new(Syscalls::default());
         let platform = Arc::new(SimPlatform {
