@@ -59,7 +59,7 @@ impl Configuration {
 
     /// Returns whether a majority of both the incoming and the outgoing voters satisfies
     /// `predicate`.
-    pub(crate) fn has_quorum(&self, predicate: impl Fn(PeerId) -> bool) -> bool {
+    pub fn has_quorum(&self, predicate: impl Fn(PeerId) -> bool) -> bool {
         self.quorum_value(predicate).unwrap_or(false)
     }
 

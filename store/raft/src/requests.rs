@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::error::{ProposeError, ReadError, TransferError};
 use crate::leadership::{READS_MAX, Transfer};
+use crate::message::Seq;
 use crate::raft::{Raft, RoleState};
 use crate::ready::ReadId;
 use crate::types::{Entry, EntryId, Payload, PeerId};
@@ -64,6 +65,24 @@ impl Raft {
         }
         lead.push_read(id, self.log.commit());
         Ok(())
+    }
+
+    /// Wakes the group and sends every peer a message. Returns the first round that begins after this
+    /// call, or `None` if this peer does not lead.
+    pub fn request_round(&mut self, now: Duration) -> Option<Seq> {
+        self.advance_clock(now);
+        self.wake_leader();
+        self.send_heartbeats();
+        match &self.role_state {
+            RoleState::Leader(lead) => Some(lead.seq.next()),
+            _ => None,
+        }
+    }
+
+    /// Returns whether this peer leads, and `peer` has answered `round` or a later one.
+    pub fn has_answered(&self, peer: PeerId, round: Seq) -> bool {
+        matches!(&self.role_state, RoleState::Leader(lead)
+            if lead.progress.get(&peer).is_some_and(|it| it.echoed >= round))
     }
 
     /// Transfers leadership to another voter. The leader rejects proposals and reads, gives up its

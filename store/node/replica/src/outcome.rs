@@ -150,6 +150,8 @@ pub enum BusyReason {
     PeerBehind,
     /// The learner is too far behind to be promoted.
     LearnerBehind,
+    /// Too few of the voters that a membership change would leave have answered.
+    VotersSilent,
     /// The replica is being created, replaced by a snapshot, or destroyed.
     NotInService,
 }

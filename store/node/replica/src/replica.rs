@@ -19,6 +19,7 @@ mod splitting;
 mod status;
 mod support;
 mod transfer;
+mod voter_check;
 mod write_times;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -51,6 +52,7 @@ use self::merging::MergeProgress;
 use self::requests::Requests;
 use self::splitting::{PendingSplit, ProposedSplit};
 use self::transfer::Transfer;
+use self::voter_check::VoterCheck;
 use self::write_times::TimedEntry;
 
 /// One group's peer: its Raft core, region, state machine and pending requests.
@@ -87,6 +89,7 @@ pub struct Replica<S: StateMachine> {
 
     requests: Requests,
     transfer: Option<Transfer>,
+    voter_check: Option<Box<VoterCheck>>,
     merging: MergeProgress,
 
     /// A snapshot that was stepped into the core and awaits its decision.

@@ -68,6 +68,7 @@ fn busy_error(reason: BusyReason, wait: Duration, region: GroupId) -> RegionErro
         | BusyReason::Merging
         | BusyReason::PeerBehind
         | BusyReason::LearnerBehind
+        | BusyReason::VotersSilent
         | BusyReason::NotInService => {
             return RegionError::NotLeader {
                 region,

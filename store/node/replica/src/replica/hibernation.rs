@@ -54,6 +54,7 @@ impl<S: StateMachine> Replica<S> {
             && self.snapshots_wanted.is_empty()
             && self.sending.is_empty()
             && self.transfer.is_none()
+            && self.voter_check.is_none()
             && self.dismissing.is_empty();
         let is_nothing_applied = self.committed.is_empty()
             && self.parked.is_none()

@@ -227,6 +227,7 @@ impl<S: StateMachine> Replica<S> {
             overlay: Overlay::default(),
             requests: Requests::default(),
             transfer: None,
+            voter_check: None,
             merging: MergeProgress::default(),
             offered: None,
             snapshots_wanted: Vec::new(),
@@ -292,6 +293,7 @@ impl<S: StateMachine> Replica<S> {
             run.refuse(Some(waiting.waiter), refusal.clone());
         }
         self.end_transfer(Outcome::Undetermined(doubt), run);
+        self.end_voter_check(refusal.clone(), run);
         self.revoke_lease(run);
     }
 

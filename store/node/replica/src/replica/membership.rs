@@ -8,9 +8,10 @@
 use std::collections::BTreeSet;
 
 use tinykv_mutants::{Mutant, planted};
-use tinykv_raft::{EntryId, MembershipChange, MessageBody, PeerId, PeerState, PeerStatus};
+use tinykv_raft::{Configuration, MembershipChange, MessageBody, PeerId, PeerState, PeerStatus};
 use tinykv_wal::Record;
 
+use super::voter_check::ChangeRequest;
 use super::{NON_MEMBERS_MAX, Replica};
 use crate::command::{MembershipContext, PeerChange};
 use crate::event::{HibernationMessage, PeerBody, PeerMessage};
@@ -20,22 +21,24 @@ use crate::region::{Peer, PeerRole, Region, RegionEpoch, RegionState, RoutingRan
 use crate::run::{Run, busy};
 
 impl<S: StateMachine> Replica<S> {
-    pub(super) fn propose_changes(
-        &mut self,
+    /// Checks a change, and returns the configuration that it would enter.
+    pub(super) fn configuration_after(
+        &self,
         epoch: RegionEpoch,
-        changes: Vec<PeerChange>,
+        changes: &[PeerChange],
         run: &Run<'_, S::Reply>,
-    ) -> Result<EntryId, Refusal> {
+    ) -> Result<Configuration, Refusal> {
         if self.transfer.is_some() {
             return Err(busy(run.config, BusyReason::Transferring));
         }
         if epoch != self.region.epoch {
             return Err(self.epoch_not_match());
         }
-        if self.region.is_joint() {
+        if self.region.is_joint() || self.raft.is_membership_pending() || self.voter_check.is_some()
+        {
             return Err(busy(run.config, BusyReason::MembershipPending));
         }
-        peers_after(&self.region, &changes).map_err(Refusal::Membership)?;
+        let peers = peers_after(&self.region, changes).map_err(Refusal::Membership)?;
         if let [PeerChange::Remove(id) | PeerChange::Demote(id)] = changes[..]
             && id == self.peer.id
         {
@@ -48,11 +51,34 @@ impl<S: StateMachine> Replica<S> {
         if changes.iter().any(is_behind) {
             return Err(busy(run.config, BusyReason::LearnerBehind));
         }
-        let steps = changes.iter().map(PeerChange::step).collect();
-        let context = MembershipContext { epoch, changes }.encode();
-        self.raft
-            .propose_membership(MembershipChange { steps, context })
-            .map_err(|error| self.refusal_of(&error, run))
+        Ok(Region {
+            peers,
+            ..Region::clone(&self.region)
+        }
+        .configuration())
+    }
+
+    /// Proposes a change, unless the region has changed too much since its request.
+    pub(super) fn propose_change(&mut self, request: ChangeRequest, run: &mut Run<'_, S::Reply>) {
+        let ChangeRequest {
+            epoch,
+            changes,
+            deadline,
+            waiter,
+        } = request;
+        let proposed = self
+            .admit(None, None, deadline, run)
+            .and_then(|()| self.admit_unfrozen(run))
+            .and_then(|()| self.configuration_after(epoch, &changes, run))
+            .and_then(|_| {
+                let steps = changes.iter().map(PeerChange::step).collect();
+                let context = MembershipContext { epoch, changes }.encode();
+                let proposed = self
+                    .raft
+                    .propose_membership(MembershipChange { steps, context });
+                proposed.map_err(|error| self.refusal_of(&error, run))
+            });
+        self.await_admin(proposed, deadline, waiter, run);
     }
 
     fn may_promote(&self, learner: PeerId, run: &Run<'_, S::Reply>) -> bool {

@@ -18,6 +18,7 @@ impl<S: StateMachine> Replica<S> {
             && self.merging.is_idle()
             && self.offered.is_none()
             && self.transfer.is_none()
+            && self.voter_check.is_none()
     }
 
     /// Returns the waiters of all pending proposals and reads.

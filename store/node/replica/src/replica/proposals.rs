@@ -5,6 +5,7 @@ use tinykv_raft::{PeerId, ProposeError, ReadError, Role, Term};
 
 use super::Replica;
 use super::requests::{PendingProposal, PendingRead};
+use super::voter_check::ChangeRequest;
 use crate::command::{AdminCommand, Command};
 use crate::event::{AdminAction, AdminRequest, Proposal, ReadRequest};
 use crate::machine::StateMachine;
@@ -74,8 +75,15 @@ impl<S: StateMachine> Replica<S> {
                 self.await_admin(proposed, deadline, waiter, run);
             }
             AdminAction::ChangePeers { epoch, changes } => {
-                let proposed = self.propose_changes(epoch, changes, run);
-                self.await_admin(proposed, deadline, waiter, run);
+                self.begin_change(
+                    ChangeRequest {
+                        epoch,
+                        changes,
+                        deadline,
+                        waiter,
+                    },
+                    run,
+                );
             }
             AdminAction::Split { epoch, keys, ids }
             | AdminAction::Command {
@@ -165,7 +173,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Runs the checks common to all requests to a leader.
-    fn admit(
+    pub(super) fn admit(
         &self,
         peer: Option<PeerId>,
         term: Option<Term>,
@@ -193,7 +201,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    fn admit_unfrozen(&self, run: &Run<'_, S::Reply>) -> Result<(), Refusal> {
+    pub(super) fn admit_unfrozen(&self, run: &Run<'_, S::Reply>) -> Result<(), Refusal> {
         match self.is_frozen() {
             true => Err(self.merging_refusal(run)),
             false => Ok(()),
@@ -230,7 +238,7 @@ impl<S: StateMachine> Replica<S> {
             .map_err(|error| self.refusal_of(&error, run))
     }
 
-    fn await_admin(
+    pub(super) fn await_admin(
         &mut self,
         proposed: Result<tinykv_raft::EntryId, Refusal>,
         deadline: std::time::Duration,

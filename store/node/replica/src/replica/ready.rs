@@ -26,6 +26,7 @@ impl<S: StateMachine> Replica<S> {
         }
         self.request_read_index(run);
         self.apply_committed(run);
+        self.poll_voter_check(run);
         let mut has_appended = false;
         let mut ready = std::mem::take(&mut run.ready);
         while !matches!(self.lifecycle, LifecycleState::Removing(_)) {

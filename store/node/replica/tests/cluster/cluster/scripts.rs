@@ -28,7 +28,8 @@
 //! * Processes: `crash S losing` (all that is not durable), `crash S keeping N` (batches of it), `restart
 //!   S`, `pause S`, `resume S`.
 //! * Conditions, for `await`, `expect`, each with `not` before it: `S has|serves|destroyed|leads|has-all-of
-//!   G`, `S is voter|learner|incoming|leaving|demoting of G`, `S unsynced N` (batches at least), `G lives`,
+//!   G`, `S appended G` (an entry that it does not know to be committed),
+//!   `S is voter|learner|incoming|leaving|demoting of G`, `S unsynced N` (batches at least), `G lives`,
 //!   `G led`, `held KIND A -> B of G`, `frozen|thawed|merged N` (the count so far), and of a region, `G ..` as
 //!   the newest view has it or `S sees G ..`: `over START END`, `epoch CONF_VER/VERSION`, `joint`,
 //!   `is-frozen`, `absorbed G`, `peers N`.

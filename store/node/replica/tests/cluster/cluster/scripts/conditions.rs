@@ -30,6 +30,10 @@ impl Cluster {
             }
             [at, "leads", id] => self.leader_store(group(id)) == Some(number(at)),
             [at, "has-all-of", id] => self.has_all(number(at), group(id)),
+            [at, "appended", id] => {
+                let status = store(at).shard.as_ref().and_then(|it| it.status(group(id)));
+                status.is_some_and(|it| it.raft.last.index > it.raft.hard_state.commit)
+            }
             [at, "unsynced", count] => store(at).wal.pending.len() as u64 >= number(count),
             [id, "lives"] => self.lives_anywhere(group(id)),
             [id, "led"] => self.leader_store(group(id)).is_some(),
