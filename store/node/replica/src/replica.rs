@@ -228,6 +228,11 @@ impl<S: StateMachine> Replica<S> {
         self.raft.leader().and_then(|id| self.find_peer(id))
     }
 
+    /// Returns the leader, unless it is this peer. A peer that a merge has stopped keeps its Raft role.
+    fn other_leader(&self) -> Option<Peer> {
+        self.leader().filter(|leader| leader.id != self.peer.id)
+    }
+
     /// Returns the epoch that this peer reports to other peers.
     pub(crate) fn epoch(&self) -> RegionEpoch {
         if self.state.is_some() {

@@ -330,6 +330,11 @@ impl<S: StateMachine> Host<S> {
                 self.post(context, Event::Local(message));
             }
             Effect::Watch(stores) => {
+                assert!(
+                    !stores.contains(&self.id),
+                    "M12: store {} watches itself",
+                    self.id
+                );
                 let now = self.computer.clock.local(context.now());
                 running.liveness.set_watched(number, stores, now);
             }

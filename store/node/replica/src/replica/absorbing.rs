@@ -80,7 +80,7 @@ impl<S: StateMachine> Replica<S> {
         if self.is_leader() {
             return self.propose_merge_decision(source, epoch, request, run);
         }
-        let leader = self.leader().filter(|leader| leader.id != self.peer.id);
+        let leader = self.other_leader();
         if let Some(leader) = leader {
             let word = MergeMessage::MergeRequest {
                 epoch,

@@ -78,7 +78,7 @@ impl<S: StateMachine> Replica<S> {
             others.map(|peer| peer.store).collect()
         } else {
             let is_watching = is_hibernating || self.idle.watch_ticks > 0;
-            let leader = self.leader().filter(|_| is_watching);
+            let leader = self.other_leader().filter(|_| is_watching);
             leader.map(|peer| peer.store).into_iter().collect()
         }
     }

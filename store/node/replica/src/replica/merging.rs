@@ -350,7 +350,7 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         if !self.is_leader() {
-            let leader = self.leader().filter(|leader| leader.id != self.peer.id);
+            let leader = self.other_leader();
             if let Some(leader) = leader {
                 let word = MergeMessage::Declined { prepared };
                 let message = self.envelope(leader, PeerBody::Merge(word));

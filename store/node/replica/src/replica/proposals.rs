@@ -124,7 +124,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(super) fn not_leader(&self) -> Refusal {
-        let leader = self.leader().filter(|leader| leader.id != self.peer.id);
+        let leader = self.other_leader();
         Refusal::NotLeader {
             leader,
             term: self.raft.term(),

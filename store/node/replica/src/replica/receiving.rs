@@ -139,7 +139,7 @@ impl<S: StateMachine> Replica<S> {
             | PeerBody::Hibernation(_)
             | PeerBody::Merge(_) => false,
         };
-        let leader = self.leader().filter(|leader| leader.id != self.peer.id);
+        let leader = self.other_leader();
         if let (true, Some(leader)) = (asks, leader) {
             let asked = self.envelope(leader, PeerBody::AskedBy(message.from));
             run.effects.messages.push(asked);
