@@ -15,7 +15,7 @@
 //! that has only registered gets no peers.
 //!
 //! A damaged peer is never repaired in place and never returns under its id (D6). Its replacement
-//! is built on another store. If every other store already has a peer, the damaged one is removed
+//! is built on another store. If no other store can take a peer, the damaged one is removed
 //! first, and its store gets a new peer with a new id. Before all else, a damaged leader hands over to
 //! a healthy voter.
 
@@ -352,9 +352,11 @@ impl<'a> Checker<'a> {
     /// Removes a damaged voter first, so that its store can take a new peer afterwards. Applies
     /// only if no other store could take one and the region can do without this one.
     fn remove_damaged_first(&self, region: &RegionView, peer: Peer) -> Option<Action> {
-        let mut stores = self.cluster.view.stores.keys();
-        let elsewhere = stores.any(|store| {
+        let mut stores = self.cluster.view.stores.iter();
+        let elsewhere = stores.any(|(store, known)| {
             self.cluster.state(*store) == StoreState::Up
+                && !known.stats.cannot_write()
+                && !self.is_out_of_reach(region, *store)
                 && region.region.peer_on(*store).is_none()
                 && self.cluster.is_allowed(region, *store)
                 && !self.is_too_close(region, Some(peer), *store)

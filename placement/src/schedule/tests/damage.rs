@@ -36,6 +36,15 @@ fn a_damaged_voter_is_rebuilt_in_place_without_a_spare_store() {
 }
 
 #[test]
+fn a_damaged_voter_is_rebuilt_in_place_if_the_spare_store_is_full() {
+    let mut world = World::new(4, 3);
+    world.region(1, &[1, 2, 3]);
+    world.damage(3, [1]);
+    world.stats(4, |stats| stats.is_out_of_space = true);
+    assert_eq!(world.planned(), ["1: remove from 3 (damaged-replica)"]);
+}
+
+#[test]
 fn a_damaged_voter_stays_if_the_spare_store_is_busy_or_peers_are_unhealthy() {
     let worlds: [fn(&mut World); 4] = [
         // The fourth store takes no more for the moment.
