@@ -101,7 +101,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
             let text = format!(
                 "store {old} is being replaced by store {new} at its address (replicas left: {left})"
             );
-            let arguments = format!("store drain {old} --wait");
+            let arguments = format!("region list --store {old}");
             problems.extend(
                 (left > 0).then(|| Problem::new(format!("silent {old}"), text, &arguments)),
             );

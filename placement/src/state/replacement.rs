@@ -3,7 +3,8 @@
 //! The new store has its own id and no peers, so it inherits no vote (D9). The old one is drained.
 //! Each of its peers is thus removed by its region's majority, and it becomes a tombstone only when it
 //! has none left. The volume may only have been unmounted: if the old store starts before then, it
-//! serves again, and replaces the new one in turn if that has its address.
+//! serves again, and replaces the new one in turn if that has its address. A drain by an administrator
+//! prevents that.
 
 use tinykv_keys::cluster_version::STORE_REPLACEMENT_FROM;
 use tinykv_replica::StoreId;
@@ -30,7 +31,7 @@ impl State {
         let store = self.stores.get(&store).into_iter();
         store
             .flat_map(|store| self.others_at_address(store))
-            .filter(|old| self.replaced.contains(&old.id))
+            .filter(|old| old.life == StoreLifecycle::Leaving)
             .map(|old| {
                 self.routes
                     .regions()

@@ -3,7 +3,9 @@
 //! A store must match its registration (D9): its incarnation never changes, and its start number
 //! never decreases. A store that has left can never rejoin, even after its record is forgotten.
 
-use tinykv_keys::cluster_version::{ADDRESS_REUSE_FROM, STORE_REPLACEMENT_FROM};
+use tinykv_keys::cluster_version::{
+    ADDRESS_REUSE_FROM, LASTING_DRAINS_FROM, STORE_REPLACEMENT_FROM,
+};
 use tinykv_process::identity::{Registrations, StartHistory};
 use tinykv_replica::StoreId;
 
@@ -147,6 +149,8 @@ impl State {
         if store.life != life {
             store.life = life;
             changes.push(RowChange::put_store(store));
+            self.end_replacement(id, changes);
+        } else if self.cluster_version >= LASTING_DRAINS_FROM {
             self.end_replacement(id, changes);
         }
         Ok(Reply::Done)

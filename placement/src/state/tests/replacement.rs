@@ -55,6 +55,22 @@ fn a_volume_that_returns_reverses_the_replacement() {
 }
 
 #[test]
+fn an_administrators_drain_outlasts_the_return_of_the_volume() {
+    let mut state = replaced();
+    state.cluster_version = 8;
+    apply(
+        &mut state,
+        Command::SetStoreLife {
+            store: OLD,
+            life: Leaving,
+        },
+    );
+    assert_eq!(state.replicas_to_replace(NEW), 2);
+    start(&mut state, OLD, 2, "elsewhere:1");
+    assert_eq!(lives(&state), [Leaving, Serving]);
+}
+
+#[test]
 fn both_stores_serve_if_the_old_one_has_only_moved() {
     let mut state = replaced();
     start(&mut state, OLD, 2, "elsewhere:1");
