@@ -63,6 +63,9 @@ pub struct SavedState {
     pub timestamp_bound_ms: u64,
     #[prost(uint64, tag = "4")]
     pub wall_clock_ms: u64,
+    /// The number of replicas that remained on the stores which this one replaces.
+    #[prost(uint64, tag = "5")]
+    pub replicas_to_replace: u64,
 }
 /// Generated client implementations.
 pub mod rebuild_client {

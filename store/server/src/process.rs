@@ -473,9 +473,9 @@ fn readiness_check(
         _ if is_empty && cluster.wanted_replicas().is_none() => {
             Health::unhealthy("joining the cluster")
         }
-        _ if cluster.replicas_to_replace() > 0 => Health::unhealthy(format!(
+        _ if cluster.state_copy.replicas_to_replace() > 0 => Health::unhealthy(format!(
             "replacing the former store at this address (replicas left: {})",
-            cluster.replicas_to_replace()
+            cluster.state_copy.replicas_to_replace()
         )),
         Readiness::Ready if node.is_out_of_space() => {
             Health::healthy("serving reads and deletes; the disk has no room for writes")

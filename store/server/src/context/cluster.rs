@@ -25,8 +25,6 @@ pub struct ClusterState {
     /// The description with which this process registered.
     pub(crate) registration: OnceLock<metapb::Store>,
     wanted_replicas: AtomicU32,
-    /// The number of replicas that remain on the stores which this one replaces.
-    replicas_to_replace: AtomicU64,
     placement_responds: AtomicBool,
     cluster_version: AtomicU32,
     knows_version: AtomicBool,
@@ -52,7 +50,6 @@ impl ClusterState {
             state_copy: StateCopyFile::open(record.files()),
             registration: OnceLock::new(),
             wanted_replicas: AtomicU32::default(),
-            replicas_to_replace: AtomicU64::default(),
             placement_responds: AtomicBool::default(),
             cluster_version: AtomicU32::new(record.versions().in_force),
             knows_version: AtomicBool::new(record.versions().in_force > CLUSTER_VERSION_MIN),
@@ -163,14 +160,6 @@ impl ClusterState {
     /// Returns whether placement answered the last heartbeat.
     pub fn placement_responds(&self) -> bool {
         self.placement_responds.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn replicas_to_replace(&self) -> u64 {
-        self.replicas_to_replace.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_replicas_to_replace(&self, count: u64) {
-        self.replicas_to_replace.store(count, Ordering::Relaxed);
     }
 
     pub(crate) fn set_wanted_replicas(&self, wanted: u32) {

@@ -70,6 +70,12 @@ impl StateCopyFile {
         }
     }
 
+    /// Returns the number of replicas that remain on the stores which this one replaces. After a restart
+    /// it may be too high, until placement responds.
+    pub(crate) fn replicas_to_replace(&self) -> u64 {
+        self.contents.lock().state.replicas_to_replace
+    }
+
     /// Takes the copy and the timestamp bound from a response. Returns true if the caller must call
     /// [`StateCopyFile::save`].
     pub(crate) fn on_response(&self, response: &StoreHeartbeatResponse) -> bool {
@@ -87,6 +93,8 @@ impl StateCopyFile {
             (state.generation, state.copy) = (copy.generation, Some(copy.clone()));
             contents.is_dirty = true;
         }
+        let left = std::mem::replace(&mut state.replicas_to_replace, response.replicas_to_replace);
+        contents.is_dirty |= (left == 0) != (response.replicas_to_replace == 0);
         let drift_ms = predicted_bound_ms(state, wall_clock_ms).abs_diff(bound_ms);
         contents.is_dirty |= state.copy.is_some() && drift_ms > DRIFT_MS_MAX;
         if !contents.is_dirty {

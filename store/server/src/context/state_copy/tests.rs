@@ -71,6 +71,20 @@ fn an_older_copy_does_not_replace_a_newer_one() {
 }
 
 #[test]
+fn an_unfinished_replacement_survives_a_restart() {
+    let env = SimEnv::new(1);
+    for replicas_to_replace in [3, 0] {
+        let file = open(&env);
+        assert!(file.on_response(&StoreHeartbeatResponse {
+            replicas_to_replace,
+            ..response(50_000, None)
+        }));
+        file.save().expect("written");
+        assert_eq!(open(&env).replicas_to_replace(), replicas_to_replace);
+    }
+}
+
+#[test]
 fn a_damaged_file_counts_as_missing() {
     let env = SimEnv::new(1);
     for text in ["0", "zz", "ff", "aé0"] {

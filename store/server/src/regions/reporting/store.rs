@@ -151,9 +151,6 @@ fn on_response(context: &RegionsContext, answer: &pdpb::StoreHeartbeatResponse) 
     if answer.move_bytes_per_s > 0 {
         context.platform.limit_snapshots(answer.move_bytes_per_s);
     }
-    context
-        .cluster
-        .set_replicas_to_replace(answer.replicas_to_replace);
     let before = context.cluster.wanted_replicas();
     context.cluster.set_wanted_replicas(answer.wanted_replicas);
     if context.cluster.wanted_replicas() != before {
