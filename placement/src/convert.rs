@@ -174,6 +174,7 @@ pub fn stats_from_proto(heartbeat: &pdpb::StoreHeartbeatRequest) -> StoreStats {
         capacity_bytes: stats.capacity,
         available_bytes: stats.available,
         used_bytes: stats.used_size,
+        regions: stats.region_count,
         is_busy: stats.is_busy,
         is_out_of_space: heartbeat.is_out_of_space,
         stalled_ms: heartbeat.stalled_ms,

@@ -231,22 +231,6 @@ impl Plan {
             })
             .count()
     }
-
-    /// Returns the ranges of routing keys for which no process has reported a current region.
-    pub fn gaps(&self) -> Vec<(&[u8], &[u8])> {
-        let (mut gaps, mut from) = (Vec::new(), &[][..]);
-        for region in self.state.routes().iter_from(&[]) {
-            if *from < *region.start {
-                gaps.push((from, &region.start[..]));
-            }
-            if region.end.is_empty() {
-                return gaps;
-            }
-            from = &region.end;
-        }
-        gaps.push((from, &[]));
-        gaps
-    }
 }
 
 fn find_member(state: &State, name: &str) -> Result<MemberRecord, PlanError> {

@@ -4,6 +4,9 @@
 //! remaining time from the pace since then. A drain is complete once the store has been empty for
 //! [`EMPTY_TIME_MIN`]. The delay exists because a removed peer may still be needed until the remaining
 //! peers learn that its removal is committed.
+//!
+//! The routes may be incomplete or outdated, above all after a rebuild. A store therefore counts as empty
+//! only if it says so itself, or if leaders have reported regions for all keys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,6 +74,7 @@ impl Drains {
                 drain.empty_since = None;
             } else if now.saturating_sub(*drain.empty_since.get_or_insert(now)) >= EMPTY_TIME_MIN
                 && state.region_on(store).is_none()
+                && (reports_no_replicas(view, store) || are_routes_confirmed(state, view))
             {
                 gone.push(store);
             }
@@ -90,6 +94,15 @@ impl Drains {
             remaining: (moved > 0).then(|| spent * regions / moved),
         }
     }
+}
+
+fn reports_no_replicas(view: &ClusterModel, store: StoreId) -> bool {
+    let store = view.stores.get(&store);
+    store.is_some_and(|it| it.heard_at.is_some() && it.stats.regions == 0)
+}
+
+fn are_routes_confirmed(state: &State, view: &ClusterModel) -> bool {
+    view.regions.values().all(|it| it.heard_at.is_some()) && state.routes().gaps().is_empty()
 }
 
 /// Returns whether a running operator has yet to add a peer on the store.

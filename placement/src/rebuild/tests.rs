@@ -197,7 +197,7 @@ fn stale_replicas_are_ignored_and_losses_are_named() {
         ..report(1_000, &cluster(7))
     }])
     .expect("a plan");
-    assert_eq!(plan.gaps(), [(&b"g"[..], &b"m"[..])]);
+    assert_eq!(plan.state.routes().gaps(), [(&b"g"[..], &b"m"[..])]);
     assert_eq!(plan.absent_stores, [1_001, 1_002].map(StoreId).into());
     assert_eq!(plan.regions_without_majority(), 1);
     assert!(plan.state.has_left(StoreId(1_002)) && !plan.state.has_left(StoreId(1_001)));

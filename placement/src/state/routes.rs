@@ -86,6 +86,22 @@ impl Routes {
             .filter_map(|(_, id)| self.by_id.get(id))
     }
 
+    /// Returns the ranges of routing keys that no region covers, in order. An empty end is unbounded.
+    pub fn gaps(&self) -> Vec<(&[u8], &[u8])> {
+        let (mut gaps, mut from) = (Vec::new(), &[][..]);
+        for region in self.iter_from(&[]) {
+            if *from < *region.start {
+                gaps.push((from, &region.start[..]));
+            }
+            if region.end.is_empty() {
+                return gaps;
+            }
+            from = &region.end;
+        }
+        gaps.push((from, &[]));
+        gaps
+    }
+
     /// Checks that `region` is valid and not stale.
     pub fn check(&self, region: &Region) -> Result<(), Refusal> {
         check_well_formed(region)?;

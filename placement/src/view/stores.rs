@@ -77,6 +77,8 @@ pub struct StoreStats {
     pub available_bytes: u64,
     /// The size of the store's data in bytes.
     pub used_bytes: u64,
+    /// The number of its replicas.
+    pub regions: u32,
     /// Whether the store currently cannot take more work.
     pub is_busy: bool,
     /// Whether the store's disk has no room for writes.

@@ -87,3 +87,19 @@ fn a_cancelled_drain_never_completes() {
     assert_eq!(world.gone(), []);
     assert_eq!(world.pace(), DrainProgress::default());
 }
+
+#[test]
+fn a_silent_store_stays_while_it_may_have_unreported_regions() {
+    let mut world = leaving();
+    let [left, right] = world.halves(b"m");
+    let stays = |world: &mut World| {
+        world.gone();
+        world.pass(Duration::from_secs(60));
+        world.gone().is_empty()
+    };
+    assert!(stays(&mut world), "no leader has confirmed the route");
+    world.hear(&left, STORES[0], 5).expect("heard");
+    assert!(stays(&mut world), "some keys have no region");
+    world.hear(&right, STORES[0], 5).expect("heard");
+    assert!(!stays(&mut world));
+}

@@ -86,7 +86,7 @@ fn losses(plan: &Plan) -> Vec<String> {
             format_count(regions as u64, "region")
         ));
     }
-    for (start, end) in plan.gaps() {
+    for (start, end) in plan.state.routes().gaps() {
         let keys = format_range(&escaped(start), &escaped(end));
         losses.push(format!("the region of {keys}, until a store reports it"));
     }
