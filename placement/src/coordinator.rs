@@ -19,6 +19,7 @@
 
 mod drains;
 mod history;
+mod recreations;
 mod refusals;
 mod scatters;
 mod tombstones;
@@ -39,6 +40,7 @@ use crate::view::{ClusterView, RegionReport, StaleTerm, StoreState, StoreStats};
 
 pub use drains::DrainProgress;
 pub use history::{CancelRefusal, OperatorRef, OperatorSelector};
+pub(crate) use recreations::Recreations;
 pub(crate) use refusals::RefusalRecord;
 pub use scatters::ScatterProgress;
 pub use tombstones::{TombstoneReport, TombstoneResponse};
@@ -60,6 +62,7 @@ pub struct Coordinator {
     history: History,
     refusals: VecDeque<RefusalRecord>,
     drains: Drains,
+    pub(crate) recreations: Recreations,
     tombstones: TombstoneCollector,
     /// Whether an event since the last plan calls for a new one.
     replan: bool,
@@ -89,6 +92,7 @@ impl Coordinator {
             history: History::default(),
             refusals: VecDeque::new(),
             drains: Drains::default(),
+            recreations: Recreations::default(),
             tombstones: TombstoneCollector::default(),
             replan: true,
             unexamined: 0,
@@ -175,6 +179,7 @@ impl Coordinator {
         let epoch = |view: &ClusterModel| view.regions.get(&id).map(|known| known.region.epoch);
         let epoch_before = epoch(&self.view);
         let before = self.visible_state(id);
+        self.recreations.on_region(route);
         self.view.sync_region(route, &[], now);
         self.view.on_region_heartbeat(report, now)?;
         if epoch_before != epoch(&self.view) {

@@ -16,7 +16,8 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::coordinator::{
-    CancelRefusal, Coordinator, OperatorSelector, ReportOutcome, TombstoneReport, TombstoneResponse,
+    CancelRefusal, Coordinator, OperatorSelector, Recreations, ReportOutcome, TombstoneReport,
+    TombstoneResponse,
 };
 use crate::deadlocks::LockWaits;
 use crate::ids::IdRange;
@@ -194,6 +195,11 @@ impl Leadership {
         self.coordinator
             .write()
             .on_tombstone_report(store, remains, now)
+    }
+
+    /// Calls `access` with the replacements of lost regions.
+    pub(crate) fn with_recreations<T>(&self, access: impl FnOnce(&mut Recreations) -> T) -> T {
+        access(&mut self.coordinator.write().recreations)
     }
 
     /// See [`Coordinator::on_region_heartbeat`]; sends the orders.

@@ -97,14 +97,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
     let first_of_stores = problems.len();
     for status in overview.stores.iter().filter(|it| it.state != "tombstone") {
         if let Some(new) = replacement_of(status, overview) {
-            let (old, left) = (id_of(status), status.regions);
-            let text = format!(
-                "store {old} is being replaced by store {new} at its address (replicas left: {left})"
-            );
-            let arguments = format!("region list --store {old}");
-            problems.extend(
-                (left > 0).then(|| Problem::new(format!("silent {old}"), text, &arguments)),
-            );
+            problems.extend(replacement_problem(status, new));
             continue;
         }
         let probe = probes.get(&id_of(status));
@@ -114,27 +107,8 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         }
         problems.extend(own);
     }
-    if let count @ 1.. = overview.regions_without_majority {
-        let may_serve =
-            probes.is_empty() || problems.iter().any(|it| it.id.starts_with("unheard "));
-        // Recovery discards replicas, so placement's view alone is never enough to suggest it.
-        let (text, command) = match may_serve {
-            true => (
-                format!(
-                    "placement hears from at most half of the replicas of {count} of {total} \
-                     regions"
-                ),
-                "doctor",
-            ),
-            false => (
-                format!(
-                    "{count} of {total} regions have no majority: start their stores, or recover if those are lost"
-                ),
-                "recover --help",
-            ),
-        };
-        problems.push(Problem::new("majority", text, command));
-    }
+    let may_serve = probes.is_empty() || problems.iter().any(|it| it.id.starts_with("unheard "));
+    problems.extend(unserved_problems(overview, may_serve));
     let incomplete = total.saturating_sub(overview.regions_complete);
     if let count @ 1.. = incomplete.saturating_sub(overview.regions_without_majority) {
         let text = format!("{count} of {total} regions lack a leader or some of their replicas");
@@ -171,6 +145,70 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
     problems
 }
 
+/// Returns the problems of keys that no leader can serve. `may_serve` says that the silent stores may
+/// still run. The remedies discard replicas, so placement's view alone is never enough to suggest them.
+fn unserved_problems(overview: &OverviewResponse, may_serve: bool) -> Vec<Problem> {
+    let (total, mut problems) = (overview.regions_total, Vec::new());
+    // Only a running store can take an empty region.
+    let can_give_up = !may_serve && overview.stores.iter().any(|it| it.state == "up");
+    let lost = if can_give_up {
+        overview.regions_lost
+    } else {
+        0
+    };
+    if let count @ 1.. = overview.regions_without_majority.saturating_sub(lost) {
+        problems.push(if may_serve {
+            let text = format!("placement hears from at most half of the replicas of {count} of {total} regions");
+            Problem::new("majority", text, "doctor")
+        } else {
+            let text = format!("{count} of {total} regions have no majority: start their stores, or recover if those are lost");
+            Problem::new("majority", text, "recover --help")
+        });
+    }
+    if lost > 0 {
+        let text = format!(
+            "{lost} of {total} regions have no good replica: start their stores, or give up their keys if those are lost"
+        );
+        problems.push(Problem::new("lost", text, "region give-up"));
+    }
+    if let count @ 1.. = overview.gaps {
+        let text = format!(
+            "no store has reported a region for {count} of the key ranges: start the silent stores, or give up these keys if those are lost"
+        );
+        problems.push(Problem::new(
+            "gaps",
+            text,
+            if can_give_up {
+                "region give-up"
+            } else {
+                "store list"
+            },
+        ));
+    }
+    problems
+}
+
+/// Returns the problem of a silent store whose address the store `new` has taken.
+fn replacement_problem(status: &StoreStatus, new: u64) -> Option<Problem> {
+    let (old, left) = (id_of(status), status.regions);
+    let mut text = format!(
+        "store {old} is being replaced by store {new} at its address (replicas left: {left})"
+    );
+    if let count @ 1.. = status.regions_without_majority {
+        text += &format!(
+            "; {count} of its regions have no majority, so start it if its directory still exists, \
+             perhaps unmounted or below a mount point"
+        );
+    }
+    (left > 0).then(|| {
+        Problem::new(
+            format!("silent {old}"),
+            text,
+            &format!("region list --store {old}"),
+        )
+    })
+}
+
 /// Returns the running store that has taken the address of a silent, draining one.
 fn replacement_of(status: &StoreStatus, overview: &OverviewResponse) -> Option<u64> {
     let old = status
@@ -192,7 +230,8 @@ fn data_problems(overview: &OverviewResponse) -> impl Iterator<Item = Problem> {
     let irreparable = stores.flat_map(|it| &it.irreparable_region_ids).min();
     let irreparable = irreparable.map(|id| {
         let text = format!("every replica of region {id} is damaged: some keys need a backup");
-        Problem::new("irreparable", text, &format!("explain region {id}"))
+        let arguments = format!("region give-up {id}  # export its readable keys first");
+        Problem::new("irreparable", text, &arguments)
     });
     let different = Integrity::of(overview).different_regions.first().map(|id| {
         let arguments = format!("check {id}  # then `region remove-peer` for the one that differs");

@@ -19,6 +19,7 @@ mod joins;
 mod kept_prefixes;
 mod keyspaces;
 mod lock_waits;
+mod losses;
 mod member_calls;
 mod members;
 mod operators;

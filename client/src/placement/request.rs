@@ -148,6 +148,7 @@ requests! { PlacementClient, AtLeastOnce, placement:
     drain(DrainRequest) -> DrainResponse,
     evict_leaders(EvictLeadersRequest) -> EvictLeadersResponse,
     scatter(ScatterRequest) -> ScatterResponse,
+    give_up(GiveUpRequest) -> GiveUpResponse,
     label_store(LabelStoreRequest) -> LabelStoreResponse,
     keep_prefix(KeepPrefixRequest) -> KeepPrefixResponse,
     change_rule(ChangeRuleRequest) -> ChangeRuleResponse,

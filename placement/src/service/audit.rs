@@ -95,6 +95,7 @@ audited! {
     placement::DrainRequest => DrainResponse, |it| it.leaving() != placement::Leaving::Look;
     placement::EvictLeadersRequest => EvictLeadersResponse, |it| it.eviction() != placement::Eviction::Look;
     placement::ScatterRequest => ScatterResponse, |it| it.begin;
+    placement::GiveUpRequest => GiveUpResponse, |it| !it.confirmed.is_empty();
     placement::LabelStoreRequest => LabelStoreResponse, |it| !it.labels.is_empty();
     placement::ChangeMembersRequest => ChangeMembersResponse, |it| it.change.is_some();
     placement::KeepPrefixRequest => KeepPrefixResponse, |it| it.keeping() != placement::Keeping::Look;

@@ -1,5 +1,6 @@
 //! The `tinykv.placement.Placement` service, including the cluster overview for `tinykv-ctl`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tinykv_keys::KeyView;
@@ -43,6 +44,11 @@ impl placement::placement_server::Placement for Service {
         let coordinator = leadership.coordinator();
         let view = coordinator.view();
         let cluster = Cluster::new(view, state.settings(), now);
+        let without_majority: Vec<_> = view
+            .regions
+            .values()
+            .filter(|it| cluster.lacks_majority(it))
+            .collect();
         let regions = if request.with_regions {
             list_regions(&state, view, &request, now)
         } else {
@@ -58,16 +64,22 @@ impl placement::placement_server::Placement for Service {
                 &state,
                 &leadership.readiness(),
                 &self.shared.monitor.lock(),
+                &without_majority,
                 now,
             ),
             regions,
             regions_total: view.regions.len() as u64,
             regions_complete: count_complete(view, state.settings(), now) as u64,
-            regions_without_majority: view
-                .regions
-                .values()
-                .filter(|it| cluster.lacks_majority(it))
+            regions_without_majority: without_majority.len() as u64,
+            regions_lost: without_majority
+                .iter()
+                .filter(|it| cluster.is_lost(it))
                 .count() as u64,
+            gaps: if state.is_bootstrapped() {
+                state.routes().gaps().len() as u64
+            } else {
+                0
+            },
             zones: zones(view, state.settings()),
             rules: super::rules::statuses(&state, view, now),
             refused_stores: refused_stores(&coordinator, now),
@@ -126,6 +138,13 @@ impl placement::placement_server::Placement for Service {
         request: Request<placement::ScatterRequest>,
     ) -> Result<Response<placement::ScatterResponse>, Status> {
         audited(request, |it| self.scatter_regions(it)).await
+    }
+
+    async fn give_up(
+        &self,
+        request: Request<placement::GiveUpRequest>,
+    ) -> Result<Response<placement::GiveUpResponse>, Status> {
+        audited(request, |it| self.give_up_keys(it)).await
     }
 
     async fn label_store(
@@ -261,10 +280,14 @@ fn list_stores(
     persisted: &State,
     readiness: &VersionReadiness,
     monitor: &Monitor,
+    without_majority: &[&RegionView],
     now: Duration,
 ) -> Vec<placement::StoreStatus> {
     let (counts, settings) = (view.store_counts(), persisted.settings());
-    let lags = lag_bytes(view);
+    let (lags, mut needed) = (lag_bytes(view), BTreeMap::new());
+    for peer in without_majority.iter().flat_map(|it| it.voters()) {
+        *needed.entry(peer.store).or_default() += 1;
+    }
     let cluster = Cluster::new(view, settings, now);
     view.stores
         .iter()
@@ -306,6 +329,7 @@ fn list_stores(
                     .filter(|_| is_heard)
                     .map(network_to_proto),
                 lag_bytes: lags[id],
+                regions_without_majority: needed.get(id).copied().unwrap_or(0),
                 integrity: integrity.map(integrity_to_proto),
                 damaged_region_ids: damaged().map(|it| it.region.id.0).collect(),
                 irreparable_region_ids: irreparable.map(|it| it.region.id.0).collect(),
@@ -331,6 +355,7 @@ fn list_regions(
         0 => REGIONS_MAX,
         limit => limit.min(REGIONS_MAX),
     };
+    let cluster = Cluster::new(view, state.settings(), now);
     let now_known = |region| view.regions.get(region);
     state
         .routes()
@@ -348,6 +373,8 @@ fn list_regions(
                 approximate_keys: known.map_or(0, |known| known.stats.keys),
                 complete: known
                     .is_some_and(|known| is_complete(view, known, state.settings(), now)),
+                is_unavailable: known
+                    .is_some_and(|it| cluster.lacks_majority(it) || cluster.is_lost(it)),
                 read_bytes_per_s: flow.read.bytes,
                 read_keys_per_s: flow.read.keys,
                 written_bytes_per_s: flow.written.bytes,

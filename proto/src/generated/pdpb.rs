@@ -770,6 +770,9 @@ pub struct StoreHeartbeatRequest {
     /// The revision of the store's copy of placement's state; 0 if it has none.
     #[prost(uint64, tag = "1028")]
     pub state_revision: u64,
+    /// The new regions in the last response's `recreations` whose predecessor is durably gone here.
+    #[prost(uint64, repeated, tag = "1029")]
+    pub vacated_region_ids: ::prost::alloc::vec::Vec<u64>,
 }
 /// TinyKV: a store's damage and its searches for damage.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -948,6 +951,22 @@ pub struct StoreHeartbeatResponse {
     /// Present with `state_copy` and with `forgotten`.
     #[prost(message, optional, tag = "1029")]
     pub registrations: ::core::option::Option<Registrations>,
+    /// The lost regions that an administrator has given up.
+    #[prost(message, repeated, tag = "1030")]
+    pub recreations: ::prost::alloc::vec::Vec<Recreation>,
+}
+/// TinyKV: an order to replace a lost region by an empty one.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Recreation {
+    /// The region whose replicas are destroyed; 0 if the keys have none.
+    #[prost(uint64, tag = "1")]
+    pub old_region_id: u64,
+    /// The new region, with voters only.
+    #[prost(message, optional, tag = "2")]
+    pub region: ::core::option::Option<super::metapb::Region>,
+    /// No running store has the old region any more, so the new peers may be created.
+    #[prost(bool, tag = "3")]
+    pub may_create: bool,
 }
 /// TinyKV: the data directories that may act as stores of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]

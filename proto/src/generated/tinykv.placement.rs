@@ -685,6 +685,63 @@ pub struct OverviewResponse {
     /// The placement rules, by prefix.
     #[prost(message, repeated, tag = "17")]
     pub rules: ::prost::alloc::vec::Vec<PlacementRuleStatus>,
+    /// Number of regions without a majority whose replicas are all silent or damaged.
+    #[prost(uint64, tag = "18")]
+    pub regions_lost: u64,
+    /// Number of key ranges without a region.
+    #[prost(uint64, tag = "19")]
+    pub gaps: u64,
+}
+/// Plans to give up lost keys, or executes such a plan.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GiveUpRequest {
+    /// The standard `pdpb` header.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::RequestHeader>,
+    /// The regions, which may still have a minority of good replicas. If empty: all lost regions and gaps.
+    #[prost(uint64, repeated, tag = "2")]
+    pub region_ids: ::prost::alloc::vec::Vec<u64>,
+    /// The stores that have survived but are stopped. If there are any, only drained stores count as lost.
+    #[prost(uint64, repeated, tag = "3")]
+    pub stopped_store_ids: ::prost::alloc::vec::Vec<u64>,
+    /// The ranges of an earlier response that are given up; empty to change nothing.
+    #[prost(message, repeated, tag = "4")]
+    pub confirmed: ::prost::alloc::vec::Vec<LostRange>,
+}
+/// The plan or its beginning, unless the header holds an error.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GiveUpResponse {
+    /// The standard `pdpb` header.
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<super::super::pdpb::ResponseHeader>,
+    /// The ranges of the plan, in key order.
+    #[prost(message, repeated, tag = "2")]
+    pub ranges: ::prost::alloc::vec::Vec<LostRange>,
+    /// The ids of the regions that will replace the confirmed ranges.
+    #[prost(uint64, repeated, tag = "3")]
+    pub new_region_ids: ::prost::alloc::vec::Vec<u64>,
+}
+/// A range of routing keys that cannot be served.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LostRange {
+    /// The range's region; 0 if it has none.
+    #[prost(uint64, tag = "1")]
+    pub region_id: u64,
+    /// The first key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start_key: ::prost::bytes::Bytes,
+    /// The exclusive end; empty if unbounded.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub end_key: ::prost::bytes::Bytes,
+    /// The silent stores that have a replica, or may have one. They are drained.
+    #[prost(uint64, repeated, tag = "4")]
+    pub silent_store_ids: ::prost::alloc::vec::Vec<u64>,
+    /// The running stores whose replica is damaged.
+    #[prost(uint64, repeated, tag = "5")]
+    pub damaged_store_ids: ::prost::alloc::vec::Vec<u64>,
+    /// The running stores whose replica is not known to be damaged.
+    #[prost(uint64, repeated, tag = "6")]
+    pub other_store_ids: ::prost::alloc::vec::Vec<u64>,
 }
 /// The cluster's configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -787,6 +844,9 @@ pub struct StoreStatus {
     /// The reason a background task on a region keeps failing; empty if none does.
     #[prost(string, tag = "27")]
     pub task_failure: ::prost::alloc::string::String,
+    /// Number of its regions that have no majority.
+    #[prost(uint64, tag = "28")]
+    pub regions_without_majority: u64,
 }
 /// The status of a region.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -824,6 +884,9 @@ pub struct RegionStatus {
     /// Recent write rate, in keys per second.
     #[prost(uint64, tag = "11")]
     pub written_keys_per_s: u64,
+    /// Whether it has no majority, or only damaged replicas.
+    #[prost(bool, tag = "12")]
+    pub is_unavailable: bool,
 }
 /// The status of an operator: a sequence of scheduling steps on one region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1624,6 +1687,28 @@ pub mod placement_client {
                 .insert(GrpcMethod::new("tinykv.placement.Placement", "Scatter"));
             crate::unary::call(&mut self.inner, req, path, codec).await
         }
+        /// Lists the keys without a good replica, and replaces them by empty regions on request.
+        pub async fn give_up(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GiveUpRequest>,
+        ) -> std::result::Result<tonic::Response<super::GiveUpResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::unary::Codec;
+            let path = http::uri::PathAndQuery::from_static(
+                "/tinykv.placement.Placement/GiveUp",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("tinykv.placement.Placement", "GiveUp"));
+            crate::unary::call(&mut self.inner, req, path, codec).await
+        }
         /// Returns a store's labels, after optionally setting some.
         pub async fn label_store(
             &mut self,
@@ -2025,6 +2110,13 @@ pub mod placement_server {
             tonic::Response<super::ScatterResponse>,
             tonic::Status,
         > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Lists the keys without a good replica, and replaces them by empty regions on request.
+        async fn give_up(
+            &self,
+            request: tonic::Request<super::GiveUpRequest>,
+        ) -> std::result::Result<tonic::Response<super::GiveUpResponse>, tonic::Status> {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// Returns a store's labels, after optionally setting some.
@@ -2567,6 +2659,49 @@ pub mod placement_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ScatterSvc(inner);
+                        let codec = crate::unary::Codec;
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = crate::unary::serve(&mut grpc, method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/tinykv.placement.Placement/GiveUp" => {
+                    #[allow(non_camel_case_types)]
+                    struct GiveUpSvc<T: Placement>(pub Arc<T>);
+                    impl<T: Placement> tonic::server::UnaryService<super::GiveUpRequest>
+                    for GiveUpSvc<T> {
+                        type Response = super::GiveUpResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GiveUpRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Placement>::give_up(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GiveUpSvc(inner);
                         let codec = crate::unary::Codec;
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

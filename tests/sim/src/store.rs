@@ -230,6 +230,7 @@ impl Store {
             Some(status.state.map_or(0, |state| state.region.epoch.version))
         };
         if let Some(status) = running.shards.status(group)
+            && status.raft.leader.is_none()
             && is_orphan(group, &status, known, version_here)
         {
             let peer = status.peer.id;

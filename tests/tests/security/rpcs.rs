@@ -67,7 +67,7 @@ const BY_NAME: &[(Rank, &str, &str)] = &[
     (
         Administrator,
         "tinykv.placement.Placement",
-        "AddOperator CancelOperator Configure Drain EvictLeaders Scatter LabelStore \
+        "AddOperator CancelOperator Configure Drain EvictLeaders Scatter GiveUp LabelStore \
      ChangeMembers KeepPrefix ChangeRule RemoveTombstones Backups Simulate ExportConfiguration RestoreConfiguration",
     ),
     (

@@ -32,7 +32,7 @@ use tinykv_proto::store::{
 use tinykv_proto::{metapb, pdpb, placement, tikvpb};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{
-    AdminAction, Command, GroupStatus, Outcome, PeerDigest, RegionEpoch, StoreId,
+    AdminAction, BirthParams, Command, GroupStatus, Outcome, PeerDigest, RegionEpoch, StoreId,
 };
 use tinykv_transaction::Timestamp;
 use tokio::sync::{mpsc, oneshot};
@@ -115,6 +115,8 @@ pub trait LocalNode {
         action: AdminAction,
         deadline: Duration,
     ) -> PlatformFuture<'_, Outcome<Reply>>;
+    /// Creates a peer with its initial state, unless it exists or has existed.
+    fn create(&self, birth: BirthParams);
     /// Destroys a peer that was removed from its group. A newer peer of the group is not affected.
     fn destroy(&self, group: GroupId, peer: PeerId);
     /// Returns up to `count_max` tombstones of groups with ids above `above`, in ascending order.

@@ -13,6 +13,8 @@ use tokio::sync::Notify;
 pub struct ChangedRegions {
     changed: Mutex<BTreeSet<GroupId>>,
     damaged: Mutex<BTreeSet<GroupId>>,
+    /// The regions whose heartbeat placement has refused.
+    refused: Mutex<BTreeSet<GroupId>>,
     wake: Notify,
 }
 
@@ -31,6 +33,16 @@ impl ChangedRegions {
     /// Resolves once a region may have changed.
     pub async fn wait_for_change(&self) {
         self.wake.notified().await;
+    }
+
+    /// Records that placement has refused a region's heartbeat.
+    pub(crate) fn mark_refused(&self, group: GroupId) {
+        self.refused.lock().insert(group);
+    }
+
+    /// Returns the regions whose heartbeat was refused, and clears the set.
+    pub(crate) fn take_refused(&self) -> BTreeSet<GroupId> {
+        std::mem::take(&mut *self.refused.lock())
     }
 
     /// Returns the regions whose local peer is damaged.

@@ -13,6 +13,7 @@ pub mod flows;
 mod order;
 pub mod orphans;
 pub mod rebuild;
+mod recreation;
 pub(crate) mod regions;
 mod registration;
 mod schedule;

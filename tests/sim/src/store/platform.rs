@@ -26,8 +26,8 @@ use tinykv_proto::store::{
 use tinykv_proto::{metapb, pdpb, placement};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{
-    AdminAction, AdminRequest, Command, Event, GroupStatus, Outcome, PeerDigest, Proposal,
-    ReadRequest, RegionEpoch, StoreId,
+    AdminAction, AdminRequest, BirthParams, Command, Event, GroupStatus, Outcome, PeerDigest,
+    Proposal, ReadRequest, RegionEpoch, StoreId,
 };
 use tinykv_store::context::convert;
 use tinykv_store::context::placement::CallError;
@@ -296,6 +296,10 @@ impl LocalNode for SimPlatform {
                 waiter: Some(waiter),
             })
         })
+    }
+
+    fn create(&self, birth: BirthParams) {
+        self.syscalls.push(Syscall::Post(Event::Create(birth)));
     }
 
     fn destroy(&self, group: GroupId, peer: PeerId) {

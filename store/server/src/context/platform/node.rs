@@ -28,7 +28,7 @@ use tinykv_proto::store::{
 use tinykv_proto::{metapb, pdpb, placement};
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{
-    AdminAction, Command, GroupStatus, Outcome, PeerDigest, RegionEpoch, StoreId,
+    AdminAction, BirthParams, Command, GroupStatus, Outcome, PeerDigest, RegionEpoch, StoreId,
 };
 use tinykv_transaction::Timestamp;
 use tokio::sync::mpsc;
@@ -128,6 +128,10 @@ impl LocalNode for NodePlatform {
         deadline: Duration,
     ) -> PlatformFuture<'_, Outcome<Reply>> {
         Box::pin(self.node.admin(group, action, deadline))
+    }
+
+    fn create(&self, birth: BirthParams) {
+        self.node.create(birth);
     }
 
     fn destroy(&self, group: GroupId, peer: PeerId) {

@@ -6,6 +6,9 @@
 //! never has a leader again and contacts no other peer, so it is checked without that delay.
 //! Otherwise it would keep its slot, and no newer peer of the region could be added to this store.
 //!
+//! A leader is checked if placement refuses its heartbeat. Its stores may have returned after an
+//! administrator recovered the region without them, or gave it up.
+//!
 //! After a merge, placement knows only that another region holds the source's keys, at a version
 //! higher than any the source had. This is conclusive, because a region loses its first key only
 //! through a merge. (The driver does not destroy a frozen peer whose merge target is on this store
@@ -32,10 +35,24 @@ pub(crate) async fn run(context: RegionsContext) {
         }
         let now = context.platform.now();
         for (group, peer) in find_leaderless_peers(&context, &mut leaderless, now) {
-            destroy_if_orphan(&context, group, |status| status.peer.id == peer).await;
+            destroy_if_orphan(&context, group, |status| {
+                status.peer.id == peer && status.raft.leader.is_none()
+            })
+            .await;
         }
         for group in context.changed_regions.damaged() {
             destroy_if_orphan(&context, GroupId(group), |status| status.damaged).await;
+        }
+        for group in context.changed_regions.take_refused() {
+            let is_merging = |it: &GroupStatus| {
+                it.state
+                    .as_ref()
+                    .is_some_and(|it| it.merges.freeze().is_some())
+            };
+            destroy_if_orphan(&context, group, |it| {
+                it.raft.leader == Some(it.peer.id) && !is_merging(it)
+            })
+            .await;
         }
     }
 }
@@ -114,7 +131,7 @@ async fn look_up(
     }
 }
 
-/// Returns whether a peer has no leader because it was removed or its region was merged. `known` is
+/// Returns whether a peer follows no leader because it was removed or its region was replaced. `known` is
 /// placement's view of its region or, if that is unknown, of the region that holds its first key.
 /// If the latter has a peer on this store that has not yet reached that version, it may still need
 /// this peer and is responsible for removing it.
@@ -125,7 +142,7 @@ pub fn is_orphan(
     version_here: impl Fn(GroupId) -> Option<u64>,
 ) -> bool {
     let successor = GroupId(known.id);
-    status.raft.leader.is_none()
+    status.raft.leader.is_none_or(|it| it == status.peer.id)
         && match successor == group {
             true => was_removed(status.peer.id, status.epoch.conf_ver, known),
             false => was_merged(status.epoch.version, known, version_here(successor)),

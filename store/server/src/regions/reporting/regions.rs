@@ -243,6 +243,7 @@ impl Reporter {
             }
             Err(OrderError::HeartbeatRefused(reason)) => {
                 tracing::debug!(%group, "placement refused a heartbeat: {reason}");
+                self.context.changed_regions.mark_refused(group);
             }
             Err(reason) => tracing::warn!(%group, "an order cannot be carried out: {reason}"),
         }

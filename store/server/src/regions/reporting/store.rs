@@ -10,6 +10,7 @@ use tinykv_proto::pdpb::{self, ErrorType};
 use tinykv_raft::GroupId;
 
 use super::flows::{FlowBaseline, Interval};
+use super::recreation::Recreations;
 use super::tombstones::{self, RegistrationKeeper, TombstoneCursor};
 use super::{rebuild, version};
 use crate::context::background::task_failure;
@@ -37,6 +38,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
     let mut slowness = Slowness::default();
     let mut turn = TombstoneCursor::default();
     let mut registrations = RegistrationKeeper::new(&context);
+    let mut recreations = Recreations::default();
     let mut wants_presence = false;
     loop {
         let (flow, now) = (context.flows.total(), platform.now());
@@ -51,6 +53,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             false => None,
         };
         let heartbeat = pdpb::StoreHeartbeatRequest {
+            vacated_region_ids: recreations.vacate(&context).await,
             header: None,
             stats: Some(stats),
             unreachable_stores: unreachable_to_proto(platform.unreachable_stores()),
@@ -88,6 +91,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             Ok(answer) => {
                 wants_presence = answer.wants_presence;
                 registrations.on_response(&context, &answer);
+                recreations.on_response(&context, &answer.recreations);
                 interval = on_response(&context, &answer);
                 if version::adopt(&context, &answer).await {
                     interval = INTERVAL_MIN;
