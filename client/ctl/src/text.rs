@@ -163,6 +163,66 @@ pub(crate) fn shell_quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
+/// Formats a region's bound for people.
+pub(crate) fn format_bound(key: &[u8]) -> String {
+    if key.is_empty() {
+        return "-".to_owned();
+    }
+    match (
+        tinykv_keys::edge_name(key),
+        tinykv_keys::memcomparable::decode(key),
+    ) {
+        (Some(name), _) => name.to_owned(),
+        (None, Some(user_key)) => {
+            format!("<txn> {}", truncate_key(&escaped(&user_key)))
+        }
+        (None, None) => truncate_key(&escaped(key)),
+    }
+}
+
+/// Describes the keys between two bounds, either of which may be empty.
+pub(crate) fn format_range(start: &str, end: &str) -> String {
+    match (start, end) {
+        ("", "") => "all keys".to_owned(),
+        (start, "") => format!("keys from `{start}`"),
+        ("", end) => format!("keys below `{end}`"),
+        (start, end) => format!("keys from `{start}` to `{end}`"),
+    }
+}
+
+/// A range of routing keys, with the JSON fields of a region's range.
+#[derive(Debug, serde::Serialize)]
+pub(crate) struct KeyRange {
+    start_key: String,
+    end_key: String,
+    #[serde(skip)]
+    text: String,
+}
+
+impl KeyRange {
+    /// Creates a range. An empty `end` is unbounded.
+    pub(crate) fn new(start: &[u8], end: &[u8]) -> KeyRange {
+        let [from, to] = [start, end].map(|it| {
+            if it.is_empty() {
+                String::new()
+            } else {
+                format_bound(it)
+            }
+        });
+        KeyRange {
+            start_key: escaped(start),
+            end_key: escaped(end),
+            text: format_range(&from, &to),
+        }
+    }
+}
+
+impl std::fmt::Display for KeyRange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Format, escaped};

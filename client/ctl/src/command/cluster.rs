@@ -3,6 +3,7 @@
 pub(crate) mod config;
 pub(crate) mod drain;
 pub(crate) mod evict;
+mod give_up;
 pub(crate) mod keep;
 pub(crate) mod label;
 pub(crate) mod log_level;

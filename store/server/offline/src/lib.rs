@@ -33,7 +33,7 @@ use tinykv_env::{DirLock, Env};
 use tinykv_lsm::{Losses, Lsm, LsmError};
 use tinykv_machine::apply::MachineState;
 use tinykv_machine::space::{self, Space};
-use tinykv_process::identity::{DataDir, Role};
+use tinykv_process::identity::{DataDir, IdentityRecord, Role};
 use tinykv_raft::GroupId;
 use tinykv_replica::RegionState;
 
@@ -52,6 +52,14 @@ const CACHE_BYTES: u64 = 32 << 20;
 /// An error that prevents reading a directory at all.
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
+    /// The directory must not take part in a recovery.
+    #[error("{} cannot take part: {problem}", dir.display())]
+    Unfit {
+        /// The directory.
+        dir: PathBuf,
+        /// The reason, with the remedy.
+        problem: &'static str,
+    },
     /// A running store is using the directory.
     #[error("{} is in use by a running process; stop the store first", .0.display())]
     InUse(PathBuf),
@@ -98,6 +106,8 @@ impl fmt::Display for Damage {
 #[derive(Debug)]
 pub struct StoppedStore {
     dir: PathBuf,
+    /// The directory's identity, unless it is damaged.
+    record: Option<Arc<IdentityRecord>>,
     lsm: Lsm,
     /// The marker that an earlier process left after a failed fsync. If present, all replicas count
     /// as damaged.
@@ -124,7 +134,7 @@ impl StoppedStore {
     pub fn open(dir: &Path) -> Result<StoppedStore, OfflineError> {
         let env = Overlay::new_shared();
         let mut damage = Vec::new();
-        let failed_sync = check_identity(&env, dir, &mut damage)?;
+        let (record, failed_sync) = check_identity(&env, dir, &mut damage)?;
         let lock = lock(&*env, dir)?;
         let engine_dir = dir.join("engine");
         let opened = open_and_replay(&env, &engine_dir, &mut damage);
@@ -148,6 +158,7 @@ impl StoppedStore {
         let now = env.wall_clock().as_millis();
         Ok(StoppedStore {
             dir: dir.to_owned(),
+            record,
             lsm,
             failed_sync,
             damage,
@@ -245,13 +256,13 @@ impl StoppedStore {
     }
 }
 
-/// Checks that `dir` is a store's data directory and is not in use. Returns the marker of a failed
-/// fsync, if any.
+/// Checks that `dir` is a store's data directory and is not in use. Returns its identity, and the marker
+/// of a failed fsync, if any.
 fn check_identity(
     env: &Arc<dyn Env>,
     dir: &Path,
     damage: &mut Vec<Damage>,
-) -> Result<Option<String>, OfflineError> {
+) -> Result<(Option<Arc<IdentityRecord>>, Option<String>), OfflineError> {
     let not_a_store = || OfflineError::NotAStore(dir.to_owned());
     if !env.exists(&dir.join("engine")).unwrap_or(false) {
         return Err(not_a_store());
@@ -259,7 +270,10 @@ fn check_identity(
     drop(lock(&**env, dir)?);
     let open = |role| DataDir::open(Arc::clone(env), dir, role);
     match open(Role::Store) {
-        Ok(data_dir) => Ok(data_dir.failed_sync_marker().map(str::to_owned)),
+        Ok(data_dir) => Ok((
+            Some(data_dir.record()),
+            data_dir.failed_sync_marker().map(str::to_owned),
+        )),
         Err(_) if open(Role::Placement).is_ok() => Err(not_a_store()),
         Err(failure) => {
             damage.push(Damage {
@@ -268,7 +282,7 @@ fn check_identity(
                 what: failure.to_string(),
                 keys: None,
             });
-            Ok(None)
+            Ok((None, None))
         }
     }
 }

@@ -17,7 +17,7 @@ use tinykv_engine::{Engine, EngineError, EngineOptions};
 use tinykv_env::OsEnv;
 use tinykv_node::storage::Storage;
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{DataDir, Role};
+use tinykv_process::identity::{DataDir, Identity, Role};
 use tinykv_raft::{Entry, EntryId, GroupId, HardState};
 use tinykv_replica::Peer;
 use tinykv_wal::{Batch, Record};
@@ -34,6 +34,12 @@ pub struct Recovery {
     pub blocked: Vec<BlockedRegion>,
     /// Number of regions that need no recovery.
     pub with_quorum: usize,
+    /// The ids of all regions that have a replica in these directories.
+    pub regions: Vec<u64>,
+    /// The ids of the directories' stores.
+    pub stores: Vec<u64>,
+    /// The id of their cluster, unless no identity can be read.
+    pub cluster_id: Option<u64>,
 }
 
 /// A region that will be recovered.
@@ -86,7 +92,8 @@ impl Recovery {
     /// Inspects the directories of stopped stores and plans their recovery, without modifying them.
     ///
     /// # Errors
-    /// Fails if a directory cannot be read or is in use.
+    /// Fails if a directory cannot be read or is in use, or if the others show that it is foreign or
+    /// outdated.
     pub fn plan(dirs: &[PathBuf]) -> Result<Recovery, OfflineError> {
         let stores: Vec<StoppedStore> = dirs
             .iter()
@@ -103,7 +110,11 @@ impl Recovery {
                 regions.entry(group).or_default().push((store, view));
             }
         }
+        let identities = check_identities(&stores)?;
         let mut recovery = Recovery {
+            regions: regions.keys().map(|it| it.0).collect(),
+            stores: identities.iter().map(|it| it.member_id).collect(),
+            cluster_id: identities.first().map(|it| it.cluster_id),
             recoverable: Vec::new(),
             blocked: Vec::new(),
             with_quorum: 0,
@@ -213,6 +224,43 @@ impl StoppedStore {
             },
         })
     }
+}
+
+/// Returns the identities of the stores, provided that they are the current stores of one cluster.
+fn check_identities(stores: &[StoppedStore]) -> Result<Vec<Identity>, OfflineError> {
+    let records = || {
+        stores
+            .iter()
+            .filter_map(|it| Some((&it.dir, it.record.as_ref()?)))
+    };
+    let mut identities: Vec<Identity> = Vec::new();
+    for (dir, record) in records() {
+        let Some(identity) = record.identity() else {
+            continue;
+        };
+        let (store, starts) = (identity.member_id, record.starts());
+        let known = || records().map(|(_, it)| it.registrations());
+        let problem = if identities
+            .iter()
+            .any(|it| it.cluster_id != identity.cluster_id)
+        {
+            "it belongs to another cluster than the directory before it"
+        } else if identities.iter().any(|it| it.member_id == store) {
+            "another directory belongs to the same store: name only the one that ran last"
+        } else if known().any(|it| it.departed.contains(&store)) {
+            "its store was removed from the cluster: leave it out"
+        } else if known().any(|it| it.starts.get(&store).is_some_and(|it| !starts.follows(*it))) {
+            "its store has run on a newer copy: name that one, or leave it out"
+        } else {
+            identities.push(identity);
+            continue;
+        };
+        return Err(OfflineError::Unfit {
+            dir: dir.clone(),
+            problem,
+        });
+    }
+    Ok(identities)
 }
 
 /// Appends the recovery entries to the logs of the given regions in one store.

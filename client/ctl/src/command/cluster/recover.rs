@@ -6,18 +6,22 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use serde::Serialize;
+use tinykv_client::placement::Link;
 use tinykv_offline::{BlockedRegion, RecoverableRegion, Recovery};
+use tinykv_proto::placement::GiveUpRequest;
 
+use super::give_up::{LossPlan, LostRow};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output};
-use crate::text::Format;
+use crate::text::{Format, format_range};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Stop all stores first, and name the data directory of every remaining store. All other stores are \
 abandoned permanently and must never be started again. Each region continues from the replica with the longest \
-log. Its latest acknowledged writes are lost if only the lost replicas had them.
+log. Its latest acknowledged writes are lost if only the lost replicas had them. A region that was only on \
+drained or replaced stores is replaced by an empty one, if placement is reachable.
 
 The plan is shown before anything is changed. If the command is interrupted, run it again.")]
 pub(crate) struct Recover {
@@ -36,6 +40,8 @@ struct Report {
     recovered: bool,
     regions: Vec<Region>,
     blocked: Vec<BlockedRow>,
+    /// The regions without any replica left.
+    given_up: Vec<LostRow>,
     /// Number of regions that need no recovery.
     whole: usize,
 }
@@ -68,11 +74,13 @@ impl Recover {
         let plan = Recovery::plan(&self.data_dir);
         let plan = plan.map_err(|error| Failure::Refused(error.to_string()))?;
         let output = global.output();
-        let mut report = Report::new(&plan, global.format);
+        let link = global.link();
+        let losses = plan_losses(&link, &plan).await;
+        let mut report = Report::new(&plan, losses.rows(), global.format);
         if output == Output::Table {
             report.print();
         }
-        if !report.regions.is_empty() {
+        if !report.regions.is_empty() || !report.given_up.is_empty() {
             if !self.yes && !confirm("recover", "give up the lost replicas permanently") {
                 if output == Output::Json {
                     output::print_json(&report);
@@ -82,6 +90,9 @@ impl Recover {
             }
             let done = plan.execute();
             done.map_err(|failure| Failure::Refused(failure.to_string()))?;
+            if !report.given_up.is_empty() {
+                losses.execute(&link).await?;
+            }
             report.recovered = true;
         }
         match output {
@@ -98,6 +109,31 @@ impl Recover {
     }
 }
 
+/// Asks placement for the regions of which the directories have no replica.
+async fn plan_losses(link: &Link, plan: &Recovery) -> LossPlan {
+    let request = GiveUpRequest {
+        stopped_store_ids: plan.stores.clone(),
+        ..GiveUpRequest::default()
+    };
+    let is_same_cluster = async {
+        link.leader().await?;
+        Ok::<_, Failure>(plan.cluster_id == Some(link.cluster_id()))
+    };
+    let losses = match is_same_cluster.await {
+        Ok(true) => LossPlan::fetch(link, request)
+            .await
+            .map(|it| it.without(&plan.regions)),
+        Ok(false) => Err(Failure::Refused("it belongs to another cluster".to_owned())),
+        Err(failure) => Err(failure),
+    };
+    losses.unwrap_or_else(|failure| {
+        output::print_note(&format!(
+            "placement was not asked for regions without any replica ({failure}); `status` shows them later"
+        ));
+        LossPlan::default()
+    })
+}
+
 /// Prompts for confirmation on a terminal, and returns whether the user typed `word`.
 pub(super) fn confirm(word: &str, effect: &str) -> bool {
     if !io::stdin().is_terminal() {
@@ -110,7 +146,7 @@ pub(super) fn confirm(word: &str, effect: &str) -> bool {
 }
 
 impl Report {
-    fn new(plan: &Recovery, format: Format) -> Report {
+    fn new(plan: &Recovery, given_up: Vec<LostRow>, format: Format) -> Report {
         Report {
             recovered: false,
             regions: plan
@@ -123,6 +159,7 @@ impl Report {
                 .iter()
                 .map(|it| blocked_region(it, format))
                 .collect(),
+            given_up,
             whole: plan.with_quorum,
         }
     }
@@ -149,6 +186,7 @@ impl Report {
                 format_stores(&region.stores_given_up)
             ));
         }
+        self.given_up.iter().for_each(LostRow::print);
         for stuck in &self.blocked {
             output::print_line(&format!(
                 "region {} ({}) cannot be recovered: {}; `export --data-dir` saves its data",
@@ -190,16 +228,7 @@ fn format_bounds(keys: Option<&(Bytes, Bytes)>, format: Format) -> [String; 2] {
     keys.map_or_else(Default::default, |(start, end)| [text(start), text(end)])
 }
 
-pub(super) fn format_range(start: &str, end: &str) -> String {
-    match (start, end) {
-        ("", "") => "all keys".to_owned(),
-        (start, "") => format!("keys from `{start}`"),
-        ("", end) => format!("keys below `{end}`"),
-        (start, end) => format!("keys from `{start}` to `{end}`"),
-    }
-}
-
-fn format_stores(stores: &[u64]) -> String {
+pub(super) fn format_stores(stores: &[u64]) -> String {
     match stores {
         [] => "none".to_owned(),
         stores => stores

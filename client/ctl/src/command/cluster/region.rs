@@ -43,6 +43,8 @@ pub(crate) enum RegionCommand {
     Scatter(scatter::Scatter),
     /// Keep the keys with a prefix in one region, or list the kept prefixes
     Keep(keep::Keep),
+    /// Replace regions that have no good replica by empty ones
+    GiveUp(super::give_up::GiveUp),
 }
 
 #[derive(Debug, clap::Args)]
@@ -105,6 +107,7 @@ impl RegionCommand {
                 show(global.output(), region);
                 Ok(())
             }
+            RegionCommand::GiveUp(give_up) => give_up.run(global).await,
             RegionCommand::Hot(hot) => hot.run(global).await,
             RegionCommand::Split(split) => split.run(global).await,
             RegionCommand::Merge(merge) => merge.run(global).await,
@@ -165,8 +168,8 @@ impl Hot {
         output::list(global.output(), &regions, &header, |region| {
             vec![
                 region.id.to_string(),
-                format_bound(&region.start),
-                format_bound(&region.end),
+                text::format_bound(&region.start),
+                text::format_bound(&region.end),
                 region.peers_line(),
                 output::format_size(region.read_bytes_per_s),
                 region.read_keys_per_s.to_string(),
@@ -208,8 +211,8 @@ fn print(output: Output, regions: &[Region]) {
     output::list(output, regions, &header, |region| {
         vec![
             region.id.to_string(),
-            format_bound(&region.start),
-            format_bound(&region.end),
+            text::format_bound(&region.start),
+            text::format_bound(&region.end),
             region.peers_line(),
             format!("{}.{}", region.epoch.version, region.epoch.conf_ver),
             output::format_size(region.approximate_size),
@@ -223,22 +226,6 @@ fn show(output: Output, region: &Region) {
     match output {
         Output::Json => output::print_json(region),
         Output::Table => print(output, std::slice::from_ref(region)),
-    }
-}
-
-fn format_bound(key: &[u8]) -> String {
-    if key.is_empty() {
-        return "-".to_owned();
-    }
-    match (
-        tinykv_keys::edge_name(key),
-        tinykv_keys::memcomparable::decode(key),
-    ) {
-        (Some(name), _) => name.to_owned(),
-        (None, Some(user_key)) => {
-            format!("<txn> {}", text::truncate_key(&text::escaped(&user_key)))
-        }
-        (None, None) => text::truncate_key(&text::escaped(key)),
     }
 }
 

@@ -7,9 +7,8 @@ use tinykv_backup::manifest::format_time;
 use tinykv_placement::rebuild::Plan;
 use tinykv_placement::timestamps::LOGICAL_BITS;
 
-use super::super::recover::format_range;
 use crate::output::format_count;
-use crate::text::escaped;
+use crate::text::KeyRange;
 
 /// The output of the command.
 #[derive(Debug, Serialize)]
@@ -87,7 +86,7 @@ fn losses(plan: &Plan) -> Vec<String> {
         ));
     }
     for (start, end) in plan.state.routes().gaps() {
-        let keys = format_range(&escaped(start), &escaped(end));
+        let keys = KeyRange::new(start, end);
         losses.push(format!("the region of {keys}, until a store reports it"));
     }
     if plan.uses_wall_clocks {
