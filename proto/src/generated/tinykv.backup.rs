@@ -10,7 +10,7 @@ pub struct Manifest {
     /// The raw keys of all regions were captured at the same instant.
     #[prost(bool, tag = "3")]
     pub is_one_moment: bool,
-    /// In key order, without a gap.
+    /// In key order. From format 3, a gap is a range that a partial backup lacks.
     #[prost(message, repeated, tag = "4")]
     pub parts: ::prost::alloc::vec::Vec<Part>,
     /// Total size of the files that this backup added, in bytes.
@@ -108,11 +108,14 @@ pub struct StartRequest {
     pub with_users: bool,
     #[prost(bool, tag = "15")]
     pub with_settings: bool,
+    /// Leaves out the keys that have no region, no majority or no good replica.
+    #[prost(bool, tag = "16")]
+    pub skips_unavailable: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {}
 /// The progress of a backup.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Progress {
     /// Empty if this process has started no backup.
     #[prost(string, tag = "1")]
@@ -146,6 +149,9 @@ pub struct Progress {
     /// The reason the backup failed.
     #[prost(string, tag = "13")]
     pub error: ::prost::alloc::string::String,
+    /// The ranges that a finished partial backup lacks, as parts without files.
+    #[prost(message, repeated, tag = "14")]
+    pub missing: ::prost::alloc::vec::Vec<Part>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExportRegionRequest {

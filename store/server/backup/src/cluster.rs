@@ -47,6 +47,8 @@ pub(crate) struct Region {
     pub(crate) leader: metapb::Peer,
     /// Estimated size in bytes; at least 1.
     pub(crate) size: u64,
+    /// Whether it has no majority, or only damaged replicas.
+    pub(crate) is_unavailable: bool,
 }
 
 impl Region {
@@ -122,7 +124,10 @@ impl Cluster {
     /// Like `start`, but without retries.
     pub async fn start_once(&self, request: &StartRequest) -> Result<(u64, Progress), Error> {
         let regions = self.refresh().await?;
-        let store = regions.first().map_or(0, |it| it.leader.store_id);
+        let first = regions
+            .iter()
+            .find(|it| !(request.skips_unavailable && it.is_unavailable));
+        let store = first.map_or(0, |it| it.leader.store_id);
         let answer = self.store(store)?.start(request.clone()).await;
         Ok((store, into_message(store, answer)?))
     }
@@ -159,6 +164,7 @@ impl Cluster {
                 meta: it.region.unwrap_or_default(),
                 leader: it.leader.unwrap_or_default(),
                 size: it.approximate_size.max(1),
+                is_unavailable: it.is_unavailable,
             });
             // Skip a region that merged between two pages, because it would overlap the previous
             // one.

@@ -74,6 +74,7 @@ impl ClusterSnapshot {
                     meta,
                     leader,
                     size: at.map_or(1, |at| known[at].size),
+                    is_unavailable: false,
                 });
             }
         }

@@ -13,6 +13,7 @@ use tinykv_client::Timestamp;
 use tinykv_keys::Bounds;
 use tinykv_proto::backup::{ExportRegionRequest, Manifest, Part, Progress, StartRequest, Step};
 use tinykv_proto::pdpb::{TsoRequest, UpdateServiceGcSafePointRequest};
+use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Region, RetryPolicy, no_leader, with_long_timeout, with_retries};
 use crate::lock::Holder;
@@ -28,6 +29,9 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(15);
 /// blocks collection.
 const HOLD_TTL_S: i64 = 300;
 
+/// Time for which a partial backup waits for unavailable keys. It outlasts an election or a split.
+const SKIP_DELAY: Duration = Duration::from_secs(5);
+
 /// A request to export one range of a region.
 type Task = (Region, ExportRegionRequest);
 
@@ -40,6 +44,7 @@ pub struct Job {
     cluster: Arc<Cluster>,
     place: Location,
     timestamp: u64,
+    skips_unavailable: bool,
     manifest: Mutex<Manifest>,
     progress: Mutex<Progress>,
 }
@@ -47,6 +52,11 @@ pub struct Job {
 impl Job {
     /// Claims the backup location and allocates the backup's timestamp.
     pub async fn new(cluster: Arc<Cluster>, request: &StartRequest) -> Result<Job, Error> {
+        if request.skips_unavailable && request.is_one_moment {
+            return Err(Error::Refused(
+                "a backup of one moment needs all regions".to_owned(),
+            ));
+        }
         let place = Location::open(&request.url)?;
         let drawn = cluster
             .link
@@ -77,6 +87,7 @@ impl Job {
             cluster,
             place,
             timestamp,
+            skips_unavailable: request.skips_unavailable,
             manifest: manifest.into(),
             progress: progress.into(),
         })
@@ -126,6 +137,16 @@ impl Job {
             self.save().await;
             return exported;
         }
+        let part = |gap: Bounds<'_>| Part {
+            start_key: Bytes::copy_from_slice(gap.start),
+            end_key: Bytes::copy_from_slice(gap.end),
+            ..Part::default()
+        };
+        let missing = manifest::missing(&self.manifest.lock())
+            .into_iter()
+            .map(part)
+            .collect();
+        self.progress.lock().missing = missing;
         with_retries(|| self.place.with_lock(Holder::Backup, self.finish())).await
     }
 
@@ -183,12 +204,17 @@ impl Job {
         moment: &ClusterSnapshot,
         reusable: &ReusableParts,
     ) -> Result<(), Error> {
-        let mut patience = RetryPolicy::default();
+        let (mut patience, mut skip_at) = (RetryPolicy::default(), None);
         loop {
             let done = self.progress().regions_done;
             let Err(error) = self.export_round(moment, reusable).await else {
                 return Ok(());
             };
+            if !self.skips_unavailable || self.lacks_available_keys() {
+                skip_at = None;
+            } else if Instant::now() >= *skip_at.get_or_insert(Instant::now() + SKIP_DELAY) {
+                return Ok(());
+            }
             if self.progress().regions_done > done {
                 patience = RetryPolicy::default();
             } else {
@@ -219,22 +245,34 @@ impl Job {
             Ok::<_, Error>(None)
         };
         let errors = try_join_all(tasks.into_values().map(work)).await?;
-        match gaps(&self.manifest.lock()).is_empty() {
-            true => Ok(()),
-            false => Err(errors
+        if !manifest::missing(&self.manifest.lock()).is_empty() {
+            return Err(errors
                 .into_iter()
                 .flatten()
                 .next()
-                .unwrap_or_else(no_leader)),
+                .unwrap_or_else(no_leader));
         }
+        Ok(())
+    }
+
+    /// Returns whether a range is missing that its region could export.
+    fn lacks_available_keys(&self) -> bool {
+        let (manifest, regions) = (self.manifest.lock(), self.cluster.regions());
+        let missing = manifest::missing(&manifest);
+        let mut available = regions.iter().filter(|it| !it.is_unavailable);
+        regions.is_empty()
+            || available.any(|region| missing.iter().any(|it| it.overlaps(&region.bounds())))
     }
 
     /// Returns the missing ranges, grouped by the leader's store.
     fn tasks(&self, regions: &[Region], moment: &ClusterSnapshot) -> BTreeMap<u64, Vec<Task>> {
         let (manifest, mut progress) = (self.manifest.lock(), self.progress.lock());
         (progress.regions, progress.bytes) = (progress.regions_done, progress.bytes_done);
-        let (gaps, mut tasks) = (gaps(&manifest), BTreeMap::<_, Vec<_>>::new());
-        for region in regions {
+        let (gaps, mut tasks) = (manifest::missing(&manifest), BTreeMap::<_, Vec<_>>::new());
+        for region in regions
+            .iter()
+            .filter(|it| !(self.skips_unavailable && it.is_unavailable))
+        {
             for gap in gaps.iter().filter(|gap| gap.overlaps(&region.bounds())) {
                 let range = gap.intersection(&region.bounds());
                 let request = ExportRegionRequest {
@@ -317,13 +355,4 @@ impl Job {
             tracing::warn!("the backup's hold on garbage collection is not updated: {error}");
         }
     }
-}
-
-fn gaps(manifest: &Manifest) -> Vec<Bounds<'_>> {
-    manifest::gaps(
-        manifest
-            .parts
-            .iter()
-            .map(|part| Bounds::new(&part.start_key, &part.end_key)),
-    )
 }

@@ -27,7 +27,9 @@ impl Location {
             let at_ms = Timestamp(backup.timestamp).unix_ms();
             if manifest::files(&backup).any(|it| damaged.contains(&it.sha256)) {
                 loss.lost_ms.push(at_ms);
-            } else if backup.cluster_id == link.cluster_id() {
+            } else if backup.cluster_id == link.cluster_id()
+                && manifest::missing(&backup).is_empty()
+            {
                 loss.completed_ms = loss.completed_ms.max(at_ms);
                 if verified.contains(&id) {
                     loss.verified_ms = loss.verified_ms.max(at_ms);

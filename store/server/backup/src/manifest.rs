@@ -11,8 +11,10 @@ use tinykv_proto::backup::{Family, File, Manifest};
 use crate::Error;
 use crate::file::sha256;
 
-/// The newest format, which adds collections.
-const FORMAT: u32 = 2;
+/// The format of a backup with collections.
+const COLLECTIONS_FORMAT: u32 = 2;
+/// The newest format: that of a partial backup, which older releases must not take for a whole one.
+const FORMAT: u32 = 3;
 
 /// Returns the id of the backup at `timestamp`, such as `20261225T083420.123Z`. Ids sort by time.
 pub fn id(timestamp: u64) -> String {
@@ -30,10 +32,26 @@ pub fn files(manifest: &Manifest) -> impl Iterator<Item = &File> {
     manifest.parts.iter().flat_map(|part| &part.files)
 }
 
+/// Returns the ranges of routing keys that a partial or unfinished backup lacks.
+pub fn missing(manifest: &Manifest) -> Vec<Bounds<'_>> {
+    gaps(
+        manifest
+            .parts
+            .iter()
+            .map(|part| Bounds::new(&part.start_key, &part.end_key)),
+    )
+}
+
 pub(crate) fn encode(manifest: &Manifest) -> Bytes {
     let body = manifest.encode_to_vec();
     let has_collections = files(manifest).any(|it| it.family() == Family::Collections);
-    let format = if has_collections { FORMAT } else { 1 };
+    let format = if !missing(manifest).is_empty() {
+        FORMAT
+    } else if has_collections {
+        COLLECTIONS_FORMAT
+    } else {
+        1
+    };
     [
         format!("tinykv backup {format} {}\n", sha256(&body)).into_bytes(),
         body,

@@ -32,7 +32,7 @@ impl Location {
         let ids = self.backup_ids().await?;
         let backups = match removal {
             Removal::Named(named) => named.clone(),
-            Removal::AllBut(count) => ids[..ids.len().saturating_sub(count.get())].to_vec(),
+            Removal::AllBut(count) => ids[..self.first_kept(&ids, *count).await?].to_vec(),
         };
         if let Some(unknown) = backups.iter().find(|id| !ids.contains(id)) {
             return Err(self.unknown_backup(unknown));
@@ -50,6 +50,18 @@ impl Location {
             files: files.into_keys().collect(),
             bytes,
         })
+    }
+
+    /// Returns the position from which `ids` has `count` whole backups. A partial one displaces none.
+    async fn first_kept(&self, ids: &[String], count: NonZeroUsize) -> Result<usize, Error> {
+        let mut left = count.get();
+        for (position, id) in ids.iter().enumerate().rev() {
+            left -= usize::from(manifest::missing(&self.manifest(Some(id)).await?).is_empty());
+            if left == 0 {
+                return Ok(position);
+            }
+        }
+        Ok(0)
     }
 
     /// Executes a removal. If it is interrupted, the next removal completes it.

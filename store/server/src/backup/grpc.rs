@@ -80,6 +80,7 @@ impl Backups {
                 && let Ok(turn) = Arc::clone(&self.backup_slot).try_acquire_owned()
             {
                 let request = StartRequest {
+                    skips_unavailable: false,
                     url: schedule.url,
                     is_one_moment: schedule.is_one_moment,
                     only_checks: false,
@@ -120,6 +121,10 @@ impl Backups {
 
     async fn run(&self, job: &Job, keep: Option<NonZeroUsize>) -> Result<(), Error> {
         let (url, outcome) = (job.progress().url, job.run().await);
+        // `status` counts only whole backups.
+        if outcome.is_ok() && !job.progress().missing.is_empty() {
+            return outcome;
+        }
         let removed = match (&outcome, keep) {
             (Ok(()), Some(keep)) => self.remove_old(&url, keep).await,
             _ => Ok(()),

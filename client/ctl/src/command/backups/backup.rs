@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, Output, format_count, format_size};
 use crate::status::describe_parts;
-use crate::text::{escaped, truncate_key};
+use crate::text::{KeyRange, escaped, truncate_key};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum BackupCommand {
@@ -91,6 +91,8 @@ struct Summary {
     is_verified: bool,
     /// Whether one of the backup's files was found damaged and has not been rewritten since.
     is_damaged: bool,
+    /// The ranges that a partial backup lacks.
+    missing: Vec<KeyRange>,
 }
 
 impl BackupCommand {
@@ -187,9 +189,27 @@ impl Summary {
                 .any(|it| !it.settings.is_empty()),
             is_verified: verified.contains(&id) && !is_damaged,
             is_damaged,
+            missing: missing_ranges(backup),
             id,
         }
     }
+}
+
+/// Returns the ranges that a partial backup lacks.
+pub(super) fn missing_ranges(backup: &Manifest) -> Vec<KeyRange> {
+    manifest::missing(backup)
+        .iter()
+        .map(|it| KeyRange::new(it.start, it.end))
+        .collect()
+}
+
+/// Returns a line for each missing range, each after a line break.
+pub(super) fn describe_missing(missing: &[KeyRange]) -> String {
+    missing
+        .iter()
+        .map(|keys| format!("\nit lacks the {keys}"))
+        .collect::<Vec<_>>()
+        .concat()
 }
 
 async fn list(place: &Location, global: &Global) -> Result<(), Failure> {
@@ -289,4 +309,14 @@ fn print(output: Output, summaries: &[Summary]) {
             ]
         },
     );
+    for it in summaries
+        .iter()
+        .filter(|it| output == Output::Table && !it.missing.is_empty())
+    {
+        output::print_line(&format!(
+            "backup {} is partial:{}",
+            it.id,
+            describe_missing(&it.missing)
+        ));
+    }
 }

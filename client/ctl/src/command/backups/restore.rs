@@ -4,7 +4,7 @@ use serde_json::json;
 use tinykv_backup::{Cluster, Pass, Restore, manifest};
 use tinykv_proto::backup::Tally;
 
-use super::backup::{BackupSelector, with_read_protection};
+use super::backup::{BackupSelector, describe_missing, missing_ranges, with_read_protection};
 use super::configuration::Parts;
 use crate::failure::Failure;
 use crate::global::Global;
@@ -77,9 +77,12 @@ impl RestoreCommand {
             format_count(keys, "key"),
             format_size(bytes)
         );
+        let missing = missing_ranges(restore.manifest);
+        let plan = plan + &describe_missing(&missing);
         let plan = [&[plan], &configuration.changes[..]].concat().join("\n");
         let outcome = json!({
             "id": id, "keys": keys, "bytes": bytes, "new": new, "overwritten": different, "equal": equal,
+            "missing": missing,
             "expired": expired, "dry_run": self.dry_run, "configuration_changes": configuration.changes,
         });
         if self.dry_run {

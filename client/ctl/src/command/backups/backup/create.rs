@@ -11,12 +11,13 @@ use tinykv_proto::placement::{BackupSchedule, BackupsRequest};
 use tokio::time::{Instant, sleep};
 
 use super::super::configuration::Parts;
-use super::Url;
+use super::{Url, describe_missing};
 use crate::failure::Failure;
 use crate::global::Global;
 use crate::output::{self, format_count, format_size};
 use crate::progress::Progress;
 use crate::status::Backups;
+use crate::text::KeyRange;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -30,6 +31,9 @@ pub(crate) struct Create {
     one_moment: bool,
     #[command(flatten)]
     parts: Parts,
+    /// Leave out the keys whose region has no majority or no good replica, and name them
+    #[arg(long, conflicts_with = "one_moment")]
+    skip_unavailable: bool,
     /// Wait until the backup is complete and show the progress
     #[arg(long)]
     wait: bool,
@@ -68,6 +72,7 @@ impl Create {
             with_users: self.parts.with_users,
             with_settings: self.parts.with_settings,
             only_checks: false,
+            skips_unavailable: self.skip_unavailable,
         };
         let (store, pb::Progress { id, .. }) = cluster.start(&request).await?;
         if !self.wait {
@@ -81,18 +86,30 @@ impl Create {
         let bar = Progress::new(Some(0));
         let watched = follow_progress(&cluster, store, &id, &bar, global.timeout).await;
         let (seconds, done) = (bar.finish().as_secs_f64(), watched?);
+        let missing: Vec<_> = done
+            .missing
+            .iter()
+            .map(|it| KeyRange::new(&it.start_key, &it.end_key))
+            .collect();
         let outcome = json!({
+            "missing": missing,
             "id": id, "url": url, "store_id": store, "keys": done.keys, "regions": done.regions,
             "regions_unchanged": done.regions_unchanged, "written_bytes": done.written_bytes,
             "pause_us": done.pause_us, "seconds": seconds,
         });
         let sentence = format!(
-            "backup {id} is complete: {} in {} regions, {} of them unchanged; wrote {} in \
-             {seconds:.1} s",
+            "backup {id} is {}: {} in {} regions, {} of them unchanged; wrote {} in \
+             {seconds:.1} s{}",
+            if missing.is_empty() {
+                "complete"
+            } else {
+                "partial"
+            },
             format_count(done.keys, "key"),
             done.regions,
             done.regions_unchanged,
-            format_size(done.written_bytes)
+            format_size(done.written_bytes),
+            describe_missing(&missing)
         );
         global.show(&outcome, &sentence);
         Ok(())

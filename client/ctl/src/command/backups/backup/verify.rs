@@ -68,13 +68,15 @@ async fn verify(place: &Location, backup: &Manifest, global: &Global) -> Result<
         }
     }
     let checksum = format!("{checksum:016x}");
+    let missing = super::missing_ranges(backup);
     let sentence = format!(
-        "backup {id} restores: {} ({} expired), {}, checksum {checksum}",
+        "backup {id} restores: {} ({} expired), {}, checksum {checksum}{}",
         format_count(keys, "key"),
         found.expired,
-        format_size(found.bytes)
+        format_size(found.bytes),
+        super::describe_missing(&missing)
     );
-    global.show(&json!({"id": id, "keys": keys, "expired": found.expired, "bytes": found.bytes, "checksum": checksum}), &sentence);
+    global.show(&json!({"id": id, "keys": keys, "expired": found.expired, "bytes": found.bytes, "checksum": checksum, "missing": missing}), &sentence);
     Ok(())
 }
 
