@@ -121,7 +121,7 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         credentials,
     ));
     let is_new = dir.identity().is_none();
-    if is_new && !join::create_identity(&mut dir, &placement, &stop).await? {
+    if is_new && !join::create_identity(&mut dir, &placement, &settings, &stop).await? {
         return Ok(());
     }
     let identity = dir.identity().expect("established before");

@@ -4,6 +4,7 @@
 //! Each call is a single attempt. [`Placement::retry`] retries a call that must succeed.
 
 mod address_book;
+mod first_cluster;
 mod known_addresses;
 mod policy;
 mod stores;
@@ -77,10 +78,14 @@ impl Placement {
         *self.starts.lock() = starts;
     }
 
-    /// Returns the id of the cluster that placement manages.
-    pub async fn cluster_id(&self) -> Result<u64, CallError> {
-        self.link.leader().await?;
-        Ok(self.link.cluster_id())
+    /// Chooses the cluster of a new store among the members at `addresses`, and returns its id.
+    pub async fn choose_cluster(&self, addresses: &[Address]) -> Result<u64, CallError> {
+        let cluster_id = first_cluster::ask(addresses, self.credentials()).await?;
+        self.link.set_sender(pdpb::RequestHeader {
+            cluster_id,
+            ..pdpb::RequestHeader::default()
+        });
+        Ok(cluster_id)
     }
 
     /// Allocates `count` unused ids.

@@ -30,9 +30,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) async fn create_identity(
     dir: &mut DataDir,
     placement: &Placement,
+    settings: &Settings,
     stop: &Stop,
 ) -> Result<bool, Failure> {
-    let Some(cluster_id) = placement.retry(stop, || placement.cluster_id()).await else {
+    let Some(cluster_id) = placement
+        .retry(stop, || placement.choose_cluster(&settings.placement))
+        .await
+    else {
         return Ok(false);
     };
     let cluster_id = cluster_id.map_err(call_failure)?;
