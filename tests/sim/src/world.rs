@@ -4,6 +4,7 @@ mod admin_call;
 mod bootstrap;
 mod clients;
 mod convergence;
+mod creation;
 mod drill;
 mod faults;
 mod focus;
@@ -21,8 +22,7 @@ mod wipes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tinykv_env::{CrashMode, Prng};
-use tinykv_machine::apply::StoreMachine;
+use tinykv_env::CrashMode;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{Event, Heartbeat, SnapshotSend, StoreId};
 
@@ -30,25 +30,20 @@ use tinykv_checker::{self as checker, Operation, Violation};
 
 use super::Outcome;
 use super::addresses::Listener;
-use super::client::{Client, Packet, ReplicaChoice};
+use super::client::{Client, Packet};
 use super::event::{Context, SimEvent};
 use super::faults::Plan;
-use super::feeds::Source;
-use super::host::{DataLossFault, Host, HostError, Work};
-use super::network::{Conditions, Network};
-use super::observed_machine::ObservedMachine;
+use super::host::{DataLossFault, HostError, Work};
 use super::placement::{Contacts, Member};
 use super::process::{AnyHost, Process};
 use super::setup::Setup;
-use super::store::{FIRST_STORE, Store, store_id};
+use super::store::{FIRST_STORE, Store};
 use super::transactions::Bank;
-use super::units::{self, UnitSettings};
-use super::workload::{self, Keys, Workload};
+use super::workload::Workload;
 
 use self::bootstrap::{BootstrapState, Ids};
 use self::convergence::{LIVENESS_LIMIT, LivenessPhase};
 use self::drill::Drill;
-use self::focus::Focus;
 use self::members::Newcomer;
 use self::network_drill::NetworkDrill;
 use self::rebuild::RebuildPhase;
@@ -116,158 +111,6 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, setup: &Setup, keep_trace: bool) -> World {
-        let mut random = Prng::new(seed);
-        let mut size = Size::generate(setup.profile, &mut random);
-        let drill = Drill::for_seed(seed, setup, &mut random);
-        let network_drill = NetworkDrill::of(seed, setup);
-        let rot_drill = RotDrill::of(seed, setup);
-        let is_drill = drill.is_some() || rot_drill.is_some() || network_drill.is_some();
-        let setup = &if is_drill {
-            Drill::without_other_faults(setup)
-        } else {
-            rebuild::restrict_faults(seed, setup)
-        };
-        let mut weather = Conditions::generate(&mut random).restricted_to(setup);
-        if is_drill {
-            size.members = network_drill
-                .as_ref()
-                .map_or(size.members, NetworkDrill::members);
-            (size.stores, weather) = (3, Conditions::HEALTHY);
-        }
-        size = rot_drill.as_ref().map_or(size, |drill| drill.resize(size));
-        let focus = Focus::of(seed, setup.profile);
-        if let Some(focus) = focus {
-            (size, weather) = (focus.resize(size), Conditions::HEALTHY);
-        }
-        let has_units = focus::has_units(seed, setup.profile);
-        let rebuild = RebuildPhase::of(seed, setup);
-        if has_units || focus::has_only_feeds(seed, setup.profile) || rebuild.is_some() {
-            size = size.with_placement();
-        }
-        let member_ids: Vec<StoreId> = (1..=size.members).map(StoreId).collect();
-        let count = size.stores;
-        let stores: Vec<Store> = (0..count)
-            .map(|index| store_host(index, &size, focus, setup, &mut random))
-            .map(|host| match network_drill {
-                Some(_) => host.with_large_log(),
-                None => host,
-            })
-            .map(|host| Store::new(host, Contacts::new(member_ids.clone())))
-            .collect();
-        let members = founders(&member_ids, setup, &mut random);
-        let kinds = Keys::generate(size.keys_multiplier, &mut random);
-        let keys = kinds.all();
-        let (fewest, most) = setup.profile.clients();
-        let mut clients: Vec<Client> = (0..random.between(fewest, most) as usize)
-            .map(|id| Client::new(id, keys.clone(), random.fork()))
-            .collect();
-        let most = setup
-            .clients
-            .map_or(usize::MAX, |most| most.max(1) as usize);
-        clients.truncate(most);
-        let has_bank = !members.is_empty() && !is_drill && random.chance(2);
-        let mut new_bank = || Bank::new(clients.len(), keys.clone(), random.fork());
-        let bank = match focus {
-            Some(Focus::CommitAfterMerge) => Some(new_bank().only_region_races()),
-            _ => has_bank.then(new_bank),
-        };
-        let mut workload = workload::generate(&kinds, clients.len(), &mut random);
-        if bank.is_some() {
-            workload.allow_transactions();
-        }
-        let plan = match focus {
-            Some(focus) => Plan::frequent(focus.faults(), random.fork()),
-            None => Plan::generate(random.fork()),
-        };
-        let world = World {
-            context: Context::new(Network::new(Conditions::HEALTHY), random, keep_trace),
-            ids: Ids::after(FIRST_STORE + count as u64),
-            bootstrap: BootstrapState::new(weather),
-            setup: setup.clone(),
-            size,
-            removals: BTreeMap::new(),
-            faults_due: 0,
-            faults_left: u64::MAX,
-            stores,
-            members,
-            newcomers: Vec::new(),
-            removals_of_members: Vec::new(),
-            contacts: vec![Contacts::new(member_ids); clients.len() + 1],
-            clients,
-            bank,
-            workload,
-            plan,
-            drill,
-            network_drill,
-            has_wipes: focus == Some(Focus::Wipes),
-            rebuild,
-            rot_drill: None,
-            vanished: BTreeSet::new(),
-            keys,
-            history: Vec::new(),
-            last_writes: 0,
-            safety_until: BOOTSTRAP_TIMEOUT,
-            healed: None,
-        };
-        let world = if has_units { world.with_units() } else { world };
-        world
-            .with_feeds(seed)
-            .with_replica_reads(seed)
-            .with_rot(rot_drill)
-    }
-
-    /// Lets the clients read at followers if the seed does. Without placement, the cluster version is too
-    /// low for that.
-    fn with_replica_reads(mut self, seed: u64) -> World {
-        if focus::reads_at_followers(seed) && !self.members.is_empty() {
-            let mut random = Prng::new(!seed);
-            for client in &mut self.clients {
-                client.replicas = ReplicaChoice::new(random.fork());
-            }
-            if let Some(bank) = &self.bank {
-                bank.set_replicas(ReplicaChoice::new(random));
-            }
-        }
-        self
-    }
-
-    /// Adds watchers if the seed has any. Their writers may replace all other clients.
-    fn with_feeds(mut self, seed: u64) -> World {
-        let random = &mut self.context.random;
-        let source = if focus::has_only_feeds(seed, self.setup.profile) {
-            self.clients.clear();
-            self.bank = Some(Bank::new(0, Vec::new(), random.fork()));
-            Source::Writers
-        } else if !focus::may_add_watchers(seed) {
-            return self;
-        } else if self.context.units.is_some() {
-            Source::Units
-        } else {
-            Source::Clients
-        };
-        if let Some(bank) = &mut self.bank {
-            self.context.feeds = Some(bank.add_feeds(self.keys.clone(), source, random));
-            for store in &mut self.stores {
-                store.host.config.observe_writes = true;
-            }
-        }
-        self
-    }
-
-    /// Replaces all clients and their keys with those of [`units`].
-    fn with_units(mut self) -> World {
-        let random = &mut self.context.random;
-        self.context.units = Some(UnitSettings::generate(random));
-        self.clients.clear();
-        for store in &mut self.stores {
-            store.host.config.observe_writes = true;
-        }
-        self.keys = units::KEYS.map(str::to_owned).into();
-        self.bank = Some(Bank::new(0, Vec::new(), random.fork()).only_units());
-        self
-    }
-
     /// Runs the seed from the bootstrap to the final checks. Returns the first violation, if any.
     pub(super) fn run(&mut self) -> Option<String> {
         self.run_events().err().or_else(|| self.check_run().err())
@@ -558,40 +401,6 @@ impl World {
         };
         (process, &mut self.context)
     }
-}
-
-fn founders(ids: &[StoreId], setup: &Setup, random: &mut Prng) -> Vec<Member> {
-    let hosts = ids
-        .iter()
-        .map(|id| Host::new(*id, random).restricted_to(setup));
-    hosts.map(|host| Member::founder(host, ids)).collect()
-}
-
-fn store_host(
-    index: usize,
-    size: &Size,
-    focus: Option<Focus>,
-    setup: &Setup,
-    random: &mut Prng,
-) -> Host<ObservedMachine<StoreMachine>> {
-    let mut host = Host::new(store_id(index), random);
-    if focus == Some(Focus::SnapshotAfterSplit) {
-        host.provoke_snapshots();
-    }
-    if focus == Some(Focus::LaggingFollower) && index == 0 {
-        // Slow enough to trail a split, and fast enough to be waited for.
-        host.computer.sync_time = Duration::from_millis(random.between(6, 20));
-    }
-    let mut host = host.restricted_to(setup);
-    if setup.allows("sleep") {
-        host.config.hibernate_after_ticks = size.hibernate_after;
-    }
-    host.withholds_one_in = size.withholds_one_in;
-    if setup.allows("shards") {
-        host.shard_count = size.shards;
-    }
-    host.supports_from = size.supports_from.filter(|_| setup.allows("support"));
-    host
 }
 
 fn index_of(store: StoreId) -> usize {

@@ -12,7 +12,8 @@ use tinykv_replica::{PeerRole, Region, StoreId};
 use super::super::event::SimEvent;
 use super::super::placement::{Contacts, GROUP};
 use super::super::store::{Store, store_id};
-use super::{World, store_host};
+use super::World;
+use super::creation::store_host;
 
 /// The interval between checks of the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
