@@ -52,7 +52,8 @@ impl Addresses {
     /// Adds a store, which knows only those that have joined before it.
     pub(super) fn join(&mut self, store: StoreId) {
         self.listen(store, address(store));
-        self.look_up(store);
+        self.saved.insert(store, self.current.clone());
+        self.load(store);
     }
 
     /// Adds a store at the address of the stopped store `old`.

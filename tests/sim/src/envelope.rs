@@ -15,11 +15,12 @@ use tinykv_node::transport::{
     check_stream_message, decode_messages, decode_snapshot_header, destination_of, encode_messages,
     encode_snapshot_header, frame_payload,
 };
-use tinykv_process::identity::{Identity, Role, STARTS_MAX, Start, StartHistory};
+use tinykv_process::identity::Identity;
 use tinykv_proto::peer::{Frame, Hello};
 use tinykv_replica::{PeerMessage, StoreId};
 
 use super::addresses::Listener;
+use super::identities::Identities;
 use super::placement::GROUP;
 
 /// The ids of the simulated cluster and of a foreign one.
@@ -30,8 +31,8 @@ pub(super) const FOREIGN_CLUSTER: u64 = 8;
 #[derive(Clone, Debug)]
 pub(super) struct Envelope {
     pub(super) to: StoreId,
-    /// The role of both the sender and the receiver.
-    role: Role,
+    /// The lifetime of the sending process.
+    pub(super) life: u64,
     hello: Arc<Hello>,
     frame: Frame,
 }
@@ -40,18 +41,22 @@ pub(super) struct Envelope {
 /// its sender restarts.
 #[derive(Debug, Default)]
 pub(super) struct HelloCache {
-    cached: BTreeMap<(StoreId, StoreId), Arc<Hello>>,
+    cached: BTreeMap<(StoreId, StoreId), (u64, Arc<Hello>)>,
 }
 
 impl HelloCache {
-    fn of(&mut self, message: &PeerMessage, (life, address): (u64, &str)) -> Arc<Hello> {
+    fn of(
+        &mut self,
+        message: &PeerMessage,
+        (life, address): (u64, &str),
+        identities: &Identities,
+    ) -> Arc<Hello> {
         let ends = (message.from.store, message.to.store);
-        let known = self.cached.get(&ends);
-        if let Some(known) = known.filter(|known| known.from_start_number == life) {
+        if let Some((_, known)) = self.cached.get(&ends).filter(|known| known.0 == life) {
             return Arc::clone(known);
         }
-        let hello = Arc::new(hello(message, life, address));
-        self.cached.insert(ends, Arc::clone(&hello));
+        let hello = Arc::new(hello(message, address, identities));
+        self.cached.insert(ends, (life, Arc::clone(&hello)));
         hello
     }
 }
@@ -66,8 +71,8 @@ pub(super) enum OpenResult {
         /// The sender's address, if it had to introduce itself.
         introduced: Option<Destination>,
     },
-    /// The envelope was rejected. Holds the name of the probe to count.
-    Refused(&'static str),
+    /// The envelope was rejected.
+    Refused(Rejection),
 }
 
 impl Envelope {
@@ -76,12 +81,13 @@ impl Envelope {
         message: &PeerMessage,
         sender: (u64, &str),
         hellos: &mut HelloCache,
+        identities: &Identities,
     ) -> Envelope {
         let payload = encode_messages(std::slice::from_ref(message));
         Envelope {
             to: message.to.store,
-            role: role(message),
-            hello: hellos.of(message, sender),
+            life: sender.0,
+            hello: hellos.of(message, sender, identities),
             frame: frame_payload(payload),
         }
     }
@@ -125,20 +131,19 @@ impl Envelope {
     pub(super) fn open(
         &self,
         roster: &StoreRegistry,
-        life: u64,
+        here: &Identity,
         registered: Option<&Destination>,
     ) -> OpenResult {
-        let here = identity(self.to, self.role, life);
-        let (guest, restarted) = match roster.admit(&here, &self.hello, registered) {
+        let (guest, restarted) = match roster.admit(here, &self.hello, registered) {
             Ok(HelloOutcome::Known(guest)) => (guest, false),
             Ok(HelloOutcome::Restarted(guest)) => (guest, true),
-            Err(refused) => return OpenResult::Refused(refusal_probe(&refused)),
+            Err(refused) => return OpenResult::Refused(refused),
         };
         if let Err(refused) = check(&guest, &self.frame) {
-            return OpenResult::Refused(refusal_probe(&refused));
+            return OpenResult::Refused(refused);
         }
         match decode_messages(&self.frame.payload) {
-            Err(error) => OpenResult::Refused(refusal_probe(&error.into())),
+            Err(error) => OpenResult::Refused(error.into()),
             Ok(mut messages) => {
                 messages.retain(|message| check_stream_message(self.to, &guest, message).is_ok());
                 OpenResult::Messages {
@@ -157,10 +162,13 @@ pub(super) fn round_trip_snapshot_header(header: &SnapshotHeader) -> SnapshotHea
     decode_snapshot_header(&bytes).expect("what was just encoded can be decoded")
 }
 
-fn refusal_probe(refused: &Rejection) -> &'static str {
+/// Returns the name of the probe that counts a rejection.
+pub(super) fn refusal_probe(refused: &Rejection) -> &'static str {
     match refused {
         Rejection::OtherCluster { .. } => "foreign_refused",
         Rejection::Outdated { .. } | Rejection::Superseded { .. } => "outdated_start_refused",
+        Rejection::OldCopy { .. } => "old_copy_refused",
+        Rejection::Departed { .. } => "departed_store_refused",
         Rejection::OtherStore { .. } => "hello_for_another_store_refused",
         Rejection::Checksum { .. } => "broken_seal_refused",
         Rejection::Malformed(_) => "truncated_refused",
@@ -168,8 +176,10 @@ fn refusal_probe(refused: &Rejection) -> &'static str {
     }
 }
 
-fn hello(message: &PeerMessage, life: u64, address: &str) -> Hello {
-    let from = identity(message.from.store, role(message), life);
+fn hello(message: &PeerMessage, address: &str, identities: &Identities) -> Hello {
+    let (from, starts) = identities
+        .last_start(message.from.store)
+        .expect("the sender has started");
     Hello {
         version: WIRE_VERSION,
         cluster_id: from.cluster_id,
@@ -177,55 +187,13 @@ fn hello(message: &PeerMessage, life: u64, address: &str) -> Hello {
         from_incarnation: from.incarnation,
         from_start_number: from.start_number,
         to: message.to.store.0,
-        to_incarnation: incarnation(message.to.store),
-        from_address: match role(message) {
-            Role::Placement => format!("member-{}", message.from.store),
-            Role::Store => address.to_owned(),
+        to_incarnation: identities.incarnation(message.to.store).unwrap_or(0),
+        from_address: if message.group == GROUP {
+            format!("member-{}", message.from.store)
+        } else {
+            address.to_owned()
         },
-        from_starts: starts(message.from.store, life).to_proto(),
-    }
-}
-
-fn role(message: &PeerMessage) -> Role {
-    match message.group == GROUP {
-        true => Role::Placement,
-        false => Role::Store,
-    }
-}
-
-pub(super) fn identity(store: StoreId, role: Role, life: u64) -> Identity {
-    Identity {
-        role,
-        cluster_id: CLUSTER,
-        member_id: store.0,
-        incarnation: incarnation(store),
-        start_number: life,
-    }
-}
-
-/// Returns the incarnation number of a process's data directory.
-pub(super) fn incarnation(store: StoreId) -> u64 {
-    store.0 << 8
-}
-
-/// Returns the start history that a process's data directory holds in the given lifetime.
-pub(super) fn starts(store: StoreId, life: u64) -> StartHistory {
-    let earliest = life.saturating_sub(STARTS_MAX as u64 - 1).max(1);
-    let process = |number| (store.0 << 32) | number;
-    let starts = (earliest..=life).map(|number| Start {
-        number,
-        process: process(number),
-    });
-    starts.collect()
-}
-
-/// Returns the permanent destination of a process, as known to all other processes.
-pub(super) fn destination(store: StoreId) -> Destination {
-    Destination {
-        address: String::new(),
-        incarnation: Some(incarnation(store)),
-        start_number: None,
-        process: 0,
+        from_starts: starts.to_proto(),
     }
 }
 

@@ -12,6 +12,7 @@ use tinykv_node::transport::{
     heartbeat_from_proto, heartbeat_to_proto, is_backlog, read_message_from_proto,
     read_message_to_proto, split_for_control_lane,
 };
+use tinykv_proto::pdpb::RequestHeader;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Event, Heartbeat, PeerMessage, ReadMessage, SnapshotSend, StoreId};
 
@@ -21,9 +22,10 @@ use super::envelope::{Envelope, HelloCache, round_trip};
 use super::faults::Fault;
 use super::feeds::{Feeds, Source};
 use super::host::Work;
+use super::identities::Identities;
 use super::invariants::Invariants;
 use super::network::Network;
-use super::placement::{Generations, Question, Reply};
+use super::placement::{Question, Reply};
 use super::report::Report;
 use super::schedule::Schedule;
 use super::trace::Trace;
@@ -102,6 +104,10 @@ pub(super) enum SimEvent {
     Begin { client: usize },
     /// A new placement process sends a join request.
     RequestJoin { newcomer: usize },
+    /// A member with an empty directory continues its search for a group.
+    Search { at: StoreId, life: u64 },
+    /// A store learns that another refuses its directory permanently.
+    Expelled { at: StoreId, life: u64 },
     /// A fault is injected.
     Fault { kind: &'static str, fault: Fault },
     /// A stopped process restarts.
@@ -130,6 +136,8 @@ enum Lane {
 pub(super) struct PlacementCall {
     pub(super) to: StoreId,
     pub(super) from: Caller,
+    /// The header with which the sender's connection identifies it.
+    pub(super) header: RequestHeader,
     /// The sender's number for this call.
     pub(super) call: u64,
     pub(super) question: Question,
@@ -195,8 +203,7 @@ pub(super) struct Context {
     pub(super) schedule: Schedule<SimEvent>,
     pub(super) network: Network,
     pub(super) addresses: Addresses,
-    /// The generation of placement that each store follows.
-    pub(super) generations: Generations,
+    pub(super) identities: Identities,
     pub(super) random: Prng,
     pub(super) report: Report,
     pub(super) invariants: Invariants,
@@ -239,7 +246,7 @@ impl Context {
             units: None,
             feeds: None,
             backups: tinykv_backup::Location::in_memory(),
-            generations: Generations::default(),
+            identities: Identities::default(),
         }
     }
 
@@ -316,7 +323,12 @@ impl Context {
             return;
         }
         let life = self.lifetimes.get(&from).copied().unwrap_or(0);
-        let mut sealed = Envelope::seal(message, (life, self.addresses.of(from)), &mut self.hellos);
+        let mut sealed = Envelope::seal(
+            message,
+            (life, self.addresses.of(from)),
+            &mut self.hellos,
+            &self.identities,
+        );
         sealed.direct_to(listener);
         let queued = match lane {
             Lane::Data => self
@@ -469,6 +481,10 @@ impl Context {
             let asked = PlacementCall {
                 to,
                 from,
+                header: match from {
+                    Caller::Store { id, .. } => self.identities.header(id),
+                    _ => RequestHeader::default(),
+                },
                 call,
                 question: question.over_the_wire(),
             };

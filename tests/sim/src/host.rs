@@ -7,12 +7,14 @@
 mod changes;
 mod clock;
 mod computer;
+mod directory;
 mod log;
 mod outside;
 mod questions;
 mod recovery;
 mod shards;
 mod snapshot;
+mod volume;
 mod work;
 
 use std::cell::RefCell;
@@ -29,6 +31,8 @@ use tinykv_node::storage::fatal_errors::is_resource_shortage;
 use tinykv_node::storage::flushed::FlushedIndexes;
 use tinykv_node::transport::{Destination, StoreRegistry};
 use tinykv_placement::core::MemberResolver;
+use tinykv_process::failure::Failure;
+use tinykv_process::identity::DataDir;
 use tinykv_raft::{GroupId, LogIndex, PeerId, Term};
 use tinykv_replica::{
     DestroyRequest, EntryFetch, Event, Factory, LeaseCell, LogWrite, LsmReader, Outcome,
@@ -39,7 +43,6 @@ use tinykv_store::feed::Tails;
 use tinykv_store::units::Recordings;
 use tinykv_wal::{Wal, WalError, WalOptions};
 
-use super::envelope::destination;
 use super::event::Context;
 use super::invariants::ReadStart;
 use super::setup::Setup;
@@ -48,6 +51,7 @@ use super::store::FIRST_STORE;
 pub(super) use clock::Clock;
 pub(super) use computer::Computer;
 pub(super) use shards::Shards;
+pub(super) use volume::Volume;
 
 /// Delay between an event's arrival in the inbox and the shard run that processes it.
 const RUN_DELAY: Duration = Duration::from_micros(20);
@@ -65,6 +69,8 @@ pub(super) struct Host<S: StateMachine> {
     /// an earlier lifetime is ignored.
     pub(super) life: u64,
     pub(super) running: Option<ProcessState<S>>,
+    /// The data directory, while a process holds it.
+    directory: Option<DataDir>,
     pub(super) options: EngineOptions,
     pub(super) config: ShardConfig,
     /// One in this many lease renewals is withheld from readers, which must then ask the shard; 0
@@ -157,6 +163,8 @@ pub(super) enum HostError {
     SyncFailed,
     /// The process cannot start for lack of space, descriptors or memory.
     OutOfResources,
+    /// The process refuses to start on its data directory.
+    Refused(Failure),
     /// An invariant was violated.
     Violation(String),
 }
@@ -211,10 +219,13 @@ impl<S: StateMachine> Host<S> {
         config.memory_bytes_max = 4 << 10;
         config.defers_commit_notices = id.0 >= FIRST_STORE;
         config.observe = true;
+        let system = SimEnv::new(id.0);
+        system.set_capacity(Some(1 << 40));
         Host {
             id,
             computer: Computer {
                 env: SimEnv::new(random.next_u64()),
+                system,
                 clock,
                 paused_until: Duration::ZERO,
                 sync_time: Duration::from_micros(random.between(100, 3_000)),
@@ -232,6 +243,7 @@ impl<S: StateMachine> Host<S> {
             },
             life: 0,
             running: None,
+            directory: None,
             options: options(random),
             config,
             withholds_one_in: 0,
@@ -246,7 +258,12 @@ impl<S: StateMachine> Host<S> {
     pub(super) fn destination(&self, store: StoreId) -> Option<Destination> {
         match &self.resolver {
             Some(resolver) => resolver.destination(PeerId(store.0)),
-            None => Some(destination(store)),
+            None => Some(Destination {
+                address: String::new(),
+                incarnation: None,
+                start_number: None,
+                process: 0,
+            }),
         }
     }
 
@@ -283,12 +300,18 @@ impl<S: StateMachine> Host<S> {
         self.computer.clock.local(context.now())
     }
 
-    /// Starts the process and recovers its state from the disk.
+    /// Starts the process on its open directory, and recovers its state from the disk.
     pub(super) fn start(
         &mut self,
         context: &mut Context,
         factory: impl Fn() -> Factory<S>,
     ) -> Result<(), HostError> {
+        let directory = self.directory();
+        directory.check_engine().map_err(HostError::Refused)?;
+        let identity = directory.identity().expect("it was established");
+        context
+            .identities
+            .on_start(identity, directory.record().starts());
         self.life += 1;
         self.config.seed = self
             .config
@@ -316,6 +339,7 @@ impl<S: StateMachine> Host<S> {
             Some(failure) => failure,
             None => HostError::OutOfResources,
         })?;
+        self.claim_engine();
         let first = Duration::from_millis(context.random.below(50));
         context.after(first, self.id, self.life, Work::Tick);
         context.after(first, self.id, self.life, Work::Maintenance);

@@ -137,6 +137,7 @@ mod event;
 mod faults;
 mod feeds;
 mod host;
+mod identities;
 mod invariants;
 mod judge;
 mod minimize;

@@ -5,17 +5,17 @@
 mod answers;
 mod checks;
 mod contacts;
-mod generations;
 mod member;
 mod message;
 mod platform;
+mod search;
 
 use tinykv_raft::GroupId;
 
 pub(super) use contacts::Contacts;
-pub(super) use generations::Generations;
-pub(super) use member::{Member, name_of, url_of};
+pub(super) use member::{Member, url_of};
 pub(super) use message::{Question, Reply, lookup_response, request};
+pub(super) use search::{Finding, Listener};
 
 /// The id of the placement members' Raft group.
 pub(super) const GROUP: GroupId = GroupId(1);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tinykv_env::{Env, SimEnv};
+use tinykv_env::Env;
 use tinykv_replica::{Event, Outcome, StateMachine, StoreId, WaiterId};
 use tokio::sync::oneshot;
 
@@ -173,7 +173,8 @@ impl<S: StateMachine> Runtime<S> {
 }
 
 /// Sets the clocks that production code reads to those of its machine.
-pub(super) fn set_clocks<S: StateMachine>(env: &SimEnv, context: &Context, host: &Host<S>) {
+pub(super) fn set_clocks<S: StateMachine>(context: &Context, host: &Host<S>) {
+    let env = &host.computer.system;
     env.advance(host.local_time(context).saturating_sub(env.now()));
     env.set_wall_clock(Duration::from_millis(
         host.computer.clock.wall_ms(context.now()),

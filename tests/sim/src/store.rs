@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tinykv_env::SimEnv;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::storage::leader_priority::ShortageDetector;
+use tinykv_process::identity::Role;
 use tinykv_proto::metapb;
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{AdminAction, AdminRequest, Event, Region, StoreId, WaiterId};
@@ -51,8 +51,6 @@ pub(super) struct Store {
     writes: BTreeMap<WaiterId, AttemptId>,
     /// The connection to placement, if the cluster has a placement group.
     link: Arc<Link>,
-    /// The clocks for the reporting code, and a fault-free disk for the store's identity.
-    env: SimEnv,
     /// The production services, present while the process runs.
     life: Option<RunningStore>,
     is_bootstrapped: bool,
@@ -67,13 +65,10 @@ pub(super) struct Store {
 impl Store {
     /// Creates a store that reports to the given placement members.
     pub(super) fn new(host: Host<ObservedMachine<StoreMachine>>, members: Contacts) -> Store {
-        let env = SimEnv::new(host.id.0);
-        env.set_capacity(Some(1 << 40));
         Store {
             host,
             writes: BTreeMap::new(),
             link: Arc::new(Link::new(members)),
-            env,
             life: None,
             is_bootstrapped: false,
             has_left: false,
@@ -169,7 +164,7 @@ impl Store {
 
     /// Returns the running process's service for rebuilding placement.
     pub(super) fn rebuild_service(&self, context: &Context) -> Option<RebuildService> {
-        set_clocks(&self.env, context, &self.host);
+        set_clocks(context, &self.host);
         Some(RebuildService(StoreContext::clone(
             &self.life.as_ref()?.reporting,
         )))
@@ -264,11 +259,12 @@ impl Process for Store {
         self.knows_new_peers = false;
         self.shortage = shortage();
         self.reset_gc();
+        self.host.open_directory(Role::Store)?;
+        self.host.establish();
         self.host
             .start(context, || Box::new(|_| ObservedMachine(StoreMachine)))?;
         let running = self.host.running.as_ref();
-        self.life =
-            running.map(|it| RunningStore::new(&self.host, it, &self.env, &self.link, context));
+        self.life = running.map(|it| RunningStore::new(&self.host, it, &self.link, context));
         context.after(CHECK_INTERVAL, self.host.id, self.host.life, Work::Report);
         match self.is_bootstrapped {
             true => self.join(context),

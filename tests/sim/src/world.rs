@@ -14,6 +14,7 @@ mod network_drill;
 mod placement;
 mod rebuild;
 mod rot_drill;
+mod search;
 mod size;
 mod topology;
 mod transactions;
@@ -247,6 +248,8 @@ impl World {
             SimEvent::PlacementCall(asked) => self.on_placement_call(*asked)?,
             SimEvent::PlacementResponse(told) => self.on_placement_response(*told)?,
             SimEvent::RequestJoin { newcomer } => self.request_join(newcomer),
+            SimEvent::Search { at, life } => self.poll_search(at, life)?,
+            SimEvent::Expelled { at, life } => self.expel(at, life),
             SimEvent::RequestTimestamps { client } => self.request_timestamps(client),
             SimEvent::Wipe { round } => self.step_wipes(round)?,
             SimEvent::Bootstrap => self.step_bootstrap(),
@@ -353,6 +356,9 @@ impl World {
                 Ok(())
             }
             Err(HostError::Violation(what)) => Err(what),
+            Err(HostError::Refused(failure)) => {
+                Err(format!("D9: process {at} refuses to start: {failure}"))
+            }
             Err(HostError::Crashed) => {
                 self.context.report.probe("crashed_inside_an_io");
                 let mode = self.host(at).computer().crash_mode;

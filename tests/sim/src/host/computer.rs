@@ -13,7 +13,10 @@ const LOG: &str = "data/wal";
 
 /// The machine state that survives the end of a process.
 pub(crate) struct Computer {
+    /// The engine's disk.
     pub(crate) env: SimEnv,
+    /// The clocks of the code above the engine, and the disk of the small files.
+    pub(crate) system: SimEnv,
     pub(crate) clock: Clock,
     /// The time until which the process is paused.
     pub(crate) paused_until: Duration,

@@ -12,8 +12,8 @@ use tinykv_replica::{
     StoreId,
 };
 
-use super::super::envelope::{Envelope, OpenResult, round_trip_snapshot_header};
-use super::super::event::Context;
+use super::super::envelope::{Envelope, OpenResult, refusal_probe, round_trip_snapshot_header};
+use super::super::event::{Context, DISCONNECT_DELAY, SimEvent};
 use super::super::process::AnyHost;
 use super::{Computer, DataLossFault, Host, HostError, without_faults};
 
@@ -38,11 +38,12 @@ impl<S: StateMachine> AnyHost for Host<S> {
         if self.computer.sync_has_failed() && self.computer.data_loss.is_none() {
             self.computer.data_loss = Some(DataLossFault::CrashedAtFailedSync);
         }
-        self.running = None;
+        (self.running, self.directory) = (None, None);
         self.life += 1;
         self.computer.paused_until = Duration::ZERO;
         self.computer.failing_sync = None;
         self.computer.env.crash(mode);
+        self.computer.system.crash(CrashMode::DropUnsynced);
     }
 
     fn post(&mut self, context: &mut Context, event: Event) {
@@ -86,21 +87,32 @@ impl<S: StateMachine> AnyHost for Host<S> {
         };
         let log_keeps_up = !running.log_is_stuck;
         let mut registered = self.destination(envelope.from());
-        if let (Some(registered), Some(known)) = (
-            &mut registered,
-            context.addresses.known(self.id, envelope.from()),
-        ) {
-            registered.address.clone_from(known);
+        if let (Some(registered), None) = (&mut registered, &self.resolver) {
+            registered.incarnation = context.identities.incarnation(envelope.from());
+            registered.address = context
+                .addresses
+                .known(self.id, envelope.from())
+                .cloned()
+                .unwrap_or_default();
         }
-        let opened = envelope.open(&running.roster, self.life, registered.as_ref());
-        let (messages, restarted, introduced) = match opened {
-            OpenResult::Refused(why) => return context.report.probe(why),
-            OpenResult::Messages {
-                messages,
-                restarted,
-                introduced,
-            } => (messages, restarted, introduced),
-        };
+        let here = self.directory().identity().expect("it was established");
+        let (messages, restarted, introduced) =
+            match envelope.open(&running.roster, &here, registered.as_ref()) {
+                OpenResult::Refused(rejection) => {
+                    if rejection.is_final() {
+                        let (at, life) = (envelope.from(), envelope.life);
+                        context
+                            .schedule
+                            .after(DISCONNECT_DELAY, SimEvent::Expelled { at, life });
+                    }
+                    return context.report.probe(refusal_probe(&rejection));
+                }
+                OpenResult::Messages {
+                    messages,
+                    restarted,
+                    introduced,
+                } => (messages, restarted, introduced),
+            };
         match (introduced, &self.resolver) {
             (Some(destination), Some(resolver)) if registered.is_none() => {
                 context.report.probe("member_introduced_itself");

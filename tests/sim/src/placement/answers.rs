@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use tinykv_placement::core::Service;
-use tinykv_process::identity::Role;
 use tinykv_proto::pdpb::pd_server::Pd;
 use tinykv_proto::placement::members_server::Members;
 use tinykv_proto::placement::placement_server::Placement;
@@ -14,7 +13,6 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Request, Status};
 
-use super::super::envelope::{identity, starts};
 use super::super::event::Caller;
 use super::member::{TaskResult, send_result};
 use super::{Question, Reply};
@@ -34,14 +32,14 @@ impl Streams {
         &mut self,
         from: Caller,
         request: pdpb::RegionHeartbeatRequest,
-        cluster_id: u64,
+        header: pdpb::RequestHeader,
         service: Service,
         answers: mpsc::UnboundedSender<TaskResult>,
     ) -> Option<impl Future<Output = ()> + Send + use<>> {
         let Caller::Store { id, life } = from else {
             return None;
         };
-        let header = header(from, cluster_id);
+        let header = Some(header);
         let heartbeat = Ok(pdpb::RegionHeartbeatRequest { header, ..request });
         let known = self.open.get(&id).filter(|(of, _)| *of == life);
         let unsent = match known {
@@ -77,37 +75,17 @@ impl Streams {
     }
 }
 
-/// Builds the request header that identifies the sender, as its connection would.
-fn header(from: Caller, cluster_id: u64) -> Option<pdpb::RequestHeader> {
-    let (sender, process) = match from {
-        Caller::Store { id, life } => {
-            let process = starts(id, life).last().process;
-            (Some(identity(id, Role::Store, life)), process)
-        }
-        _ => (None, 0),
-    };
-    Some(pdpb::RequestHeader {
-        cluster_id,
-        sender_id: sender.map_or(0, |sender| sender.member_id),
-        sender_incarnation: sender.map_or(0, |sender| sender.incarnation),
-        sender_start: sender.map_or(0, |sender| sender.start_number),
-        sender_process: process,
-        ..pdpb::RequestHeader::default()
-    })
-}
-
 /// Calls the service and returns its response.
 pub(super) async fn answer(
     service: &Service,
     from: Caller,
-    cluster_id: u64,
+    header: pdpb::RequestHeader,
     question: Question,
 ) -> Reply {
     let was_locating = matches!(question, Question::Locate(_));
-    let header = header(from, cluster_id);
     let answered = match &from {
         Caller::Store { .. } | Caller::Client(_) => {
-            serve_request(service, from, header, question).await
+            serve_request(service, from, Some(header), question).await
         }
         _ => answer_admin(service, question).await,
     };
@@ -184,7 +162,14 @@ async fn answer_admin(service: &Service, question: Question) -> Result<Reply, St
         }
         Question::Join(it) => return Ok(Reply::Joined(call!(service.join(it)))),
         Question::Register(it) => return Ok(Reply::Registered(call!(service.register(it)))),
-        Question::Greet(it) => return Ok(Reply::Greeted(call!(service.greet(it)))),
+        Question::Greet(it) => {
+            let response = service.greet(Request::new(it)).await;
+            return Ok(response.map_or_else(
+                |it| Reply::NotGreeted(it.code()),
+                |it| Reply::Greeted(it.into_inner()),
+            ));
+        }
+        Question::Members(it) => return Ok(Reply::Members(call!(service.get_members(it)))),
         Question::Operate(it) => drop(call!(service.add_operator(it))),
         Question::Drain(it) => drop(call!(service.drain(it))),
         Question::EvictLeaders(it) => drop(call!(service.evict_leaders(it))),

@@ -2,12 +2,14 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use tinykv_env::{CrashMode, SimEnv};
+use tinykv_env::CrashMode;
 use tinykv_node::storage::leader_priority::ShortageDetector;
 use tinykv_placement::config::InitialCluster;
 use tinykv_placement::core::{
-    Core, CoreParts, KnownMembers, MemberResolver, Service, StartMode, accept, choose_start,
+    Core, CoreParts, Discovery, KnownMembers, MemberResolver, Service, StartMode, accept,
+    choose_start,
 };
 use tinykv_placement::machine::{Machine, SharedState};
 use tinykv_placement::rebuild::Plan;
@@ -20,8 +22,7 @@ use tinykv_raft::Term;
 use tinykv_replica::{AdminAction, Event, Factory, Region, StoreId};
 use tokio::sync::mpsc;
 
-use super::super::envelope::{identity, starts};
-use super::super::event::{Caller, Context, PlacementCall};
+use super::super::event::{Caller, Context, PlacementCall, SimEvent};
 use super::super::host::{Host, HostError, Work};
 use super::super::observed_machine::ObservedMachine;
 use super::super::process::{AnyHost, Process};
@@ -29,6 +30,7 @@ use super::super::runtime::{Runtime, Syscalls, set_clocks};
 use super::super::store::shortage;
 use super::answers::{Streams, answer};
 use super::platform::SimPlatform;
+use super::search::Search;
 use super::{Question, Reply};
 
 /// A process of the placement group.
@@ -36,11 +38,15 @@ pub(crate) struct Member {
     pub(crate) host: Host<ObservedMachine<Machine>>,
     /// The replicated state, as applied on this member.
     pub(crate) state: SharedState,
-    name: String,
-    /// The initial cluster that this member bootstraps, or `None` if it joined an existing one.
-    initial_cluster: Option<InitialCluster>,
-    /// The core's clocks, and a fault-free disk for the `MEMBERS` file.
-    env: SimEnv,
+    pub(crate) name: String,
+    /// The flag `--initial-cluster`, or `None` if the member is started with `--join`.
+    pub(crate) initial_cluster: Option<InitialCluster>,
+    /// The flag `--founding-delay-ms`.
+    pub(crate) founding_delay: Duration,
+    /// The search for a group, while the process runs on an empty directory.
+    pub(crate) search: Option<Search>,
+    /// Whether a member of another cluster has taken the address of this stopped one.
+    pub(crate) is_displaced: bool,
     shortage: ShortageDetector,
     pub(super) life: Option<RunningCore>,
     /// Whether the process has exited permanently.
@@ -83,26 +89,30 @@ impl Member {
         )
     }
 
-    /// Creates a member that was added under `name` and has received its join response.
+    /// Creates a member that has received its join response.
     pub(crate) fn joining(
         host: Host<ObservedMachine<Machine>>,
         name: &str,
-        told: JoinResponse,
+        listed: Option<InitialCluster>,
+        response: JoinResponse,
     ) -> Member {
-        let member = Member::new(host, name, None);
-        let known = member.known_members();
-        accept(told, (name, &address_of(name)), &known).expect("it was told whom it joins");
+        let mut member = Member::new(host, name, listed);
+        let known = member.open_directory().expect("the directory is empty");
+        accept(response, (name, &address_of(name)), &known).expect("the response names a group");
+        member.host.establish();
         member
     }
 
     /// Creates the first member of a rebuilt group.
     pub(crate) fn rebuilt(host: Host<ObservedMachine<Machine>>, plan: &Plan) -> Member {
-        let member = Member::new(host, &plan.member.name, None);
+        let mut member = Member::new(host, &plan.member.name, None);
+        let known = member.open_directory().expect("the directory is empty");
         let disk = &member.host.computer.env;
         plan.write_state(disk.shared(), Path::new("data"))
-            .and_then(|()| plan.write_group(&member.known_members(), plan.member.id.0))
+            .and_then(|()| plan.write_group(&known, plan.member.id.0))
             .expect("the disks have no faults yet");
         disk.crash(CrashMode::DropUnsynced);
+        member.host.establish();
         member
     }
 
@@ -118,40 +128,40 @@ impl Member {
     ) -> Member {
         Member {
             name: name.to_owned(),
-            env: SimEnv::new(host.id.0),
             host,
             state: SharedState::default(),
             initial_cluster: founds,
+            founding_delay: Duration::ZERO,
+            search: None,
+            is_displaced: false,
             shortage: shortage(),
             life: None,
             has_left: false,
         }
     }
 
-    fn known_members(&self) -> KnownMembers {
-        KnownMembers::open(&tinykv_process::identity::MetadataFiles::new(
-            self.env.shared(),
-            Path::new(""),
-        ))
-        .expect("nothing fails on that disk")
+    fn open_directory(&mut self) -> Result<KnownMembers, HostError> {
+        let directory = self.host.open_directory(Role::Placement)?;
+        KnownMembers::open(directory.files()).map_err(HostError::Refused)
+    }
+
+    fn begin_search(&mut self, context: &mut Context, listed: InitialCluster) {
+        self.host.life += 1;
+        let (id, life) = (self.host.id, self.host.life);
+        let discovery = Discovery::new(listed, self.founding_delay, self.host.local_time(context));
+        self.search = Some(Search::new(discovery, Caller::Member { id, life }));
+        context
+            .schedule
+            .after(Duration::ZERO, SimEvent::Search { at: id, life });
     }
 
     /// Starts the core on the recovered state.
-    fn begin_core(&mut self, context: &Context) -> Result<(), HostError> {
-        self.env.crash(CrashMode::DropUnsynced);
-        let known_members = Arc::new(self.known_members());
-        let (id, life) = (self.host.id, self.host.life);
-        let own = Some(identity(id, Role::Placement, life));
-        let start = choose_start(
-            self.initial_cluster.clone(),
-            &address_of(&self.name),
-            own,
-            known_members.joined(),
-            Path::new(""),
-        );
-        let Ok(StartMode::Resume(cluster)) = start else {
-            return Err(HostError::Violation(format!("D9: {start:?}")));
-        };
+    fn begin_core(
+        &mut self,
+        context: &Context,
+        cluster: InitialCluster,
+        known_members: Arc<KnownMembers>,
+    ) -> Result<(), HostError> {
         let resolver = Arc::new(MemberResolver {
             credentials: tinykv_tls::Credentials::default(),
             cluster: cluster.clone(),
@@ -165,14 +175,14 @@ impl Member {
         let is_new = running.is_new;
         known_members
             .check_log(is_new, &cluster)
-            .map_err(|failure| HostError::Violation(format!("D9: {failure}")))?;
+            .map_err(HostError::Refused)?;
         let directory = Arc::clone(&running.directory);
         let syscalls = Arc::new(Syscalls::default());
         let platform = Arc::new(SimPlatform {
             directory,
-            starts: starts(id, life),
-            generations: context.generations.clone(),
-            env: self.env.clone(),
+            starts: self.host.directory().record().starts(),
+            identities: context.identities.clone(),
+            env: self.host.computer.system.clone(),
             syscalls: Arc::clone(&syscalls),
         });
         let core = Core::new(CoreParts {
@@ -180,7 +190,11 @@ impl Member {
             state: self.state.clone(),
             cluster,
             known_members,
-            identity: identity(id, Role::Placement, life),
+            identity: self
+                .host
+                .directory()
+                .identity()
+                .expect("it was established"),
             data_dir: PathBuf::new(),
             is_new,
             labels: [].into(),
@@ -210,7 +224,7 @@ impl Member {
 
     /// Runs the core until all its tasks are blocked, and sends its responses.
     fn run(&mut self, context: &mut Context) -> Result<(), HostError> {
-        set_clocks(&self.env, context, &self.host);
+        set_clocks(context, &self.host);
         let (Some(life), Some(running)) = (&mut self.life, &mut self.host.running) else {
             return Ok(());
         };
@@ -257,8 +271,14 @@ impl Member {
         context: &mut Context,
         asked: PlacementCall,
     ) -> Result<(), HostError> {
+        if let Some(search) = &mut self.search {
+            let reply = search.on_request(&asked, self.host.local_time(context));
+            context.send_from_placement(self.host.id, asked.from, asked.call, reply);
+            return Ok(());
+        }
         let PlacementCall {
             from,
+            mut header,
             call,
             question,
             ..
@@ -266,17 +286,15 @@ impl Member {
         let Some(life) = &mut self.life else {
             return Ok(());
         };
-        let cluster_id = self.state.read().cluster_id().unwrap_or(0);
+        header.cluster_id = self.state.read().cluster_id().unwrap_or(0);
         let (service, answers) = (life.service.clone(), life.answers.clone());
         match question {
             Question::RegionHeartbeat(request) => {
-                let task = life
-                    .streams
-                    .send(from, request, cluster_id, service, answers);
+                let task = life.streams.send(from, request, header, service, answers);
                 task.into_iter().for_each(|task| life.runtime.spawn(task));
             }
             question => life.runtime.spawn(async move {
-                let said = match answer(&service, from, cluster_id, question).await {
+                let said = match answer(&service, from, header, question).await {
                     Reply::Timestamps(it) => {
                         TaskResult::Timestamps(from, call, it, service.knows_time())
                     }
@@ -315,7 +333,7 @@ impl Member {
 
     /// Returns this member's routes, if it is certain to be the leader at this moment.
     pub(crate) fn routes(&self, context: &Context) -> Option<Vec<Region>> {
-        set_clocks(&self.env, context, &self.host);
+        set_clocks(context, &self.host);
         self.host.running.as_ref()?;
         self.life.as_ref()?.service.leadership()?;
         Some(self.state.read().routes().regions().cloned().collect())
@@ -338,7 +356,7 @@ fn record_step(context: &mut Context, event: &Event) {
     });
 }
 
-pub(crate) fn name_of(member: StoreId) -> String {
+fn name_of(member: StoreId) -> String {
     format!("member-{member}")
 }
 
@@ -357,16 +375,33 @@ impl Process for Member {
     }
 
     fn start(&mut self, context: &mut Context) -> Result<(), HostError> {
-        self.life = None;
+        self.end();
         self.shortage = shortage();
         self.state = SharedState::default();
+        let known = self.open_directory()?;
+        let (listed, directory) = (self.initial_cluster.clone(), self.host.directory());
+        let mode = choose_start(
+            listed,
+            &address_of(&self.name),
+            directory.identity(),
+            known.joined(),
+            directory.path(),
+        );
+        let cluster = match mode.map_err(HostError::Refused)? {
+            StartMode::Resume(cluster) => cluster,
+            StartMode::Discover(listed) => {
+                self.begin_search(context, listed);
+                return Ok(());
+            }
+            StartMode::Join => unreachable!("a newcomer joins before it is a member"),
+        };
         let state = self.state.clone();
         let factory = || -> Factory<_> {
             let state = state.clone();
             Box::new(move |_| ObservedMachine(Machine::new(state.clone())))
         };
         self.host.start(context, factory)?;
-        self.begin_core(context)?;
+        self.begin_core(context, cluster, Arc::new(known))?;
         self.run(context)
     }
 
@@ -390,6 +425,6 @@ impl Process for Member {
     }
 
     fn end(&mut self) {
-        self.life = None;
+        (self.life, self.search) = (None, None);
     }
 }

@@ -129,6 +129,8 @@ messages! {
         /// Whether the call was a key lookup.
         was_locating: bool,
     },
+    /// A greeting was rejected with this code.
+    NotGreeted(tonic::Code),
     /// The call was answered, but the caller ignores the content. Used for reports, operator
     /// requests and rejections.
     Done,

@@ -23,16 +23,17 @@ use tinykv_replica::{
 use tokio::sync::{oneshot, watch};
 use tonic::Status;
 
+use super::super::identities::Identities;
 use super::super::observed_machine::ObservedMachine;
 use super::super::runtime::{Syscall, Syscalls};
-use super::{GROUP, Generations, Question, Reply};
+use super::{GROUP, Question, Reply};
 
 /// The simulator's implementation of placement's `Platform`.
 pub(super) struct SimPlatform {
     pub(super) directory: Arc<Directory>,
     pub(super) starts: StartHistory,
     pub(super) env: SimEnv,
-    pub(super) generations: Generations,
+    pub(super) identities: Identities,
     pub(super) syscalls: Arc<Syscalls<ObservedMachine<Machine>>>,
 }
 
@@ -138,10 +139,7 @@ impl Platform for SimPlatform {
         store: StoreId,
         _address: &str,
     ) -> PlatformFuture<'static, Result<StateMark, Status>> {
-        Box::pin(std::future::ready(Ok(StateMark {
-            generation: self.generations.of(store),
-            ..StateMark::default()
-        })))
+        Box::pin(std::future::ready(Ok(self.identities.mark(store))))
     }
 
     fn greet(

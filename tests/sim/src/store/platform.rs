@@ -38,8 +38,9 @@ use tinykv_store::context::platform::{
 use tinykv_transaction::Timestamp;
 use tokio::sync::mpsc;
 
+use super::super::identities::Identities;
 use super::super::observed_machine::ObservedMachine;
-use super::super::placement::{Generations, Question, Reply};
+use super::super::placement::{Question, Reply};
 use super::super::runtime::{Syscall, Syscalls};
 use super::super::transactions::RelayedCall;
 use super::link::Link;
@@ -61,7 +62,7 @@ pub(super) struct SimPlatform {
     pub(super) syscalls: Arc<Syscalls<ObservedMachine<StoreMachine>>>,
     pub(super) env: SimEnv,
     pub(super) store: StoreId,
-    pub(super) generations: Generations,
+    pub(super) identities: Identities,
     pub(super) starts: StartHistory,
     pub(super) directory: Arc<Directory>,
     pub(super) roster: Arc<StoreRegistry>,
@@ -540,6 +541,6 @@ impl ClusterCalls for SimPlatform {
     fn forget_leader(&self) {}
 
     fn follow_state(&self, mark: pdpb::StateMark) {
-        self.generations.set(self.store, mark.generation);
+        self.identities.set_mark(self.store, mark);
     }
 }

@@ -2,18 +2,16 @@
 //! registration, heartbeats, orders, splits, and the cleanup of orphans and tombstones.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tinykv_env::SimEnv;
 use tinykv_machine::apply::StoreMachine;
 use tinykv_node::hooks::Hooks;
 use tinykv_node::metrics::slowness::Latencies;
 use tinykv_node::storage::leader_priority::ShortageDetector;
 use tinykv_node::transport::{Reachability, Unreachable};
 use tinykv_process::failure::Failure;
-use tinykv_process::identity::{DataDir, Role};
 use tinykv_process::memory::{MemoryMonitor, Shares};
 use tinykv_process::process::Stop;
 use tinykv_process::spawn::FatalHandler;
@@ -31,7 +29,6 @@ use tinykv_store::regions::load_split::watch::Thresholds;
 use tinykv_store::serve::Calls;
 use tinykv_store::units::UnitOptions;
 
-use super::super::envelope::{CLUSTER, starts};
 use super::super::event::{Caller, Context};
 use super::super::host::{Host, ProcessState};
 use super::super::observed_machine::ObservedMachine;
@@ -74,7 +71,6 @@ pub(super) struct RunningStore {
     reach: Reachability,
     connected: BTreeSet<StoreId>,
     damaged: BTreeSet<GroupId>,
-    _dir: DataDir,
 }
 
 impl RunningStore {
@@ -82,17 +78,16 @@ impl RunningStore {
     pub(super) fn new(
         host: &Host<ObservedMachine<StoreMachine>>,
         running: &ProcessState<ObservedMachine<StoreMachine>>,
-        env: &SimEnv,
         link: &Arc<Link>,
         context: &Context,
     ) -> RunningStore {
-        let syscalls = Arc::new(Syscalls::default());
+        let (syscalls, record) = (Arc::new(Syscalls::default()), host.directory().record());
         let platform = Arc::new(SimPlatform {
             syscalls: Arc::clone(&syscalls),
-            env: env.clone(),
-            starts: starts(host.id, host.life),
+            env: host.computer.system.clone(),
+            starts: record.starts(),
             store: host.id,
-            generations: context.generations.clone(),
+            identities: context.identities.clone(),
             directory: Arc::clone(&running.directory),
             roster: Arc::clone(&running.roster),
             engine: running.engine.clone(),
@@ -106,17 +101,14 @@ impl RunningStore {
         });
         let failure = Arc::new(Mutex::new(None));
         let noted = Arc::clone(&failure);
-        let dir = open(env, host.id);
-        running
-            .roster
-            .set_registrations(dir.record().registrations());
+        running.roster.set_registrations(record.registrations());
         let reporting = StoreContext {
             platform: platform.clone(),
             store: host.id,
             data_dir: PathBuf::new(),
             intervals: INTERVALS,
             clock: Arc::new(PlacementClock::default()),
-            cluster: Arc::new(ClusterState::new(dir.record())),
+            cluster: Arc::new(ClusterState::new(record)),
             long_reads: Arc::default(),
             feeds: Arc::default(),
             task_failures: Arc::default(),
@@ -146,7 +138,6 @@ impl RunningStore {
             reach: Reachability::default(),
             connected: BTreeSet::new(),
             damaged: BTreeSet::new(),
-            _dir: dir,
         }
     }
 
@@ -168,7 +159,7 @@ impl RunningStore {
         host: &mut Host<ObservedMachine<StoreMachine>>,
     ) -> Option<Failure> {
         if self.runtime.is_awake() {
-            set_clocks(&self.platform.env, context, host);
+            set_clocks(context, host);
             let (id, life) = (host.id, host.life);
             self.runtime
                 .run(context, host, Caller::Store { id, life }, record_event);
@@ -286,17 +277,6 @@ async fn join(
         }
     }
     Ok(())
-}
-
-/// Opens the data directory that holds the store's identity.
-fn open(env: &SimEnv, store: StoreId) -> DataDir {
-    let dir = DataDir::open(env.shared(), Path::new("store"), Role::Store);
-    let mut dir = dir.expect("nothing fails on that disk");
-    if dir.identity().is_none() {
-        dir.establish(CLUSTER, store.0)
-            .expect("nothing fails on that disk");
-    }
-    dir
 }
 
 /// Records probes and split parents for an event sent to the shard.

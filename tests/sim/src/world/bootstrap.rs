@@ -8,7 +8,6 @@ use tinykv_placement::state::{Command, Reply as Applied, Settings, StoreLifecycl
 use tinykv_raft::{GroupId, PeerId};
 use tinykv_replica::{BirthParams, Event, Peer, Region, RegionEpoch, RegionState, StoreId};
 
-use super::super::envelope::incarnation;
 use super::super::event::{Caller, SimEvent};
 use super::super::network::Conditions;
 use super::super::placement::Question;
@@ -123,6 +122,15 @@ impl World {
             gc_life_ms: self.context.random.between(1_000, 5_000),
             joint_changes: self.context.random.chance(2) && self.setup.allows("joint"),
             ..Settings::default()
+        };
+        let record = |store| {
+            record(
+                store,
+                self.context
+                    .identities
+                    .incarnation(store)
+                    .expect("it has started"),
+            )
         };
         let others = stores[1..].iter().rev();
         let mut commands = vec![Command::ChangeSettings(settings)];
@@ -259,7 +267,7 @@ impl World {
     }
 }
 
-fn record(store: StoreId) -> StoreRecord {
+fn record(store: StoreId, incarnation: u64) -> StoreRecord {
     StoreRecord {
         id: store,
         address: address(store),
@@ -267,7 +275,7 @@ fn record(store: StoreId) -> StoreRecord {
         status_address: String::new(),
         version: String::new(),
         labels: BTreeMap::new(),
-        incarnation: incarnation(store),
+        incarnation,
         start_number: 1,
         process: 0,
         life: StoreLifecycle::Serving,

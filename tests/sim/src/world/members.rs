@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use tinykv_env::CrashMode;
+use tinykv_placement::config::InitialCluster;
 use tinykv_placement::state::{FIRST_ID, State};
 use tinykv_proto::placement::change_members_request::Change;
 use tinykv_proto::placement::{self, ChangeMembersRequest, JoinRequest};
@@ -12,7 +13,7 @@ use tinykv_replica::{PeerRole, Region, StoreId};
 
 use super::super::event::{Caller, SimEvent};
 use super::super::host::Host;
-use super::super::placement::{GROUP, Member, Question, name_of, url_of};
+use super::super::placement::{GROUP, Member, Question, url_of};
 use super::{World, index_of};
 
 /// The retry interval for a new process's join request, and for the administrator's request to add
@@ -69,22 +70,6 @@ impl World {
         true
     }
 
-    /// Starts an empty process under the name of a founder. No administrator adds it.
-    pub(super) fn replace_founder(&mut self, founder: StoreId) {
-        self.start_invited(name_of(founder));
-    }
-
-    /// Starts the process of a member that needs no `member add`.
-    pub(super) fn start_invited(&mut self, name: String) {
-        let newcomer = self.newcomers.len();
-        self.newcomers.push(Newcomer {
-            name,
-            is_invited: true,
-            is_done: false,
-        });
-        self.request_join(newcomer);
-    }
-
     /// Sends a new process's join request. Also resends the administrator's request to add the
     /// process, until placement acknowledges it.
     pub(super) fn request_join(&mut self, newcomer: usize) {
@@ -106,16 +91,10 @@ impl World {
         }
         let members: Vec<StoreId> = self.living_members().map(|it| it.host.id).collect();
         if let Some(member) = self.context.random.pick(&members).copied() {
-            let founders = self.members.iter().take(if self.has_wipes {
-                self.size.members as usize
-            } else {
-                0
-            });
-            let listed_urls = founders.map(|it| url_of(&name_of(it.host.id))).collect();
             let question = Question::Join(JoinRequest {
                 name,
                 url,
-                listed_urls,
+                ..JoinRequest::default()
             });
             let caller = Caller::Newcomer(newcomer);
             self.context.send_to_placement(caller, member, 0, question);
@@ -150,13 +129,24 @@ impl World {
             return Ok(());
         }
         known.is_done = true;
+        let name = known.name.clone();
+        self.start_joined(&name, None, response)
+    }
+
+    /// Starts a process that has been admitted as a member. `listed` is its `--initial-cluster`.
+    pub(super) fn start_joined(
+        &mut self,
+        name: &str,
+        listed: Option<InitialCluster>,
+        response: placement::JoinResponse,
+    ) -> Result<(), String> {
         let id = StoreId(response.member_id);
         self.context
-            .trace(format_args!("{} joins as member {id}", known.name));
+            .trace(format_args!("{name} joins as member {id}"));
         self.context.report.probe("member_joins");
         let host = Host::new(id, &mut self.context.random).restricted_to(&self.setup);
-        let member = Member::joining(host, &known.name, response);
-        self.members.push(member);
+        self.members
+            .push(Member::joining(host, name, listed, response));
         self.start(id)
     }
 
@@ -199,6 +189,15 @@ impl World {
         };
         if has_left && self.host(at).is_running() {
             self.stop(at, CrashMode::KeepAll);
+        }
+    }
+
+    /// Ends a store that another one has refused permanently.
+    pub(super) fn expel(&mut self, at: StoreId, life: u64) {
+        if self.host(at).life() == life {
+            self.context.trace(format_args!("store {at} is expelled"));
+            self.stores[index_of(at)].has_left = true;
+            self.stop_permanently(at);
         }
     }
 

@@ -10,7 +10,7 @@ use tinykv_raft::GroupId;
 use tinykv_replica::{Region, StoreId};
 
 use super::super::event::{Caller, PlacementCall, PlacementResponse, SimEvent};
-use super::super::placement::{Question, Reply, request};
+use super::super::placement::{Member, Question, Reply, request};
 use super::{World, index_of};
 
 impl World {
@@ -34,7 +34,7 @@ impl World {
             self.context.schedule.after(paused_until - now, again);
             return Ok(());
         }
-        if member.host.running.is_none() {
+        if member.host.running.is_none() && member.search.is_none() {
             // The machine refuses the connection immediately, so the caller switches to another
             // member.
             let was_locating = matches!(asked.question, Question::Locate(_));
@@ -49,6 +49,13 @@ impl World {
 
     pub(super) fn on_placement_response(&mut self, told: PlacementResponse) -> Result<(), String> {
         if let Caller::Store { id, life } | Caller::Member { id, life } = told.to {
+            let is_searching = |it: &Member| it.search.is_some() && it.host.life == life;
+            if let Some(index) = self
+                .member_index(id)
+                .filter(|it| is_searching(&self.members[*it]))
+            {
+                return self.on_search_reply(index, told);
+            }
             let now = self.context.now();
             let host = self.host(id);
             if host.life() != life || !host.is_running() {

@@ -215,7 +215,8 @@ impl World {
             .values()
             .filter(|it| **it != plan.member)
         {
-            self.start_invited(invited.name.clone());
+            let index = self.members.iter().rposition(|it| it.name == invited.name);
+            self.start_empty(index.expect("it was a member"))?;
         }
         Ok(())
     }

@@ -63,14 +63,14 @@ impl World {
         self.context.trace(format_args!(
             "store {old} and member {member} lose their volumes"
         ));
-        (self.stores[round].has_left, self.members[round].has_left) = (true, true);
+        self.stores[round].has_left = true;
         for at in [old, member] {
             match self.context.random.chance(3) {
                 true => self.vanish(at, CrashMode::DropUnsynced),
                 false => self.stop(at, CrashMode::DropUnsynced),
             }
         }
-        self.replace_founder(member);
+        self.start_empty(round)?;
 
         let (index, new) = (self.stores.len(), store_id(self.stores.len()));
         let host = store_host(
