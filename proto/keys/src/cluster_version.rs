@@ -88,5 +88,8 @@ pub const FOLLOWER_READS_FROM: u32 = 7;
 /// Placement's record of its leaderships, by which it recognises an older copy of itself.
 pub const LINEAGE_FROM: u32 = 8;
 
+/// A membership entry that raises the epoch of a recovered region above that of its lost replicas.
+pub const RAISED_EPOCHS_FROM: u32 = 8;
+
 /// An administrator's drain of a replaced store outlasts that store's return.
 pub const LASTING_DRAINS_FROM: u32 = 8;

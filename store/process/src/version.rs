@@ -17,7 +17,7 @@
 //! | 5 | 963b46b | log entries that carry tables; a new format of tables needs a new version from here on |
 //! | 6 | 9625d27 | log entries with tables that replace no value; the lag of placement's time; support between stores; Redis's collections, effects and receipts; journals and their settings |
 //! | 7 | 0.1.3 | a store that returns at another store's address; the bandwidth of moves; paged strings |
-//! | 8 | 0.1.4 | placement's record of its leaderships; the drain of a replaced store |
+//! | 8 | 0.1.4 | placement's record of its leaderships; the drain of a replaced store; the raised epoch of a recovered region |
 //!
 //! # Raising the version
 //!

@@ -297,6 +297,8 @@ pub(crate) struct MembershipContext {
     /// The epoch that the proposer expects the region to have. Its `conf_ver` is checked at apply.
     pub(crate) epoch: RegionEpoch,
     pub(crate) changes: Vec<PeerChange>,
+    /// The epoch to which a recovery raises the region's, from cluster version 8.
+    pub(crate) raised_epoch: Option<RegionEpoch>,
 }
 
 impl MembershipContext {
@@ -321,6 +323,9 @@ impl MembershipContext {
                 other => to.u64(other.peer().0),
             }
         });
+        if let Some(epoch) = self.raised_epoch {
+            to.epoch(epoch);
+        }
         to.finish()
     }
 
@@ -336,7 +341,12 @@ impl MembershipContext {
                 _ => return Err(from.error("unknown kind of change")),
             })
         })?;
+        let raised_epoch = (!from.is_at_end()).then(|| from.epoch()).transpose()?;
         from.end()?;
-        Ok(MembershipContext { epoch, changes })
+        Ok(MembershipContext {
+            epoch,
+            changes,
+            raised_epoch,
+        })
     }
 }

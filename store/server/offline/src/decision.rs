@@ -4,7 +4,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use tinykv_raft::{Entry, EntryId, PeerId, Term};
-use tinykv_replica::{Peer, RegionState, forced_removal_entries};
+use tinykv_replica::{Peer, Region, RegionEpoch, RegionState, forced_removal_entries};
+
+/// The distance by which a recovered region's term and epoch exceed those in the directories. The lost
+/// replicas may have gone further, and placement refuses a region that is behind their reports.
+const LEAD: u64 = 1_000_000;
 
 /// A replica of the region in one of the directories.
 #[derive(Clone, Debug)]
@@ -12,6 +16,8 @@ pub(super) struct ReplicaView {
     pub(super) peer: Peer,
     /// The region's state after applying the whole log.
     pub(super) state: RegionState,
+    /// The region's state before the membership changes that may be uncommitted.
+    pub(super) settled: Region,
     /// The replica's last entry.
     pub(super) last: EntryId,
     /// The latest term that the replica knows.
@@ -50,10 +56,12 @@ pub(super) struct RegionPlan {
 }
 
 /// Decides how to recover a region, given all of its available replicas (at least one).
+/// `known` holds the regions of all replicas, and `may_raise_epoch` says whether the cluster version
+/// allows that.
 ///
 /// As in an election, the replica with the highest last term, and then the longest log, has every
 /// entry that any other available replica knows to be committed.
-pub(super) fn decide(views: &[ReplicaView]) -> Decision {
+pub(super) fn decide(views: &[ReplicaView], known: &[Region], may_raise_epoch: bool) -> Decision {
     let version = |view: &ReplicaView| {
         let epoch = view.state.region.epoch;
         (epoch.version, epoch.conf_ver)
@@ -63,11 +71,21 @@ pub(super) fn decide(views: &[ReplicaView]) -> Decision {
     };
     let is_member = |view: &&ReplicaView| newest.state.region.peer(view.peer.id).is_some();
     let is_healthy = |view: &&ReplicaView| !view.is_damaged && view.problem.is_none();
-    let healthy = views.iter().filter(is_member).filter(is_healthy);
-    let healthy: BTreeSet<PeerId> = healthy.map(|view| view.peer.id).collect();
-    if has_majority(newest, &healthy) {
+    let mut healthy: BTreeSet<PeerId> = views
+        .iter()
+        .filter(is_healthy)
+        .map(|view| view.peer.id)
+        .collect();
+    // A change takes effect only if the voters before it commit it.
+    let settled = views
+        .iter()
+        .map(|it| &it.settled)
+        .max_by_key(|it| it.epoch.conf_ver);
+    let mut regions = settled.into_iter().chain([&newest.state.region]);
+    if regions.all(|it| it.configuration().has_quorum(|id| healthy.contains(&id))) {
         return Decision::HasQuorum;
     }
+    healthy.retain(|id| newest.state.region.peer(*id).is_some());
     let numbered = views.iter().enumerate();
     let usable = numbered.filter(|(_, view)| is_member(view) && view.problem.is_none());
     let best = usable.max_by_key(|(number, view)| {
@@ -83,11 +101,27 @@ pub(super) fn decide(views: &[ReplicaView]) -> Decision {
         return Decision::Blocked("it is being merged with its neighbour".to_owned());
     }
     let region = &view.state.region;
+    let is_newer = |it: &&Region| {
+        it.id != region.id && it.overlaps(region) && it.epoch.version > region.epoch.version
+    };
+    if let Some(newer) = known.iter().find(is_newer) {
+        return Decision::Blocked(format!(
+            "its replicas are outdated, and region {} has some of its keys",
+            newer.id
+        ));
+    }
+    let raised = |part: fn(&RegionEpoch) -> u64| {
+        known.iter().map(|it| part(&it.epoch)).fold(0, u64::max) + LEAD
+    };
+    let raised_epoch = may_raise_epoch.then(|| RegionEpoch {
+        conf_ver: raised(|it| it.conf_ver),
+        version: raised(|it| it.version),
+    });
     let mut kept = healthy;
     kept.insert(view.peer.id);
     let term = views.iter().map(|view| view.term.max(view.last.term)).max();
-    let term = Term(term.unwrap_or_default().0 + 1);
-    match forced_removal_entries(region, &kept, view.last, term) {
+    let term = Term(term.unwrap_or_default().0 + LEAD);
+    match forced_removal_entries(region, (view.peer.id, &kept), view.last, term, raised_epoch) {
         Err(refusal) => Decision::Blocked(format!("{refusal:?}")),
         Ok(entries) => {
             let peers = region.peers.iter().copied();
@@ -103,22 +137,11 @@ pub(super) fn decide(views: &[ReplicaView]) -> Decision {
     }
 }
 
-/// Returns whether these peers can elect a leader, which takes a majority in each half of a joint
-/// configuration.
-fn has_majority(view: &ReplicaView, peers: &BTreeSet<PeerId>) -> bool {
-    let configuration = view.state.region.configuration();
-    let halves = [&configuration.voters, &configuration.voters_outgoing];
-    let decides = |half: &BTreeSet<PeerId>| {
-        half.is_empty() || half.intersection(peers).count() > half.len() / 2
-    };
-    halves.into_iter().all(decides)
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
     use tinykv_raft::{GroupId, LogIndex};
-    use tinykv_replica::{Region, RegionEpoch, StoreId};
+    use tinykv_replica::StoreId;
 
     use super::*;
 
@@ -132,6 +155,7 @@ mod tests {
         };
         ReplicaView {
             peer: Peer::voter(PeerId(id), StoreId(id)),
+            settled: region.clone(),
             state: RegionState::new(region, true, Bytes::new()),
             last: EntryId {
                 term: Term(last.0),
@@ -143,13 +167,17 @@ mod tests {
         }
     }
 
-    /// Returns the best view, the survivors and the new term.
+    fn decide(views: &[ReplicaView]) -> Decision {
+        super::decide(views, &[], false)
+    }
+
+    /// Returns the best view, the survivors and the highest term that they knew.
     fn continued(views: &[ReplicaView]) -> (usize, Vec<u64>, u64) {
         match decide(views) {
             Decision::Recover(it) => {
                 let survivors = it.survivors.iter().map(|peer| peer.id.0).collect();
                 assert_eq!(it.survivors.len() + it.removed.len(), 3);
-                (it.best, survivors, it.term.0)
+                (it.best, survivors, it.term.0 - LEAD)
             }
             other => panic!("{other:?}"),
         }
@@ -163,26 +191,43 @@ mod tests {
 
     #[test]
     fn recovery_picks_the_longest_log_of_the_newest_term() {
-        assert_eq!(continued(&[view(2, (2, 9), false)]), (0, vec![2], 5));
+        assert_eq!(continued(&[view(2, (2, 9), false)]), (0, vec![2], 4));
         let views = [
             view(1, (2, 9), false),
             view(2, (3, 5), true),
             view(3, (2, 99), true),
         ];
-        assert_eq!(continued(&views), (1, vec![1, 2], 6));
+        assert_eq!(continued(&views), (1, vec![1, 2], 5));
         let views = [
             view(1, (2, 9), true),
             view(2, (2, 9), true),
             view(3, (2, 9), false),
         ];
-        assert_eq!(continued(&views), (2, vec![3], 6));
+        assert_eq!(continued(&views), (2, vec![3], 5));
+    }
+
+    #[test]
+    fn an_uncommitted_removal_gives_no_majority() {
+        let mut alone = view(1, (2, 9), false);
+        alone.state.region.peers.truncate(1);
+        assert!(matches!(decide(&[alone]), Decision::Recover(it) if it.entries.is_empty()));
+    }
+
+    #[test]
+    fn a_replica_that_missed_a_split_does_not_overlap_the_child() {
+        let views = [view(1, (2, 9), false)];
+        let mut child = views[0].settled.clone();
+        (child.id, child.start) = (GroupId(8), "m".into());
+        child.epoch.version += 1;
+        let decision = super::decide(&views, &[child], true);
+        assert!(matches!(decision, Decision::Blocked(why) if why.contains("region 8")));
     }
 
     #[test]
     fn recovery_skips_a_replica_whose_log_cannot_be_applied() {
         let mut views = [view(1, (2, 9), false), view(2, (2, 5), true)];
         views[0].problem = Some("lost".to_owned());
-        assert_eq!(continued(&views), (1, vec![2], 5));
+        assert_eq!(continued(&views), (1, vec![2], 4));
         let blocked = decide(&views[..1]);
         assert!(matches!(blocked, Decision::Blocked(why) if why == "lost"));
     }

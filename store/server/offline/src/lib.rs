@@ -132,18 +132,25 @@ impl StoppedStore {
     /// # Errors
     /// See [`OfflineError`]. Partial damage is not an error; [`StoppedStore::damage`] reports it.
     pub fn open(dir: &Path) -> Result<StoppedStore, OfflineError> {
-        let env = Overlay::new_shared();
+        StoppedStore::open_in(&Overlay::new_shared(), &EngineOptions::default(), dir)
+    }
+
+    fn open_in(
+        env: &Arc<dyn Env>,
+        options: &EngineOptions,
+        dir: &Path,
+    ) -> Result<StoppedStore, OfflineError> {
         let mut damage = Vec::new();
-        let (record, failed_sync) = check_identity(&env, dir, &mut damage)?;
-        let lock = lock(&*env, dir)?;
+        let (record, failed_sync) = check_identity(env, dir, &mut damage)?;
+        let lock = lock(&**env, dir)?;
         let engine_dir = dir.join("engine");
-        let opened = open_and_replay(&env, &engine_dir, &mut damage);
+        let opened = open_and_replay(env, options.clone(), &engine_dir, &mut damage);
         let (engine, lsm, replicas) = match opened {
             Ok((engine, replicas)) => (Some(engine.clone()), engine.lsm().clone(), replicas),
             Err(EngineError::InUse { .. }) => return Err(OfflineError::InUse(dir.to_owned())),
             Err(error) => {
                 damage.push(damage_from_error(&engine_dir, &error));
-                let tree = open_tree(&env, &engine_dir.join("lsm"), &mut damage);
+                let tree = open_tree(env, &engine_dir.join("lsm"), &mut damage);
                 let lsm = tree.map_err(|cause| unreadable_error(dir, &cause))?;
                 (None, lsm, BTreeMap::new())
             }
@@ -304,10 +311,10 @@ fn unreadable_error(dir: &Path, cause: &dyn fmt::Display) -> OfflineError {
 /// Opens the log and the LSM tree, and replays the log into the tree.
 fn open_and_replay(
     env: &Arc<dyn Env>,
+    mut options: EngineOptions,
     dir: &Path,
     damage: &mut Vec<Damage>,
 ) -> Result<(Engine, BTreeMap<GroupId, Replica>), EngineError> {
-    let mut options = EngineOptions::default();
     options.wal.segments_max = SEGMENTS_MAX;
     options.lsm.cache_bytes_max = CACHE_BYTES;
     let (engine, recovery) = loop {

@@ -14,15 +14,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tinykv_engine::{Engine, EngineError, EngineOptions};
-use tinykv_env::OsEnv;
+use tinykv_env::{Env, OsEnv};
+use tinykv_keys::Bounds;
+use tinykv_keys::cluster_version::RAISED_EPOCHS_FROM;
 use tinykv_node::storage::Storage;
 use tinykv_process::failure::Failure;
 use tinykv_process::identity::{DataDir, Identity, Role};
 use tinykv_raft::{Entry, EntryId, GroupId, HardState};
-use tinykv_replica::Peer;
+use tinykv_replica::{Peer, Region};
 use tinykv_wal::{Batch, Record};
 
 use crate::decision::{Decision, RegionPlan, ReplicaView, decide};
+use crate::overlay::Overlay;
 use crate::{OfflineError, StoppedStore, pieces, unreadable_error};
 
 /// A recovery plan for the directories of some stopped stores.
@@ -34,8 +37,8 @@ pub struct Recovery {
     pub blocked: Vec<BlockedRegion>,
     /// Number of regions that need no recovery.
     pub with_quorum: usize,
-    /// The ids of all regions that have a replica in these directories.
-    pub regions: Vec<u64>,
+    /// The region of each replica in these directories.
+    known: Vec<Region>,
     /// The ids of the directories' stores.
     pub stores: Vec<u64>,
     /// The id of their cluster, unless no identity can be read.
@@ -95,9 +98,21 @@ impl Recovery {
     /// Fails if a directory cannot be read or is in use, or if the others show that it is foreign or
     /// outdated.
     pub fn plan(dirs: &[PathBuf]) -> Result<Recovery, OfflineError> {
+        Recovery::plan_in(&Overlay::new_shared(), &EngineOptions::default(), dirs)
+    }
+
+    /// Like [`Recovery::plan`], but reads from `scratch`, whose contents are useless afterwards.
+    ///
+    /// # Errors
+    /// See [`Recovery::plan`].
+    pub fn plan_in(
+        scratch: &Arc<dyn Env>,
+        options: &EngineOptions,
+        dirs: &[PathBuf],
+    ) -> Result<Recovery, OfflineError> {
         let stores: Vec<StoppedStore> = dirs
             .iter()
-            .map(|dir| StoppedStore::open(dir))
+            .map(|dir| StoppedStore::open_in(scratch, options, dir))
             .collect::<Result<_, _>>()?;
         let mut regions: BTreeMap<GroupId, Vec<(&StoppedStore, ReplicaView)>> = BTreeMap::new();
         for store in &stores {
@@ -112,16 +127,22 @@ impl Recovery {
         }
         let identities = check_identities(&stores)?;
         let mut recovery = Recovery {
-            regions: regions.keys().map(|it| it.0).collect(),
+            known: regions
+                .values()
+                .flatten()
+                .map(|(_, it)| it.state.region.clone())
+                .collect(),
             stores: identities.iter().map(|it| it.member_id).collect(),
             cluster_id: identities.first().map(|it| it.cluster_id),
             recoverable: Vec::new(),
             blocked: Vec::new(),
             with_quorum: 0,
         };
+        let mut records = stores.iter().filter_map(|it| it.record.as_ref());
+        let may_raise_epoch = records.any(|it| it.versions().in_force >= RAISED_EPOCHS_FROM);
         for (group, found) in regions {
             let (stores, views): (Vec<&StoppedStore>, Vec<ReplicaView>) = found.into_iter().unzip();
-            match decide(&views) {
+            match decide(&views, &recovery.known, may_raise_epoch) {
                 Decision::HasQuorum => recovery.with_quorum += 1,
                 Decision::Blocked(reason) => recovery.blocked.push(BlockedRegion {
                     region: group.0,
@@ -142,19 +163,36 @@ impl Recovery {
         Ok(recovery)
     }
 
+    /// Returns whether a replica in the directories has some of these routing keys. An empty end means
+    /// unbounded.
+    pub fn has_keys(&self, start: &[u8], end: &[u8]) -> bool {
+        let keys = Bounds::new(start, end);
+        self.known
+            .iter()
+            .any(|it| keys.overlaps(&Bounds::new(&it.start, &it.end)))
+    }
+
     /// Executes the plan durably. The stores can be started afterwards.
     ///
     /// # Errors
     /// Fails if a directory has changed since planning, or cannot be written. Completed steps
     /// remain in effect, and a new plan finishes the recovery.
     pub fn execute(&self) -> Result<(), Failure> {
+        self.execute_in(&OsEnv::shared(), &EngineOptions::default())
+    }
+
+    /// Like [`Recovery::execute`], but writes to `env`.
+    ///
+    /// # Errors
+    /// See [`Recovery::execute`].
+    pub fn execute_in(&self, env: &Arc<dyn Env>, options: &EngineOptions) -> Result<(), Failure> {
         let mut by_dir: BTreeMap<&Path, Vec<&RecoverableRegion>> = BTreeMap::new();
         for continued in &self.recoverable {
             by_dir.entry(&continued.dir).or_default().push(continued);
         }
         by_dir
             .into_iter()
-            .try_for_each(|(dir, regions)| write(dir, &regions))
+            .try_for_each(|(dir, regions)| write(env, options, dir, &regions))
     }
 }
 
@@ -170,6 +208,7 @@ impl StoppedStore {
             let view = ReplicaView {
                 peer: replica.peer,
                 state: state.clone(),
+                settled: replica.settled.as_ref().unwrap_or(&state.region).clone(),
                 last: match replica.last {
                     Some(last) if !is_ahead => last,
                     _ => replica.applied,
@@ -264,16 +303,17 @@ fn check_identities(stores: &[StoppedStore]) -> Result<Vec<Identity>, OfflineErr
 }
 
 /// Appends the recovery entries to the logs of the given regions in one store.
-fn write(path: &Path, regions: &[&RecoverableRegion]) -> Result<(), Failure> {
-    let dir = DataDir::open(OsEnv::shared(), path, Role::Store)?;
+fn write(
+    env: &Arc<dyn Env>,
+    options: &EngineOptions,
+    path: &Path,
+    regions: &[&RecoverableRegion],
+) -> Result<(), Failure> {
+    let dir = DataDir::open(Arc::clone(env), path, Role::Store)?;
     // Open the storage as the next start would, which records any failed fsync in the log.
-    drop(Storage::open(&dir, EngineOptions::default())?);
+    drop(Storage::open(&dir, options.clone())?);
     let failed = |error: EngineError| Failure::storage(format!("{}: {error}", path.display()));
-    let opened = Engine::open(
-        Arc::clone(dir.env()),
-        &dir.engine_dir(),
-        EngineOptions::default(),
-    );
+    let opened = Engine::open(Arc::clone(dir.env()), &dir.engine_dir(), options.clone());
     let (_engine, mut recovery) = opened.map_err(failed)?;
     let mut batch = Batch::default();
     for RecoverableRegion {

@@ -13,10 +13,10 @@ use tinykv_command::Reply;
 use tinykv_engine::{Engine, EngineError, GroupRecovery};
 use tinykv_lsm::Snapshot;
 use tinykv_machine::apply::StoreMachine;
-use tinykv_raft::{EntryId, GroupId, LogIndex, Term};
+use tinykv_raft::{EntryId, GroupId, LogIndex, Payload, Term};
 use tinykv_replica::{
     BirthRecord, Effect, Effects, EntryFetch, Event, LsmReader, Peer, ReadError, RecoveredReplica,
-    RecoveredTombstone, Shard, ShardConfig, StoreId, ValueFetch,
+    RecoveredTombstone, Region, RegionChange, Shard, ShardConfig, StoreId, ValueFetch,
 };
 use tinykv_wal::Wal;
 
@@ -39,6 +39,8 @@ pub(super) struct Replica {
     pub(super) last: Option<EntryId>,
     /// The last entry that is known to be committed.
     pub(super) committed: LogIndex,
+    /// The region before the membership changes that are not known to be committed, if there are any.
+    pub(super) settled: Option<Region>,
     /// The reason the log could not be fully applied, if any.
     pub(super) problem: Option<String>,
     /// Whether the replica is marked as damaged, and so does not participate in its region.
@@ -83,6 +85,7 @@ pub(super) fn replay(
         shard,
         inbox: Vec::new(),
         problems: BTreeMap::new(),
+        memberships: BTreeMap::new(),
     };
     replay.run(effects)?;
     Ok(replay.replicas(groups))
@@ -112,6 +115,8 @@ struct Replay<'a> {
     shard: Shard<StoreMachine>,
     inbox: Vec<Event>,
     problems: BTreeMap<GroupId, String>,
+    /// Each region at each of its membership versions during the replay.
+    memberships: BTreeMap<GroupId, BTreeMap<u64, Region>>,
 }
 
 impl Replay<'_> {
@@ -158,6 +163,10 @@ impl Replay<'_> {
                     let snapshot = self.engine.lsm().snapshot();
                     self.inbox.push(fetch_values(&snapshot, fetch));
                 }
+                Effect::Publish(RegionChange::Region { state, .. }) => {
+                    let known = self.memberships.entry(state.region.id).or_default();
+                    known.insert(state.region.epoch.conf_ver, state.region.clone());
+                }
                 Effect::Post(message) => self.inbox.push(Event::Local(message)),
                 _ => {}
             }
@@ -170,6 +179,20 @@ impl Replay<'_> {
         let entries = log.entries(request.group, fetch.from, fetch.upto, fetch.bytes_max);
         let entries = entries.map_err(|error| ReadError(error.to_string()));
         Event::EntriesFetched { request, entries }
+    }
+
+    /// Returns a region before the membership changes in the entries after `committed`, if there are any.
+    fn region_before(&self, group: GroupId, committed: LogIndex, last: EntryId) -> Option<Region> {
+        let log = self.engine.log_reader();
+        let entries = (committed < last.index)
+            .then(|| log.entries(group, committed.next(), last.index, usize::MAX));
+        let entries = entries?.ok()?;
+        let changes = entries
+            .iter()
+            .filter(|it| matches!(it.payload, Payload::Membership(_)))
+            .count();
+        let newest_first = self.memberships.get(&group)?.values().rev();
+        newest_first.skip(1).take(changes).next_back().cloned()
     }
 
     /// Returns the replicas that exist after the replay.
@@ -202,6 +225,7 @@ impl Replay<'_> {
                 applied,
                 last,
                 committed,
+                settled: last.and_then(|last| self.region_before(group, committed, last)),
                 problem: known.or_else(|| is_behind.then(waits)),
                 is_damaged: found.is_some_and(|log| log.damaged),
             };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
+use tinykv_offline::Recovery;
 use tinykv_proto::pdpb::GetRegionByIdRequest;
 use tinykv_proto::placement::{GiveUpRequest, LostRange};
 
@@ -99,11 +100,11 @@ impl LossPlan {
         Ok(LossPlan { request })
     }
 
-    /// Leaves out these regions, because a replica of each has been found.
-    pub(super) fn without(mut self, regions: &[u64]) -> LossPlan {
+    /// Leaves out the ranges of which a recovery has found a replica.
+    pub(super) fn without(mut self, found: &Recovery) -> LossPlan {
         self.request
             .confirmed
-            .retain(|it| !regions.contains(&it.region_id));
+            .retain(|it| !found.has_keys(&it.start_key, &it.end_key));
         self
     }
 

@@ -122,7 +122,7 @@ async fn plan_losses(link: &Link, plan: &Recovery) -> LossPlan {
     let losses = match is_same_cluster.await {
         Ok(true) => LossPlan::fetch(link, request)
             .await
-            .map(|it| it.without(&plan.regions)),
+            .map(|it| it.without(plan)),
         Ok(false) => Err(Failure::Refused("it belongs to another cluster".to_owned())),
         Err(failure) => Err(failure),
     };

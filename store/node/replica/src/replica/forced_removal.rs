@@ -12,32 +12,33 @@ use tinykv_raft::{Entry, EntryId, MembershipChange, Payload, PeerId, Term};
 use super::membership::{peers_after, resolve_joint_roles};
 use crate::command::{MembershipContext, PeerChange};
 use crate::outcome::MembershipRefusal;
-use crate::region::Region;
+use crate::region::{Region, RegionEpoch};
 
 /// Returns the entries to append after `last` so that only `survivors` remain in the region. The
 /// result is empty if no change is needed. `term` must be newer than any term that a survivor has
-/// seen. If no survivor is a voter, the learners are promoted.
+/// seen. `own` is the peer whose log gets the entries. It is promoted if it is a learner, because it must
+/// lead. `raised_epoch` must be higher than the region's epoch after the change.
 ///
 /// # Errors
 /// Fails if no survivor is a member of the region.
 pub fn forced_removal_entries(
     region: &Region,
-    survivors: &BTreeSet<PeerId>,
+    (own, survivors): (PeerId, &BTreeSet<PeerId>),
     last: EntryId,
     term: Term,
+    raised_epoch: Option<RegionEpoch>,
 ) -> Result<Vec<Entry>, MembershipRefusal> {
     let mut region = region.clone();
     let mut changes = Vec::new();
     if region.is_joint() {
         changes.push(leave_joint(&mut region));
     }
-    let votes = |id: &PeerId| region.peer(*id).is_some_and(|peer| peer.role.votes());
-    let has_voter = survivors.iter().any(votes);
-    let peers = region.peers.iter().map(|peer| peer.id);
-    let steps = peers.filter_map(|id| match survivors.contains(&id) {
-        false => Some(PeerChange::Remove(id)),
-        true if !has_voter => Some(PeerChange::Promote(id)),
-        true => None,
+    let steps = region.peers.iter().filter_map(|peer| {
+        if survivors.contains(&peer.id) {
+            (peer.id == own && !peer.role.votes()).then_some(PeerChange::Promote(own))
+        } else {
+            Some(PeerChange::Remove(peer.id))
+        }
     });
     let steps: Vec<PeerChange> = steps.collect();
     if !steps.is_empty() {
@@ -45,8 +46,8 @@ pub fn forced_removal_entries(
         let context = MembershipContext {
             epoch: region.epoch,
             changes: steps,
+            raised_epoch,
         };
-        region.epoch.conf_ver += context.changes.len() as u64;
         changes.push(MembershipChange {
             steps: context.changes.iter().map(PeerChange::step).collect(),
             context: context.encode(),
@@ -79,7 +80,7 @@ mod tests {
     use tinykv_raft::LogIndex;
 
     use super::*;
-    use crate::region::{Peer, PeerRole, RegionEpoch, StoreId};
+    use crate::region::{Peer, PeerRole, StoreId};
 
     fn region(roles: &[PeerRole]) -> Region {
         let peers = (1..).zip(roles).map(|(id, role)| Peer {
@@ -95,12 +96,14 @@ mod tests {
     }
 
     fn steps(roles: &[PeerRole], survivors: &[u64]) -> Result<Vec<usize>, MembershipRefusal> {
+        let own = PeerId(survivors[0]);
         let survivors = survivors.iter().map(|id| PeerId(*id)).collect();
         let last = EntryId {
             term: Term(3),
             index: LogIndex(7),
         };
-        let entries = forced_removal_entries(&region(roles), &survivors, last, Term(9))?;
+        let entries =
+            forced_removal_entries(&region(roles), (own, &survivors), last, Term(9), None)?;
         let steps = entries.iter().zip(8..).map(|(entry, index)| {
             assert_eq!(
                 entry.id,
@@ -125,6 +128,7 @@ mod tests {
         assert_eq!(steps(&[Voter, Voter, Learner], &[1, 2]), Ok(vec![1]));
         assert_eq!(steps(&[Voter], &[1]), Ok(vec![]));
         assert_eq!(steps(&[Voter, Voter, Learner], &[3]), Ok(vec![3, 0]));
+        assert_eq!(steps(&[Voter, Voter, Learner], &[3, 1]), Ok(vec![2, 0]));
         let joint = [Voter, LeavingVoter, IncomingVoter];
         assert_eq!(steps(&joint, &[3]), Ok(vec![0, 1]));
         assert_eq!(steps(&joint, &[1, 3]), Ok(vec![0]));

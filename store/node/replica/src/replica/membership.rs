@@ -72,7 +72,12 @@ impl<S: StateMachine> Replica<S> {
             .and_then(|()| self.configuration_after(epoch, &changes, run))
             .and_then(|_| {
                 let steps = changes.iter().map(PeerChange::step).collect();
-                let context = MembershipContext { epoch, changes }.encode();
+                let context = MembershipContext {
+                    epoch,
+                    changes,
+                    raised_epoch: None,
+                }
+                .encode();
                 let proposed = self
                     .raft
                     .propose_membership(MembershipChange { steps, context });
@@ -117,6 +122,7 @@ impl<S: StateMachine> Replica<S> {
             if !planted(Mutant::EpochUnraised) {
                 state.region.epoch.conf_ver += context.changes.len() as u64;
             }
+            state.region.epoch = context.raised_epoch.unwrap_or(state.region.epoch);
         }
         self.adopt_membership(change, state, run);
         Ok(Ok(()))
