@@ -179,7 +179,7 @@ impl Coordinator {
         let epoch = |view: &ClusterModel| view.regions.get(&id).map(|known| known.region.epoch);
         let epoch_before = epoch(&self.view);
         let before = self.visible_state(id);
-        self.recreations.on_region(route);
+        self.recreations.on_region(route, report.leader.store);
         self.view.sync_region(route, &[], now);
         self.view.on_region_heartbeat(report, now)?;
         if epoch_before != epoch(&self.view) {

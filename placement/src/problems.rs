@@ -161,7 +161,7 @@ fn unserved_problems(overview: &OverviewResponse, may_serve: bool) -> Vec<Proble
             let text = format!("placement hears from at most half of the replicas of {count} of {total} regions");
             Problem::new("majority", text, "doctor")
         } else {
-            let text = format!("{count} of {total} regions have no majority: start their stores, or recover if those are lost");
+            let text = format!("{count} of {total} regions have no majority: start their stores, or recover if those are lost; `region give-up ID` replaces one that cannot be recovered");
             Problem::new("majority", text, "recover --help")
         });
     }

@@ -135,6 +135,14 @@ impl Cluster<'_> {
         Ok(new.region)
     }
 
+    /// Returns the stores that are running, and the `stopped` ones.
+    pub(crate) fn survivors(self, stopped: &[StoreId]) -> BTreeSet<StoreId> {
+        let stores = self.view.stores.keys().copied();
+        stores
+            .filter(|it| !self.is_silent(*it) || stopped.contains(it))
+            .collect()
+    }
+
     fn loss_of(self, region: &RegionView) -> Loss {
         let mut loss = Loss {
             region: Some(region.region.id),

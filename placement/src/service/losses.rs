@@ -72,6 +72,9 @@ impl Service {
                 .losses(state.routes(), &named, &stopped)
                 .and_then(|mut losses| {
                     losses.truncate(RANGES_MAX);
+                    for loss in &mut losses {
+                        coordinator.recreations.complete(loss);
+                    }
                     response.ranges = losses.iter().map(loss_to_proto).collect();
                     let confirmed = request
                         .confirmed
@@ -82,10 +85,13 @@ impl Service {
                         let loss = &losses[position.ok_or(LossRefusal::Changed)?];
                         Ok((loss.clone(), cluster.replacement(loss, first_id, &stopped)?))
                     });
-                    planned.collect::<Result<Vec<_>, _>>()
+                    Ok((
+                        planned.collect::<Result<Vec<_>, _>>()?,
+                        cluster.survivors(&stopped),
+                    ))
                 })
         };
-        let planned = match planned {
+        let (planned, survivors) = match planned {
             Ok(planned) => planned,
             Err(refusal) => return Ok(Err(refusal.to_string())),
         };
@@ -105,7 +111,7 @@ impl Service {
         }
         for (loss, region) in planned {
             tracing::warn!(old = ?loss.region, new = %region.id, "replacing lost keys by an empty region");
-            let id = leadership.with_recreations(|it| it.begin(loss, region));
+            let id = leadership.with_recreations(|it| it.begin(loss, region, &survivors));
             response.new_region_ids.push(id.0);
         }
         Ok(Ok(()))
@@ -116,16 +122,21 @@ impl Service {
 pub(super) fn recreations(
     leadership: &Leadership,
     store: StoreId,
-    vacated: &[u64],
+    heartbeat: &pdpb::StoreHeartbeatRequest,
 ) -> Vec<pdpb::Recreation> {
     leadership.with_recreations(|recreations| {
         let orders = recreations
-            .on_store_heartbeat(store, vacated)
+            .on_store_heartbeat(
+                store,
+                &heartbeat.vacated_region_ids,
+                &heartbeat.occupied_region_ids,
+            )
             .iter()
             .map(|it| pdpb::Recreation {
                 old_region_id: it.loss.region.map_or(0, |id| id.0),
                 region: region_to_proto(&it.region, KeyView::Stored),
                 may_create: it.may_create(),
+                may_destroy: it.may_destroy(store),
             });
         orders.collect()
     })

@@ -307,7 +307,7 @@ impl Service {
             move_bytes_per_s: u64::from(settings.move_kib_per_s) << 10,
             verify_region_ids: to_verify.iter().map(|it| it.0).collect(),
             load_splits,
-            recreations: super::losses::recreations(&leadership, id, &message.vacated_region_ids),
+            recreations: super::losses::recreations(&leadership, id, &message),
             ..state_for_store(
                 &group.state().read(),
                 id,

@@ -770,9 +770,12 @@ pub struct StoreHeartbeatRequest {
     /// The revision of the store's copy of placement's state; 0 if it has none.
     #[prost(uint64, tag = "1028")]
     pub state_revision: u64,
-    /// The new regions in the last response's `recreations` whose predecessor is durably gone here.
+    /// The new regions in the last response's `recreations` whose keys have no other replica here.
     #[prost(uint64, repeated, tag = "1029")]
     pub vacated_region_ids: ::prost::alloc::vec::Vec<u64>,
+    /// Those whose keys have a replica here that the order does not allow to destroy.
+    #[prost(uint64, repeated, tag = "1031")]
+    pub occupied_region_ids: ::prost::alloc::vec::Vec<u64>,
 }
 /// TinyKV: a store's damage and its searches for damage.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -964,9 +967,12 @@ pub struct Recreation {
     /// The new region, with voters only.
     #[prost(message, optional, tag = "2")]
     pub region: ::core::option::Option<super::metapb::Region>,
-    /// No running store has the old region any more, so the new peers may be created.
+    /// No running store has a replica of the keys any more, so the new peers may be created.
     #[prost(bool, tag = "3")]
     pub may_create: bool,
+    /// The plan has named the receiver, so it may destroy its replicas of the keys.
+    #[prost(bool, tag = "4")]
+    pub may_destroy: bool,
 }
 /// TinyKV: the data directories that may act as stores of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -18,6 +18,11 @@ use crate::text::KeyRange;
 /// Time after which a replacement that has not happened is reported as stopped. It takes two heartbeats.
 const REPLACEMENT_TIME_MAX: Duration = Duration::from_secs(60);
 
+/// The error after that time.
+const STOPPED: &str = "the new regions have not appeared: a store has a replica that the plan \
+    lacked, placement's leader has changed, or a store runs a release before 0.1.4; see `status`, \
+    and run the command again";
+
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 The keys of these regions are deleted permanently, and their silent stores are drained. Try everything else \
@@ -179,16 +184,13 @@ async fn await_regions(link: &Link, ids: &[u64], global: &Global) -> Result<(), 
         }
         Ok(missing)
     };
-    let stage = |missing: &u64| {
-        match missing {
+    let stage = |missing: &u64| match missing {
         0 => Stage::Done,
-        _ if began.elapsed() > REPLACEMENT_TIME_MAX => Stage::Cancelled(
-            "the new regions have not appeared: a lost store has returned, placement's leader has changed, \
-             or a store runs a release before 0.1.4; see `status`, and run the command again"
-                .to_owned(),
-        ),
-        _ => Stage::InProgress(vec![format!("waiting for {}", format_count(*missing, "new region"))]),
-    }
+        _ if began.elapsed() > REPLACEMENT_TIME_MAX => Stage::Cancelled(STOPPED.to_owned()),
+        _ => {
+            let regions = format_count(*missing, "new region");
+            Stage::InProgress(vec![format!("waiting for {regions}")])
+        }
     };
     let all = ids.len() as u64;
     poll_until_done(

@@ -52,8 +52,10 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             true => platform.peer_digest().await.map(|presence| presence.0),
             false => None,
         };
+        let vacancies = recreations.vacate(&context).await;
         let heartbeat = pdpb::StoreHeartbeatRequest {
-            vacated_region_ids: recreations.vacate(&context).await,
+            vacated_region_ids: vacancies.vacated,
+            occupied_region_ids: vacancies.occupied,
             header: None,
             stats: Some(stats),
             unreachable_stores: unreachable_to_proto(platform.unreachable_stores()),
