@@ -308,12 +308,7 @@ impl Service {
             verify_region_ids: to_verify.iter().map(|it| it.0).collect(),
             load_splits,
             recreations: super::losses::recreations(&leadership, id, &message),
-            ..state_for_store(
-                &group.state().read(),
-                id,
-                message.state_revision,
-                &collected.deletable,
-            )
+            ..state_for_store(&group.state().read(), id, &message, &collected.deletable)
         })
     }
 
@@ -402,17 +397,17 @@ fn load_splits_to_proto(splits: &[LoadSplit]) -> Vec<pdpb::LoadSplit> {
 fn state_for_store(
     state: &State,
     store: StoreId,
-    known_revision: u64,
+    heartbeat: &pdpb::StoreHeartbeatRequest,
     deletable: &[(GroupId, PeerId)],
 ) -> pdpb::StoreHeartbeatResponse {
-    let is_outdated = known_revision < state.revision();
+    let is_outdated = heartbeat.state_revision < state.revision();
     pdpb::StoreHeartbeatResponse {
         safe_point: state.history().safe_point,
         cleared: state.history().cleared,
         timestamp_bound_ms: state.timestamp_bound_ms(),
         replicas_to_replace: state.replicas_to_replace(store) as u64,
         forgotten: removed_to_proto(deletable),
-        registrations: (is_outdated || !deletable.is_empty())
+        registrations: (is_outdated || heartbeat.wants_registrations || !deletable.is_empty())
             .then(|| state.registrations().to_proto()),
         state_copy: is_outdated.then(|| state_copy(state)).flatten(),
         ..pdpb::StoreHeartbeatResponse::default()

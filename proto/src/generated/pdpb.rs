@@ -776,6 +776,9 @@ pub struct StoreHeartbeatRequest {
     /// Those whose keys have a replica here that the order does not allow to destroy.
     #[prost(uint64, repeated, tag = "1031")]
     pub occupied_region_ids: ::prost::alloc::vec::Vec<u64>,
+    /// This process has not received `registrations` yet. The saved ones may be older than `state_revision`.
+    #[prost(bool, tag = "1032")]
+    pub wants_registrations: bool,
 }
 /// TinyKV: a store's damage and its searches for damage.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -69,6 +69,7 @@ pub(crate) async fn run(context: RegionsContext, split_size: u64, by_load: Thres
             tombstones: tombstones::to_proto(&removed),
             presence,
             state_revision: context.cluster.state_copy.mark().revision,
+            wants_registrations: !registrations.has_received,
             cluster_version_max: CLUSTER_VERSION_MAX,
             cluster_version_required: context.cluster.persisted_metadata().versions().required,
             time_ms: context.clock.at(now).0,

@@ -39,6 +39,8 @@ impl TombstoneCursor {
 #[derive(Debug)]
 pub(super) struct RegistrationKeeper {
     newest: Arc<Registrations>,
+    /// Whether placement has sent any to this process.
+    pub(super) has_received: bool,
     is_saving: Arc<AtomicBool>,
 }
 
@@ -46,6 +48,7 @@ impl RegistrationKeeper {
     pub(super) fn new(context: &StoreContext) -> RegistrationKeeper {
         RegistrationKeeper {
             newest: context.cluster.persisted_metadata().registrations(),
+            has_received: false,
             is_saving: Arc::default(),
         }
     }
@@ -59,6 +62,7 @@ impl RegistrationKeeper {
     ) {
         let (platform, record) = (&context.platform, context.cluster.persisted_metadata());
         if let Some(sent) = &response.registrations {
+            self.has_received = true;
             Arc::make_mut(&mut self.newest).merge(&Registrations::from_proto(sent));
             platform.set_registrations(Arc::clone(&self.newest));
         }
