@@ -4,7 +4,7 @@
 //! A store knows addresses through the production [`KnownAddresses`]. It looks them up after a failed
 //! connection, if placement is running.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tinykv_env::Prng;
 use tinykv_replica::StoreId;
@@ -34,6 +34,8 @@ pub(super) struct Addresses {
     /// The address that each client has cached for a store.
     cached: BTreeMap<(usize, StoreId), String>,
     moves: u64,
+    /// The stores that a script has removed.
+    pub(super) removed: BTreeSet<StoreId>,
     /// Whether look-ups fail, because most members of placement are down.
     pub(super) is_placement_down: bool,
 }

@@ -96,6 +96,8 @@ pub(super) enum SimEvent {
     NetworkDrill,
     /// The loss and rebuild of placement advance by a step.
     Rebuild,
+    /// The script of accidents takes its next steps.
+    Script,
     /// The rot drill takes its next step.
     RotDrill,
     /// A client's timer expires.
@@ -291,7 +293,8 @@ impl Context {
             self.report.probe("child_elected_beside_parent_leader");
         }
         self.last_leaders.insert(group, store);
-        self.invariants.on_leader(group, term, peer)
+        self.invariants
+            .on_leader(self.schedule.now(), group, term, peer)
     }
 
     /// Sends a message to another peer, in encoded form.
@@ -357,13 +360,24 @@ impl Context {
 
     /// Sends a client's request to the address that it knows for a store. The network may drop it.
     pub(super) fn call(&mut self, client: usize, to: StoreId, packet: Packet) {
-        let Some(listener) = self.addresses.route_call(client, to) else {
+        // Placement gives no address for a removed store.
+        let is_removed = self.addresses.removed.contains(&to);
+        let Some(listener) = self
+            .addresses
+            .route_call(client, to)
+            .filter(|_| !is_removed)
+        else {
             let broken = SimEvent::Broken {
                 client,
                 attempt: packet.mark.attempt,
                 sent: false,
             };
-            return self.schedule.after(UNREACHABLE_TIMEOUT, broken);
+            let delay = if is_removed {
+                DISCONNECT_DELAY
+            } else {
+                UNREACHABLE_TIMEOUT
+            };
+            return self.schedule.after(delay, broken);
         };
         let delays = self.network.send(
             client_address(client),

@@ -100,6 +100,12 @@ pub(super) enum AdminCall {
     EvictLeaders,
     /// Scatter all regions.
     Scatter,
+    /// Change the replica count.
+    SetReplicas,
+    /// Set or remove the replica count of a prefix.
+    ChangeRule,
+    /// Give up the regions that only lost stores had.
+    GiveUp,
 }
 
 impl AdminCall {
@@ -128,10 +134,14 @@ const AMBIENT_KINDS: [&str; 15] = [
     "crash_in_job",
 ];
 
+/// The commands that only seeds with accidents have. Fewer replicas would hide the bugs of Raft.
+pub(super) const PLOT_KINDS: [&str; 3] = ["replica_count", "rule", "give_up"];
+
 /// Returns all kinds of faults that can be disabled.
 pub(super) fn kinds() -> impl Iterator<Item = &'static str> {
     scheduled_kinds()
         .filter(|kind| *kind != "heal")
+        .chain(PLOT_KINDS)
         .chain(AMBIENT_KINDS)
 }
 
@@ -215,6 +225,16 @@ impl Plan {
         }
     }
 
+    /// Creates a plan with only these kinds of faults, which can hit any process.
+    pub(super) fn of_kinds(kinds: Vec<&'static str>, random: Prng) -> Plan {
+        Plan {
+            random,
+            kinds,
+            pause: (50, 700),
+            targets_max: usize::MAX,
+        }
+    }
+
     /// Returns the delay until the next fault, its kind, and the fault itself. `processes` is the
     /// number of possible targets.
     pub(super) fn next(&mut self, processes: usize) -> (Duration, &'static str, Fault) {
@@ -265,6 +285,9 @@ impl Plan {
             "drain" => AdminCall::Drain.of(process),
             "evict_leaders" => AdminCall::EvictLeaders.of(process),
             "scatter" => AdminCall::Scatter.of(process),
+            "replica_count" => AdminCall::SetReplicas.of(process),
+            "rule" => AdminCall::ChangeRule.of(process),
+            "give_up" => AdminCall::GiveUp.of(process),
             "add_member" => Fault::AddMember,
             "remove_member" => Fault::RemoveMember,
             "clock_jump" => {

@@ -323,8 +323,8 @@ impl<S: StateMachine> Host<S> {
             .invariants
             .rounds
             .on_clock(self.id, self.computer.clock);
-        context.lifetimes.insert(self.id, self.life);
-        if self.life > 1 && self.computer.fails_in_jobs && context.random.chance(4) {
+        let is_restart = context.lifetimes.insert(self.id, self.life).is_some();
+        if is_restart && self.computer.fails_in_jobs && context.random.chance(4) {
             // Crash during recovery, so that the next recovery may start from a partial one.
             context.report.fault("crash_in_start");
             self.computer

@@ -53,6 +53,11 @@ impl Identities {
         );
     }
 
+    /// Forgets the mark of a store that changes to another copy of its directory.
+    pub(super) fn forget_mark(&self, store: StoreId) {
+        self.lock().marks.remove(&store);
+    }
+
     /// Returns the header of a store's calls, without the cluster's id.
     pub(super) fn header(&self, store: StoreId) -> RequestHeader {
         let (mark, tables) = (self.mark(store), self.lock());

@@ -2,6 +2,7 @@
 //! `docs/guarantees.md`.
 
 mod durable;
+mod losses;
 mod placement;
 mod rounds;
 mod support;
@@ -15,6 +16,7 @@ use tinykv_replica::{ObservedEntry, PeerMessage, ReadGrant, Region, StoreId};
 use super::placement::GROUP;
 use durable::Durable;
 pub(super) use durable::RecoveredLog;
+use losses::WarnedLoss;
 use placement::Placement;
 use rounds::Rounds;
 
@@ -23,8 +25,8 @@ use rounds::Rounds;
 pub(super) struct Invariants {
     /// R1: the leader of each group in each term.
     leaders: BTreeMap<(GroupId, Term), PeerId>,
-    /// R4: the term of the entry applied at each index, and a hash of its effects.
-    applied: BTreeMap<(GroupId, LogIndex), (Term, u64)>,
+    /// R4: the term of the entry applied at each index, and a hash of its effects, with the first time.
+    applied: BTreeMap<(GroupId, LogIndex), ((Term, u64), Duration)>,
     /// R5: each peer's latest term and commit index since its process started.
     progress: BTreeMap<(StoreId, GroupId, PeerId), Progress>,
     /// R6: a leader's commit position when it applied a membership change, and the previous
@@ -42,6 +44,10 @@ pub(super) struct Invariants {
     parents: BTreeMap<GroupId, GroupId>,
     /// R3: the last entry of each group that any replica has applied.
     committed: BTreeMap<GroupId, EntryId>,
+    /// D11: the losses that the operator has accepted, in order.
+    pub(super) losses: Vec<WarnedLoss>,
+    /// The regions that replace keys that were given up, and whether each awaits its first leader.
+    pub(super) replacements: BTreeMap<GroupId, bool>,
     /// The durable state of all disks.
     pub(super) durable: Durable,
     /// The ids, timestamps and routes that placement has served.
@@ -87,6 +93,11 @@ struct Lease {
 impl Invariants {
     /// Forgets the log of placement's lost group. Its ids and timestamps still bind the new one (M13).
     pub(super) fn on_rebuild(&mut self, group: GroupId) {
+        self.forget_group(group);
+        self.placement.on_rebuild();
+    }
+
+    fn forget_group(&mut self, group: GroupId) {
         self.leaders.retain(|key, _| key.0 != group);
         self.applied.retain(|key, _| key.0 != group);
         self.leases.retain(|key, _| key.0 != group);
@@ -96,12 +107,12 @@ impl Invariants {
         self.durable.forget_group(group);
         self.rounds.forget_group(group);
         self.support.forget_group(group);
-        self.placement.on_rebuild();
     }
 
     /// Checks that a group has at most one leader per term (R1).
     pub(super) fn on_leader(
         &mut self,
+        now: Duration,
         group: GroupId,
         term: Term,
         peer: PeerId,
@@ -109,6 +120,7 @@ impl Invariants {
         if self.destroyed.contains(&(group, peer)) {
             return Err(format!("M7: dead peer {peer} leads group {group}"));
         }
+        self.accept_replacement(now, group);
         match self.leaders.insert((group, term), peer) {
             Some(other) if other != peer => Err(format!(
                 "R1: group {group} has leaders {other} and {peer} in term {term}"
@@ -121,6 +133,7 @@ impl Invariants {
     /// (R4).
     pub(super) fn on_applied(
         &mut self,
+        now: Duration,
         store: StoreId,
         observed: &ObservedEntry,
     ) -> Result<(), String> {
@@ -128,8 +141,12 @@ impl Invariants {
         let committed = self.committed.entry(observed.group).or_default();
         *committed = (*committed).max(observed.entry);
         let effect = fingerprint(observed);
-        match self.applied.insert((observed.group, index), (term, effect)) {
-            Some(before) if before != (term, effect) => Err(format!(
+        match *self
+            .applied
+            .entry((observed.group, index))
+            .or_insert(((term, effect), now))
+        {
+            (before, _) if before != (term, effect) => Err(format!(
                 "R4: group {} applied {:?} at index {index} and now {:?} on store {store}: {:?}",
                 observed.group,
                 before,

@@ -126,6 +126,14 @@ const MUST_HIT: &[&str] = &[
 /// Rarer code paths, which only a large batch must hit.
 const MUST_HIT_RARELY: &[&str] = &[
     "all_volumes_replaced",
+    "directory_refused",
+    "departed_store_refused",
+    "old_copy_refused",
+    "empty_member_joined",
+    "search_met_another_cluster",
+    "rebuild_refused",
+    "region_recovered",
+    "region_given_up",
     "follower_registered_a_read",
     "leader_waited_for_its_commit_index",
     "client_commit_undetermined",
@@ -217,7 +225,10 @@ pub fn check_coverage(total: &Report, profile: Profile) -> Result<(), String> {
     let not_hit = |probe: &&str| !total.probes.contains_key(probe);
     let not_fired = |fault: &&str| !total.faults.contains_key(fault);
     let probes = MUST_HIT.iter().chain(rarely).copied();
-    let faults = faults::scheduled_kinds().chain(MUST_FIRE);
+    let commands = faults::PLOT_KINDS
+        .into_iter()
+        .filter(|_| total.seeds >= LARGE_BATCH_MIN);
+    let faults = faults::scheduled_kinds().chain(MUST_FIRE).chain(commands);
     let missing: Vec<&str> = probes
         .filter(not_hit)
         .chain(faults.filter(not_fired))

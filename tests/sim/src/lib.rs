@@ -17,7 +17,12 @@
 //! registers, and gets a peer in the group. Any member can be removed, including founders and
 //! leaders, and its process detects the removal by itself.
 //!
-//! In the other seeds, the simulator does placement's work, more aggressively than any
+//! Every process starts with the shipped checks of its data directory, and a member with an empty one
+//! runs the shipped discovery. Two seeds in fifty follow a script of accidents (`world/plots`): a
+//! directory vanishes, returns, goes back to an older copy or loses a part. Their operator also changes
+//! replica counts and rules, and runs `member rebuild`, `recover` and `region give-up`.
+//!
+//! In seeds without members, the simulator does placement's work, more aggressively than any
 //! administrator, and clients get their routes directly from the simulator.
 //!
 //! Clients run the cores of `tinykv-client` and exchange wire protocol messages with the stores.
@@ -91,10 +96,11 @@
 //! | M5 | M1, R4 and the comparison at the end; M3: a target's lease covers the keys of its merged source |
 //! | M6 | a crash during snapshot installation; R4, `D::on_recovered`, the comparison at the end |
 //! | M7 | `I::on_region`, `I::on_leader`, `I::on_progress`, leftover peers at the end |
-//! | M8, M9, M10 | `invariants/placement` |
+//! | M8, M9, M10 | `invariants/placement`; M10 also by liveness, when replicas are removed beside a lost store |
 //! | M11 | liveness, with leaders that fail as they enter or leave a joint configuration |
 //! | M12 | `envelope` |
 //! | M13, M14 | `world/rebuild`: one seed in fifty loses placement; M9 holds across the rebuild |
+//! | M16 | `world/script`: no member serves from an older copy; M8 and M9 hold across it |
 //! | A2 | `world/drill`: one seed in fifty has a slow disk as its only fault |
 //! | K8 | `transactions/commit`: a rejected commit has no effect |
 //! | C3 | `invariants/placement`: the rate at which timestamps advance |
@@ -106,8 +112,9 @@
 //! | D4 | `World::on_work_result`: a process whose sync failed has exited; `Host::engine_failure`: no other error ends a process |
 //! | D5, D6 | `Host::recover`: damage is detected, and a crash is not reported as damage; `D::on_recovered`: discarded entries never reappear; `D::on_send`: peers that were damaged or lost neither vote nor acknowledge |
 //! | D8 | liveness once space is available again; the checker: writes rejected meanwhile had no effect |
-//! | D9 | `placement::member`: a member with its log may participate; `world::members`: a process exits if and only if it was removed |
+//! | D9 | `world::accidents`: only a wrong directory is refused; D3, R6 and R8 show one that is not; `world::search`: no second cluster is founded or joined; `world::members`: a process exits if and only if it was removed |
 //! | D10 | `world::rot_drill`: a rotten table is gone and its regions are whole within a time limit |
+//! | D11 | `world::salvage`: every key is served again; `invariants/losses`: exactly the warned writes are lost |
 //! | K1 | the checker: a rejected write is never visible |
 //! | K4 | `host/work`: an expired proposal is rejected immediately; the checker |
 //! | K2 | `client::fates` |

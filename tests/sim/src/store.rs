@@ -95,6 +95,10 @@ impl Store {
         }
         if let Some(failure) = life.run(context, &mut self.host) {
             context.trace(format_args!("store {} leaves: {failure}", self.host.id));
+            // A delayed heartbeat can make a replaced store look alive. The supervisor tries again.
+            if failure.to_string().contains("belongs to store") {
+                return Err(HostError::OutOfResources);
+            }
             context.report.probe("store_left");
             self.has_left = true;
         }

@@ -1,5 +1,6 @@
 //! Runs one seed from start to finish: the cluster, its clients and its faults.
 
+mod accidents;
 mod admin_call;
 mod bootstrap;
 mod clients;
@@ -12,8 +13,11 @@ mod hosts;
 mod members;
 mod network_drill;
 mod placement;
+mod plots;
 mod rebuild;
 mod rot_drill;
+mod salvage;
+mod script;
 mod search;
 mod size;
 mod topology;
@@ -42,6 +46,7 @@ use super::store::{FIRST_STORE, Store};
 use super::transactions::Bank;
 use super::workload::Workload;
 
+use self::accidents::Accidents;
 use self::bootstrap::{BootstrapState, Ids};
 use self::convergence::{LIVENESS_LIMIT, LivenessPhase};
 use self::drill::Drill;
@@ -49,6 +54,7 @@ use self::members::Newcomer;
 use self::network_drill::NetworkDrill;
 use self::rebuild::RebuildPhase;
 use self::rot_drill::RotDrill;
+use self::script::Script;
 use self::size::Size;
 
 /// Minimum number of successful operations for a run to be meaningful.
@@ -88,6 +94,9 @@ pub(super) struct World {
     rebuild: Option<RebuildPhase>,
     /// The rot drill, which replaces the fault plan in some seeds.
     rot_drill: Option<RotDrill>,
+    /// The accidents and remedies that remain. Most seeds have none.
+    script: Script,
+    accidents: Accidents,
     /// The stopped processes whose hosts neither reset nor refuse connections.
     vanished: BTreeSet<StoreId>,
     /// All keys of the run.
@@ -184,7 +193,12 @@ impl World {
                 self.context.report.probe(probe);
             }
         }
-        let checked = checker::check(&self.history).map(|_| ());
+        let losses = self.context.invariants.losses.iter();
+        let earlier: Vec<_> = losses.map(|it| it.divide(&mut self.history)).collect();
+        let checked = earlier
+            .iter()
+            .chain([&self.history])
+            .try_for_each(|it| checker::check(it).map(drop));
         checked.map_err(|violation| match violation {
             Violation::Torn(_) => format!("C4: {violation}"),
             _ => format!("C1: {violation}"),
@@ -256,6 +270,7 @@ impl World {
             SimEvent::Drill => self.step_drill()?,
             SimEvent::NetworkDrill => self.step_network_drill()?,
             SimEvent::Rebuild => self.step_rebuild()?,
+            SimEvent::Script => self.poll_script()?,
             SimEvent::RotDrill => self.step_rot_drill()?,
             SimEvent::CheckConvergence => self.check_convergence()?,
         }
@@ -290,8 +305,10 @@ impl World {
             self.context.after(paused_until - now, at, life, work);
             return Ok(());
         }
+        self.exchange_invariants(at);
         let (process, context) = self.process_and_context(at);
         let outcome = process.work(context, work);
+        self.exchange_invariants(at);
         self.on_work_result(at, outcome)
     }
 
@@ -356,9 +373,7 @@ impl World {
                 Ok(())
             }
             Err(HostError::Violation(what)) => Err(what),
-            Err(HostError::Refused(failure)) => {
-                Err(format!("D9: process {at} refuses to start: {failure}"))
-            }
+            Err(HostError::Refused(failure)) => self.on_refusal(at, &failure),
             Err(HostError::Crashed) => {
                 self.context.report.probe("crashed_inside_an_io");
                 let mode = self.host(at).computer().crash_mode;

@@ -94,7 +94,9 @@ impl<S: StateMachine> Host<S> {
             "store {id} group {group} applied {entry:?}: {:?}",
             observed.events
         ));
-        context.invariants.on_applied(id, observed)?;
+        context
+            .invariants
+            .on_applied(context.schedule.now(), id, observed)?;
         if let Some(running) = &self.running {
             running.recordings.on_observed(observed);
         }

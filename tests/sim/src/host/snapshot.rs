@@ -16,7 +16,7 @@ use super::super::event::Context;
 use super::work::SPACE_WAIT;
 use super::{Host, HostError, Job, Work};
 
-const SNAPSHOTS: &str = "snapshots";
+pub(super) const SNAPSHOTS: &str = "snapshots";
 /// The names of a snapshot's two tables, for the keys below and above the region's state key.
 const DATA: [&str; 2] = ["low", "high"];
 

@@ -170,6 +170,9 @@ async fn answer_admin(service: &Service, question: Question) -> Result<Reply, St
             ));
         }
         Question::Members(it) => return Ok(Reply::Members(call!(service.get_members(it)))),
+        Question::GiveUp(it) => return Ok(Reply::GivenUp(call!(service.give_up(it)))),
+        Question::Configure(it) => drop(call!(service.configure(it))),
+        Question::ChangeRule(it) => drop(call!(service.change_rule(it))),
         Question::Operate(it) => drop(call!(service.add_operator(it))),
         Question::Drain(it) => drop(call!(service.drain(it))),
         Question::EvictLeaders(it) => drop(call!(service.evict_leaders(it))),

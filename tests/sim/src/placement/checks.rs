@@ -3,6 +3,7 @@
 use tinykv_placement::convert::region_from_proto;
 use tinykv_placement::timestamps::Timestamp;
 use tinykv_proto::{pdpb, placement};
+use tinykv_raft::{GroupId, Term};
 
 use super::super::event::Context;
 use super::member::Member;
@@ -93,6 +94,17 @@ impl Member {
                     .on_region_served(&region_from_proto(region)?),
                 None => Ok(()),
             },
+            Reply::GivenUp(response) => {
+                for id in &response.new_region_ids {
+                    context.report.probe("region_given_up");
+                    context
+                        .invariants
+                        .replacements
+                        .entry(GroupId(*id))
+                        .or_insert(true);
+                }
+                Ok(())
+            }
             Reply::MembersChanged(response) => {
                 record_refusal(context, response);
                 Ok(())
@@ -128,17 +140,15 @@ impl Member {
         &self,
         context: &mut Context,
         response: &pdpb::TsoResponse,
-        knows_time: bool,
+        (term, knows_time): (Option<Term>, bool),
     ) -> Result<(), String> {
         let last = response.timestamp.unwrap_or_default();
         let last = Timestamp {
             physical_ms: last.physical as u64,
             logical: last.logical as u32,
         };
-        let life = self.life.as_ref().ok_or("a process that is gone answers")?;
-        let term = life
-            .last_led_term
-            .ok_or("M9: a member that never led serves timestamps")?;
+        let term = term.or(self.life.as_ref().and_then(|it| it.last_led_term));
+        let term = term.ok_or("M9: a member that never led serves timestamps")?;
         let now = knows_time.then(|| self.host.local_time(context));
         context
             .invariants

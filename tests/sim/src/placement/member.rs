@@ -69,8 +69,8 @@ pub(super) struct RunningCore {
 /// The result of one of the core's tasks.
 pub(super) enum TaskResult {
     Reply(Caller, u64, Box<Reply>),
-    /// Allocated timestamps, and whether the member knew the time when it allocated them.
-    Timestamps(Caller, u64, pdpb::TsoResponse, bool),
+    /// Allocated timestamps, and the leader's term and whether it knew the time when it allocated them.
+    Timestamps(Caller, u64, pdpb::TsoResponse, (Option<Term>, bool)),
     /// The process must exit.
     Failure(Failure),
 }
@@ -245,8 +245,8 @@ impl Member {
                     self.check(context, &reply).map_err(HostError::Violation)?;
                     context.send_from_placement(self.host.id, to, call, *reply);
                 }
-                TaskResult::Timestamps(to, call, response, knows_time) => {
-                    self.check_timestamps(context, &response, knows_time)
+                TaskResult::Timestamps(to, call, response, leader) => {
+                    self.check_timestamps(context, &response, leader)
                         .map_err(HostError::Violation)?;
                     context.send_from_placement(
                         self.host.id,
@@ -295,9 +295,12 @@ impl Member {
             }
             question => life.runtime.spawn(async move {
                 let said = match answer(&service, from, header, question).await {
-                    Reply::Timestamps(it) => {
-                        TaskResult::Timestamps(from, call, it, service.knows_time())
-                    }
+                    Reply::Timestamps(it) => TaskResult::Timestamps(
+                        from,
+                        call,
+                        it,
+                        (service.leadership().map(|it| it.term), service.knows_time()),
+                    ),
                     reply => TaskResult::Reply(from, call, Box::new(reply)),
                 };
                 send_result(&answers, said);

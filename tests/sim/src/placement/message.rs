@@ -77,6 +77,12 @@ messages! {
         EvictLeaders(placement::EvictLeadersRequest),
         /// An administrator scatters regions.
         Scatter(placement::ScatterRequest),
+        /// An administrator changes a setting.
+        Configure(placement::ConfigureRequest),
+        /// An administrator sets or removes a rule.
+        ChangeRule(placement::ChangeRuleRequest),
+        /// An administrator plans or confirms the loss of keys.
+        GiveUp(placement::GiveUpRequest),
         /// Requests the member list, which any member can serve.
         Members(pdpb::GetMembersRequest),
         /// An administrator adds or removes a member.
@@ -116,6 +122,8 @@ messages! {
         Members(pdpb::GetMembersResponse),
         /// The result of a request to add or remove a member.
         MembersChanged(placement::ChangeMembersResponse),
+        /// The keys without a good replica, and the regions that replace the confirmed ones.
+        GivenUp(placement::GiveUpResponse),
         /// The cluster that a process joins.
         Joined(placement::JoinResponse),
         /// Accepts or rejects a member's registration.

@@ -218,6 +218,11 @@ impl World {
                 .after(Duration::ZERO, SimEvent::RotDrill),
             None => self.next_fault(),
         }
+        if !self.script.is_empty() {
+            self.context
+                .schedule
+                .after(Duration::ZERO, SimEvent::Script);
+        }
     }
 
     /// Creates each peer of a region on its store.

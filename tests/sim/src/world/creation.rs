@@ -20,12 +20,15 @@ use super::super::store::{FIRST_STORE, Store, store_id};
 use super::super::transactions::Bank;
 use super::super::units::{self, UnitSettings};
 use super::super::workload::{self, Keys};
+use super::accidents::Accidents;
 use super::bootstrap::{BootstrapState, Ids};
 use super::drill::Drill;
 use super::focus::{self, Focus};
 use super::network_drill::NetworkDrill;
+use super::plots::Plot;
 use super::rebuild::{self, RebuildPhase};
 use super::rot_drill::RotDrill;
+use super::script::Script;
 use super::size::Size;
 use super::{BOOTSTRAP_TIMEOUT, World};
 
@@ -54,6 +57,8 @@ impl World {
         if let Some(focus) = focus {
             (size, weather) = (focus.resize(size), Conditions::HEALTHY);
         }
+        let plot = Plot::of(seed, setup.profile);
+        size = plot.map_or(size, |it| it.resize(size, &mut random));
         let has_units = focus::has_units(seed, setup.profile);
         let rebuild = RebuildPhase::of(seed, setup);
         if has_units || focus::has_only_feeds(seed, setup.profile) || rebuild.is_some() {
@@ -72,15 +77,11 @@ impl World {
         let members = founders(&member_ids, setup, &mut random);
         let kinds = Keys::generate(size.keys_multiplier, &mut random);
         let keys = kinds.all();
-        let (fewest, most) = setup.profile.clients();
-        let mut clients: Vec<Client> = (0..random.between(fewest, most) as usize)
-            .map(|id| Client::new(id, keys.clone(), random.fork()))
-            .collect();
-        let most = setup
-            .clients
-            .map_or(usize::MAX, |most| most.max(1) as usize);
-        clients.truncate(most);
-        let has_bank = !members.is_empty() && !is_drill && random.chance(2);
+        let clients = clients(setup, &keys, &mut random);
+        let has_bank = !members.is_empty()
+            && !is_drill
+            && plot.is_none_or(Plot::keeps_all_writes)
+            && random.chance(2);
         let mut new_bank = || Bank::new(clients.len(), keys.clone(), random.fork());
         let bank = match focus {
             Some(Focus::CommitAfterMerge) => Some(new_bank().only_region_races()),
@@ -90,10 +91,8 @@ impl World {
         if bank.is_some() {
             workload.allow_transactions();
         }
-        let plan = match focus {
-            Some(focus) => Plan::frequent(focus.faults(), random.fork()),
-            None => Plan::generate(random.fork()),
-        };
+        let plan = fault_plan(focus, plot, random.fork());
+        let steps = plot.map(|it| it.steps(&size, &mut random));
         let world = World {
             context: Context::new(Network::new(Conditions::HEALTHY), random, keep_trace),
             ids: Ids::after(FIRST_STORE + count as u64),
@@ -117,6 +116,8 @@ impl World {
             has_wipes: focus == Some(Focus::Wipes),
             rebuild,
             rot_drill: None,
+            script: Script::new(steps.unwrap_or_default()),
+            accidents: Accidents::default(),
             vanished: BTreeSet::new(),
             keys,
             history: Vec::new(),
@@ -180,6 +181,27 @@ impl World {
         self.keys = units::KEYS.map(str::to_owned).into();
         self.bank = Some(Bank::new(0, Vec::new(), random.fork()).only_units());
         self
+    }
+}
+
+fn clients(setup: &Setup, keys: &[String], random: &mut Prng) -> Vec<Client> {
+    let (fewest, most) = setup.profile.clients();
+    let mut clients: Vec<Client> = (0..random.between(fewest, most) as usize)
+        .map(|id| Client::new(id, keys.to_vec(), random.fork()))
+        .collect();
+    clients.truncate(
+        setup
+            .clients
+            .map_or(usize::MAX, |most| most.max(1) as usize),
+    );
+    clients
+}
+
+fn fault_plan(focus: Option<Focus>, plot: Option<Plot>, random: Prng) -> Plan {
+    match (focus, plot) {
+        (Some(focus), _) => Plan::frequent(focus.faults(), random),
+        (_, Some(plot)) => Plan::of_kinds(plot.faults(), random),
+        _ => Plan::generate(random),
     }
 }
 

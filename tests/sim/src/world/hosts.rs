@@ -6,7 +6,10 @@ use tinykv_env::CrashMode;
 use tinykv_replica::StoreId;
 
 use super::super::event::{DISCONNECT_DELAY, SimEvent};
+use super::super::placement::Contacts;
+use super::super::store::{Store, store_id};
 use super::World;
+use super::creation::store_host;
 
 impl World {
     pub(super) fn start(&mut self, at: StoreId) -> Result<(), String> {
@@ -17,10 +20,32 @@ impl World {
         if self.member_index(at).is_none() {
             self.choose_address(at);
         }
+        self.exchange_invariants(at);
         let (process, context) = self.process_and_context(at);
         let outcome = process.start(context);
+        self.exchange_invariants(at);
         self.count_members();
-        self.on_work_result(at, outcome)
+        self.on_work_result(at, outcome)?;
+        self.on_started(at);
+        Ok(())
+    }
+
+    /// Starts a new store at the address of the stopped store `old`.
+    pub(super) fn replace_store(&mut self, old: StoreId) -> Result<(), String> {
+        let (index, new) = (self.stores.len(), store_id(self.stores.len()));
+        let host = store_host(
+            index,
+            &self.size,
+            None,
+            &self.setup,
+            &mut self.context.random,
+        );
+        let contacts = Contacts::new(self.living_members().map(|it| it.host.id).collect());
+        self.stores.push(Store::new(host, contacts));
+        self.context.addresses.replace(old, new);
+        self.start(new)?;
+        let joined = self.stores[index].join(&mut self.context);
+        self.on_work_result(new, joined)
     }
 
     pub(super) fn crash(&mut self, at: StoreId, mode: CrashMode) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tinykv_env::CrashMode;
 use tinykv_placement::config::InitialCluster;
-use tinykv_placement::state::{FIRST_ID, State};
+use tinykv_placement::state::State;
 use tinykv_proto::placement::change_members_request::Change;
 use tinykv_proto::placement::{self, ChangeMembersRequest, JoinRequest};
 use tinykv_raft::PeerId;
@@ -14,6 +14,7 @@ use tinykv_replica::{PeerRole, Region, StoreId};
 use super::super::event::{Caller, SimEvent};
 use super::super::host::Host;
 use super::super::placement::{GROUP, Member, Question, url_of};
+use super::rebuild::generation_of;
 use super::{World, index_of};
 
 /// The retry interval for a new process's join request, and for the administrator's request to add
@@ -68,6 +69,24 @@ impl World {
         let knock = SimEvent::RequestJoin { newcomer };
         self.context.schedule.after(Duration::ZERO, knock);
         true
+    }
+
+    /// Starts the process of a member that needs no `member add`.
+    pub(super) fn start_invited(&mut self, name: String) {
+        let newcomer = self.newcomers.len();
+        self.newcomers.push(Newcomer {
+            name,
+            is_invited: true,
+            is_done: false,
+        });
+        self.request_join(newcomer);
+    }
+
+    /// Stops the processes that are joining the group.
+    pub(super) fn forget_newcomers(&mut self) {
+        for newcomer in &mut self.newcomers {
+            newcomer.is_done = true;
+        }
     }
 
     /// Sends a new process's join request. Also resends the administrator's request to add the
@@ -267,8 +286,8 @@ impl World {
         }
         self.members.iter().find_map(|member| {
             let id = PeerId(member.host.id.0);
-            // The copy from which placement was rebuilt may lack a founder that registered late.
-            let is_lost = state.generation() > 0 && id.0 < FIRST_ID;
+            // The copy from which placement was rebuilt may lack a member that registered late.
+            let is_lost = generation_of(member.host.id) < state.generation();
             let is_removed = is_lost || state.has_removed_member(id);
             (member.has_left != is_removed).then(|| match is_removed {
                 true => format!("member {id} was removed, and its process goes on"),

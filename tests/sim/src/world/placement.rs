@@ -97,6 +97,10 @@ impl World {
                     self.on_members_changed(call, response);
                     Ok(())
                 }
+                Reply::GivenUp(plan) => {
+                    self.on_give_up_plan(call, plan);
+                    Ok(())
+                }
                 Reply::Command(applied) if !self.bootstrap.is_done() => {
                     self.on_bootstrap_reply(&applied)
                 }

@@ -90,6 +90,17 @@ impl World {
         }
     }
 
+    /// Runs `member rebuild` at an arbitrary moment. If it is refused and `insists` is set, repeats it.
+    pub(super) fn begin_rebuild(&mut self, insists: bool) -> Result<(), String> {
+        let phase = self.fence_stores(0)?;
+        if matches!(phase, RebuildPhase::Lost(_)) && !insists {
+            self.context.report.probe("rebuild_refused");
+        } else {
+            self.enter_rebuild_phase(phase);
+        }
+        Ok(())
+    }
+
     pub(super) fn step_rebuild(&mut self) -> Result<(), String> {
         let next = match self.rebuild.take().expect("the seed has a rebuild") {
             RebuildPhase::Intact if self.healed.is_some() => return Ok(()),
@@ -100,7 +111,11 @@ impl World {
             RebuildPhase::Lost(safe_point) => self.fence_stores(safe_point)?,
             RebuildPhase::Fenced(plan) => {
                 for index in 0..self.members.len() {
-                    if std::mem::take(&mut self.members[index].has_left) {
+                    let member = &mut self.members[index];
+                    let is_last_group =
+                        generation_of(member.host.id) + 1 == plan.state.generation();
+                    if is_last_group && member.service().is_none() && member.search.is_none() {
+                        member.has_left = false;
                         self.start(self.members[index].host.id)?;
                     }
                 }
@@ -115,13 +130,17 @@ impl World {
             }
             waiting @ RebuildPhase::Returned(_) => waiting,
         };
+        self.enter_rebuild_phase(next);
+        Ok(())
+    }
+
+    fn enter_rebuild_phase(&mut self, next: RebuildPhase) {
         let delay = match next {
             RebuildPhase::Fenced(_) => GRACE_PERIOD,
             _ => POLL_INTERVAL,
         };
         self.rebuild = Some(next);
         self.context.schedule.after(delay, SimEvent::Rebuild);
-        Ok(())
     }
 
     /// Stops all members, or all but one of three, as soon as a store has a copy.
@@ -199,6 +218,10 @@ impl World {
 
     fn start_new_group(&mut self, plan: &Plan) -> Result<(), String> {
         self.stop_members_from(0);
+        self.accidents
+            .open
+            .retain(|at, _| self.members.iter().all(|it| it.host.id != *at));
+        self.forget_newcomers();
         self.context.invariants.on_rebuild(GROUP);
         self.context.report.probe("placement_rebuilt");
         self.safety_until = self.context.now() + AFTERMATH;
@@ -216,7 +239,10 @@ impl World {
             .filter(|it| **it != plan.member)
         {
             let index = self.members.iter().rposition(|it| it.name == invited.name);
-            self.start_empty(index.expect("it was a member"))?;
+            match index.filter(|it| self.members[*it].initial_cluster.is_some()) {
+                Some(index) => self.start_empty(index)?,
+                None => self.start_invited(invited.name.clone()),
+            }
         }
         Ok(())
     }
@@ -235,8 +261,14 @@ impl World {
     }
 }
 
+/// Returns the number of rebuilds before a member got its id.
+pub(super) fn generation_of(member: StoreId) -> u64 {
+    member.0 / 1_000_000_000_000
+}
+
 fn is_blank(member: &Member) -> bool {
-    member.service().is_some() && !member.state.read().is_bootstrapped()
+    member.search.is_some()
+        || (member.service().is_some() && !member.state.read().is_bootstrapped())
 }
 
 /// Returns the name of a member that the newest copy lists.

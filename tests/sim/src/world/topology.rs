@@ -100,7 +100,9 @@ impl World {
         let request = match (self.context.random.below(4), from, to) {
             (0 | 1, Some(from), Some(to)) => ManualRequest::MovePeer { from, to },
             (2, _, Some(to)) => ManualRequest::AddPeer { to },
-            (_, Some(from), _) if !is_hurt => ManualRequest::RemovePeer { from },
+            (_, Some(from), _) if !is_hurt && self.script.is_empty() => {
+                ManualRequest::RemovePeer { from }
+            }
             _ => return false,
         };
         if let ManualRequest::RemovePeer { .. } = request {

@@ -10,10 +10,9 @@ use tinykv_env::CrashMode;
 use tinykv_replica::{PeerRole, Region, StoreId};
 
 use super::super::event::SimEvent;
-use super::super::placement::{Contacts, GROUP};
-use super::super::store::{Store, store_id};
+use super::super::placement::GROUP;
+use super::super::store::store_id;
 use super::World;
-use super::creation::store_host;
 
 /// The interval between checks of the cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -71,21 +70,7 @@ impl World {
             }
         }
         self.start_empty(round)?;
-
-        let (index, new) = (self.stores.len(), store_id(self.stores.len()));
-        let host = store_host(
-            index,
-            &self.size,
-            None,
-            &self.setup,
-            &mut self.context.random,
-        );
-        let contacts = Contacts::new(self.living_members().map(|it| it.host.id).collect());
-        self.stores.push(Store::new(host, contacts));
-        self.context.addresses.replace(old, new);
-        self.start(new)?;
-        let joined = self.stores[index].join(&mut self.context);
-        self.on_work_result(new, joined)
+        self.replace_store(old)
     }
 
     /// Describes a process that is down, or whose group does not have three voters with volumes.
