@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_process::failure::Failure;
 use tinykv_process::process::Stop;
 use tinykv_proto::pdpb::StateMark;
@@ -100,7 +101,10 @@ impl Succession {
     }
 
     async fn ask_silent_stores(&self, group: &Group) {
-        if self.is_obsolete() || is_recent(*self.leader_heard_at.lock(), group) {
+        if self.is_obsolete()
+            || is_recent(*self.leader_heard_at.lock(), group)
+            || planted(Mutant::StoresUnasked)
+        {
             return;
         }
         let (cluster, stores) = {

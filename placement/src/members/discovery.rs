@@ -18,6 +18,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tinykv_mutants::{Mutant, planted};
 use tinykv_process::failure::Failure;
 use tinykv_proto::pdpb::{GetMembersResponse, RequestHeader};
 use tinykv_proto::placement::{GreetRequest, GreetResponse, JoinRequest, JoinResponse};
@@ -148,7 +149,7 @@ impl Discovery {
 
     /// Handles a request for the members from a process of some cluster.
     pub fn on_call(&mut self, header: &RequestHeader, now: Duration) {
-        if header.sender_incarnation != 0 {
+        if header.sender_incarnation != 0 && !planted(Mutant::SecondClusterFounded) {
             let reason = format!(
                 "store {} of cluster {} is running, so no new cluster is founded: mount \
                  placement's directories, or run `tinykv-ctl member rebuild`",
@@ -161,7 +162,10 @@ impl Discovery {
     /// Handles another member's greeting, and returns the response.
     pub fn on_greeting(&mut self, greeting: &GreetRequest, now: Duration) -> Status {
         let (own, caller) = (self.listed.own_member(), &greeting.from_url);
-        if greeting.to_name == own.name && !caller.is_empty() {
+        if greeting.to_name == own.name
+            && !caller.is_empty()
+            && !planted(Mutant::SecondClusterFounded)
+        {
             let until = now + self.delay * DELAYS_PER_CALL;
             let reason =
                 format!("the group of {caller} has this member, so no new cluster is founded");
@@ -242,6 +246,9 @@ impl Discovery {
         let (own, listed) = (self.listed.own_member(), self.listed.members());
         if !listed.iter().any(is_listed) {
             doubt.get_or_insert_with(|| "--initial-cluster lists none of its members".to_owned());
+        }
+        if planted(Mutant::ForeignClusterJoined) {
+            (lead, doubt) = (1, None);
         }
         let may_add_itself = doubt.is_none();
         (lead > 0).then(|| JoinAttempt {

@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 
 use tinykv_keys::cluster_version::LINEAGE_FROM;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_proto::pdpb::StateMark;
 use tinykv_replica::{Decoder, Encoder, FormatError};
 
@@ -85,7 +86,7 @@ impl State {
         let leadership = self.lineage.leadership_at(mark.revision);
         let has_diverged =
             mark.revision <= self.revision && leadership.is_some_and(|it| it != mark.leadership);
-        if has_diverged || (is_ahead && is_complete) {
+        if (has_diverged || (is_ahead && is_complete)) && !planted(Mutant::OldPlacementServes) {
             return Err(Obsolescence::OldCopy);
         }
         Ok(())

@@ -22,6 +22,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tinykv_env::{DirLock, Env, is_unsupported};
+use tinykv_mutants::{Mutant, planted};
 
 pub use files::{FileError, MetadataFiles, lost_part, read_checked, write_checked};
 pub use record::IdentityRecord;
@@ -211,6 +212,9 @@ impl DataDir {
                 found,
             )
         };
+        if checked == Err(Mismatch::Missing) && planted(Mutant::LostEngineIgnored) {
+            return Ok(());
+        }
         let path = self.path.display();
         checked.map_err(|it| lost_part(&format_args!("the data directory {path} is refused: {it}")))
     }

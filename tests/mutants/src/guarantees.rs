@@ -143,6 +143,14 @@ impl Mutant {
             | Mutant::LeaderReadsBehindFollower => "C8",
             Mutant::StalenessExceeded => "C9",
             Mutant::FollowerReadUnregistered => "T4",
+            Mutant::DepartedStoreAdmitted => "D9, M7",
+            Mutant::OldCopyAdmitted
+            | Mutant::LostEngineIgnored
+            | Mutant::SecondClusterFounded
+            | Mutant::ForeignClusterJoined => "D9",
+            Mutant::OldPlacementServes => "M16",
+            Mutant::StoresUnasked => "M14, M16",
+            Mutant::UnconfirmedVoterRemoved => "M10",
         }
     }
 }

@@ -336,6 +336,22 @@ pub enum Mutant {
     StalenessExceeded,
     /// A follower serves an MVCC read without registering its timestamp at the leader.
     FollowerReadUnregistered,
+    /// Stores accept the messages of a removed store, whose vote requests recreate forgotten peers.
+    DepartedStoreAdmitted,
+    /// While placement is down, stores accept one that runs on an older copy of its directory.
+    OldCopyAdmitted,
+    /// A process starts although its engine is missing, and votes again.
+    LostEngineIgnored,
+    /// Placement serves from an older copy of its directories, although stores know a newer state.
+    OldPlacementServes,
+    /// A member learns of a newer state only from the calls of stores, and leads until then.
+    StoresUnasked,
+    /// An empty member founds a cluster although the processes of an existing one call it.
+    SecondClusterFounded,
+    /// An empty member adds itself to the first group that answers at a listed address.
+    ForeignClusterJoined,
+    /// A leader removes a voter without checking that a majority of the others still answers.
+    UnconfirmedVoterRemoved,
 }
 
 impl Mutant {
@@ -491,6 +507,14 @@ impl Mutant {
         Mutant::LeaderReadsBehindFollower,
         Mutant::StalenessExceeded,
         Mutant::FollowerReadUnregistered,
+        Mutant::DepartedStoreAdmitted,
+        Mutant::OldCopyAdmitted,
+        Mutant::LostEngineIgnored,
+        Mutant::OldPlacementServes,
+        Mutant::StoresUnasked,
+        Mutant::SecondClusterFounded,
+        Mutant::ForeignClusterJoined,
+        Mutant::UnconfirmedVoterRemoved,
     ];
 
     /// Returns the mutant with this name, ignoring case.

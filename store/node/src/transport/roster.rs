@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use tinykv_mutants::{Mutant, planted};
 use tinykv_process::identity::{Identity, Registrations, Start, StartHistory};
 use tinykv_proto::peer::Hello;
 use tinykv_replica::StoreId;
@@ -116,10 +117,16 @@ impl StoreRegistry {
             process: starts.last().process,
         };
         let mut known = self.known.lock();
-        if known.registrations.departed.contains(&from.0) {
+        if known.registrations.departed.contains(&from.0) && !planted(Mutant::DepartedStoreAdmitted)
+        {
             return Err(Rejection::Departed { from });
         }
-        let saved = known.registrations.starts.get(&from.0).copied();
+        let saved = known
+            .registrations
+            .starts
+            .get(&from.0)
+            .copied()
+            .filter(|_| !planted(Mutant::OldCopyAdmitted));
         if let Some(saved) = saved.filter(|it| start.number < it.number || !starts.follows(*it)) {
             let start_number = saved.number;
             return Err(Rejection::OldCopy { from, start_number });

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use tinykv_mutants::{Mutant, planted};
 use tinykv_raft::{Configuration, PeerId, Seq, Term};
 
 use super::Replica;
@@ -41,7 +42,9 @@ impl<S: StateMachine> Replica<S> {
             Ok(after) => after,
             Err(refusal) => return run.refuse(request.waiter, refusal),
         };
-        if after.voters == self.raft.configuration().voters {
+        if after.voters == self.raft.configuration().voters
+            || planted(Mutant::UnconfirmedVoterRemoved)
+        {
             return self.propose_change(request, run);
         }
         let round = self
