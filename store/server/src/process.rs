@@ -128,6 +128,9 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
     let store = StoreId(identity.member_id);
     let card = join::store_descriptor(&settings, server.address(), store, env.wall_clock());
     let cluster = Arc::new(ClusterState::new(dir.record()));
+    // A registration outdates every other copy of the directory, so a partial one must fail first.
+    let expiry = Arc::new(Expiry::default());
+    let storage = Storage::open(&dir, engine_options(&expiry, &budget))?;
     if !is_new {
         placement.identify(identity, dir.record().starts());
         placement.follow_state(cluster.state_copy.mark());
@@ -146,7 +149,8 @@ pub async fn run(settings: Settings, stop: Stop) -> Result<(), Failure> {
         resp: resp.map(|listener| listener.with_guard(guard)),
         memory: (budget, memory),
     };
-    let store = Store::start(settings, listeners, cluster, dir, placement, &stop)?;
+    let opened = (dir, storage, expiry);
+    let store = Store::start(settings, listeners, cluster, opened, placement, &stop)?;
     store.reporters.spawn("policy", follow_policy);
     let outcome = match store.join(&card, &stop).await {
         Ok(()) => {
@@ -197,14 +201,12 @@ impl Store {
         settings: Settings,
         listeners: Listeners,
         cluster: Arc<ClusterState>,
-        dir: DataDir,
+        (dir, storage, expiry): (DataDir, Storage, Arc<Expiry>),
         placement: Arc<Placement>,
         stop: &Stop,
     ) -> Result<Store, Failure> {
         let (env, fatal) = (Arc::clone(dir.env()), FatalHandler::exit_process());
-        let expiry = Arc::new(Expiry::default());
         let (shares, memory) = listeners.memory;
-        let storage = Storage::open(&dir, engine_options(&expiry, &shares))?;
         let was_damaged = storage.was_damaged();
         let identity = dir.identity().expect("established before");
         let listening_on = listeners.grpc.address();
