@@ -221,7 +221,7 @@ pub fn check_registration(
         Some(known) if known != record.incarnation => {
             Err(RegistrationError::IdentityMismatch(format!(
                 "member {} is not the one that founded the placement group: it has a different data \
-             directory",
+                 directory; use its own, or an empty one",
                 record.name
             )))
         }

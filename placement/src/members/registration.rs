@@ -27,7 +27,7 @@ use crate::succession::Succession;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between checks for this member's removal.
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Number of rounds between two log messages that list the missing members.
+/// Number of rounds between two log messages about the wait.
 const ROUNDS_PER_LOG: u32 = 30;
 
 /// The task that registers this member with the group.
@@ -51,8 +51,8 @@ enum Attempt {
     Accepted,
     /// The member may not participate, for this reason.
     Refused(String),
-    /// No member could decide.
-    Undecided,
+    /// No member could decide, for this reason.
+    Undecided(String),
 }
 
 impl Registration {
@@ -263,14 +263,20 @@ impl Registration {
 
     /// Registers this start with the current leader, and retries until there is a result.
     async fn register(&self, stop: &Stop) -> Result<(), Failure> {
+        let mut round = 0;
         loop {
+            round = (round + 1) % ROUNDS_PER_LOG;
             match self.try_to_register().await {
                 Attempt::Accepted => {
                     self.group.platform().confirm_start().await;
                     return Ok(());
                 }
                 Attempt::Refused(refusal) => return Err(self.refusal_failure(&refusal)),
-                Attempt::Undecided => {}
+                Attempt::Undecided(reason) if round == 0 => tracing::warn!(
+                    "this member is not admitted yet ({reason}): start the other members, or check \
+                     --initial-cluster and --data-dir"
+                ),
+                Attempt::Undecided(_) => {}
             }
             if !self.pause(RETRY_INTERVAL, stop).await {
                 return Ok(());
@@ -299,7 +305,7 @@ impl Registration {
                 Ok(Reply::Refused(_)) if is_leaving() => Attempt::Accepted,
                 Ok(Reply::Refused(refusal)) => Attempt::Refused(refusal.to_string()),
                 Ok(_) => Attempt::Accepted,
-                Err(_) => Attempt::Undecided,
+                Err(error) => Attempt::Undecided(error.to_string()),
             };
         }
         // A member that has yet to join may not know the leader or its address, but another member
@@ -309,6 +315,7 @@ impl Registration {
             _ => self.member_clients.all_ids(),
         };
         let starts = self.group.platform().starts();
+        let mut reason = "the group has no leader".to_owned();
         for candidate in candidates {
             match self
                 .member_clients
@@ -323,10 +330,10 @@ impl Registration {
                         Attempt::Refused(answer.refusal)
                     };
                 }
-                Err(status) => tracing::debug!("not registered yet: {}", status.message()),
+                Err(status) => reason = format!("member {candidate}: {}", status.message()),
             }
         }
-        Attempt::Undecided
+        Attempt::Undecided(reason)
     }
 }
 

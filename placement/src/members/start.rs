@@ -60,7 +60,7 @@ pub fn choose_start(
     if identity.member_id != own.id.0 {
         return Err(Failure::storage(format!(
             "the data directory {dir} belongs to member {} of its placement group, but {} is member \
-             {} of --initial-cluster: give it the directory that it had",
+             {} of --initial-cluster: give it the directory that it had, or an empty one",
             identity.member_id, own.name, own.id
         )));
     }

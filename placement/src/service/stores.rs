@@ -34,7 +34,7 @@ pub(super) fn check_sender(
     store: StoreId,
 ) -> Result<(), (pdpb::ErrorType, String)> {
     if state.has_left(store) {
-        let message = format!("store {store} was removed from the cluster");
+        let message = Refusal::TombstoneStore { store }.to_string();
         return Err((pdpb::ErrorType::StoreTombstone, message));
     }
     let Some(known) = state.stores().get(&store) else {

@@ -86,9 +86,9 @@ impl State {
             let problem = if known.is_invited() {
                 ""
             } else if known.incarnation != member.incarnation {
-                "its data directory is not the one it registered with"
+                "its data directory is not the one it registered with; use that one, or an empty one"
             } else if member.start_number < known.start_number {
-                "its data directory is an older copy of the one it registered with"
+                "its data directory is an older copy of the one it registered with; use that one, or an empty one"
             } else {
                 ""
             };

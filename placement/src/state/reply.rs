@@ -88,7 +88,8 @@ pub enum Refusal {
     /// The data directory is an old copy.
     #[error(
         "store {store} came back with an older data directory (start {found}, start {known} was \
-         seen already): it may have lost acknowledged writes and must join as a new store"
+         seen already): it may have lost acknowledged writes; use the newer directory, or join with \
+         an empty one"
     )]
     OutdatedStore {
         /// The store's id.
@@ -101,7 +102,7 @@ pub enum Refusal {
     /// Another process was started on a copy of the data directory.
     #[error(
         "{who} was admitted at {address} with another copy of this data directory; this copy is \
-         outdated, so delete it"
+         outdated: use the other one, or join with an empty directory"
     )]
     CopiedDirectory {
         /// The store or member, for display.

@@ -77,7 +77,7 @@ fn foreign_used_newer_and_damaged_directories_are_refused() {
     drop(held);
     let refusal = open(&path, Role::Placement).expect_err("another role");
     assert!(
-        refusal.ends_with("belongs to a store, not to a placement member"),
+        refusal.contains("belongs to a store, not to a placement member: give"),
         "{refusal}"
     );
 

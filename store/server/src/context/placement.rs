@@ -313,7 +313,8 @@ pub fn directory_failure(error: CallError, data_dir: &Path) -> Failure {
             ours,
         } => Failure::storage(format!(
             "the placement driver at {address} belongs to cluster {theirs}, the data directory \
-             {data_dir} to cluster {ours}"
+             {data_dir} to cluster {ours}: correct --placement, or give the right directory or an \
+             empty one"
         )),
         error => call_failure(error),
     }

@@ -274,7 +274,7 @@ pub(crate) async fn retry<'a, 'b, T>(
     stop: &Stop,
     call: impl Fn() -> PlacementFuture<'a, T>,
 ) -> Option<Result<T, CallError>> {
-    let mut waited = false;
+    let (mut waited, mut met_other_cluster) = (false, false);
     loop {
         let answer = tokio::select! {
             biased;
@@ -283,9 +283,13 @@ pub(crate) async fn retry<'a, 'b, T>(
         };
         match answer {
             // Another cluster may have placement's address for a while.
-            Err(error)
-                if error.is_temporary() || matches!(error, CallError::OtherCluster { .. }) =>
-            {
+            Err(error @ CallError::OtherCluster { .. }) => {
+                if !met_other_cluster {
+                    tracing::warn!("{error}: check --placement and --data-dir; trying again");
+                    (waited, met_other_cluster) = (true, true);
+                }
+            }
+            Err(error) if error.is_temporary() => {
                 if !waited {
                     tracing::warn!("{error}; trying again twice a second");
                     waited = true;
