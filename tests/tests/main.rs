@@ -1,6 +1,7 @@
 //! Tests on clusters of real processes. They form a single binary, because each additional one
 //! would recompile the client and link the whole product.
 
+mod accidents;
 mod backup;
 mod chaos;
 mod command_line;

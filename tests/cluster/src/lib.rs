@@ -229,6 +229,14 @@ impl Cluster {
             .extend(arguments.iter().map(|it| (*it).to_owned()));
     }
 
+    /// Removes a flag and its value from one process, effective at its next start.
+    pub fn remove_flag(&mut self, node: Node, flag: &str) {
+        let arguments = &mut self.process(node).arguments;
+        if let Some(at) = arguments.iter().position(|it| it == flag) {
+            arguments.drain(at..=at + 1);
+        }
+    }
+
     /// Returns all processes, placement members first.
     pub fn nodes(&self) -> Vec<Node> {
         let placements = (0..self.placements.len()).map(Node::Placement);
