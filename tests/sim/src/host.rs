@@ -336,6 +336,9 @@ impl<S: StateMachine> Host<S> {
             context.detail(format_args!("store {} cannot start: {error}", self.id));
         }
         let effects = recovered.map_err(|error| match self.engine_failure(&error) {
+            Some(HostError::Violation(_)) if matches!(error, EngineError::Damaged { .. }) => {
+                HostError::Refused(tinykv_process::identity::lost_part(&error))
+            }
             Some(failure) => failure,
             None => HostError::OutOfResources,
         })?;

@@ -132,7 +132,7 @@ impl World {
                 }
                 (Accident::Empty, Some(index)) => self.start_empty(index)?,
                 (Accident::Empty, None) => self.replace_store(at)?,
-                (Accident::OldCopy, _) => {
+                (Accident::OldCopy | Accident::LostPart("PLACEMENT"), _) => {
                     self.context.identities.forget_mark(at);
                     self.start(at)?;
                 }

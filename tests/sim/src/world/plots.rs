@@ -1,6 +1,6 @@
 //! Writes the scripts of the seeds with accidents.
 //!
-//! Half of these seeds combine accidents at random. The others follow a plot, because some accidents
+//! Some of these seeds combine accidents at random. The others follow a plot, because some accidents
 //! matter only after a long preparation.
 
 use tinykv_env::Prng;
@@ -52,6 +52,8 @@ pub(super) enum Plot {
     Commands,
     /// A store is removed while it is away, and returns while placement is down.
     Return,
+    /// After a power cycle, only a store with this accident and a store that lags are started.
+    OldStore(Accident),
     /// All members go back to older copies.
     OldPlacement,
     /// All members start without their volumes.
@@ -68,11 +70,20 @@ impl Plot {
     /// Returns the seed's plot, if it has one.
     pub(super) fn of(seed: u64, profile: Profile) -> Option<Plot> {
         use Plot::{
-            Commands, Copies, EmptyPlacement, FewerReplicas, Loss, Neighbour, OldPlacement, Return,
+            Commands, Copies, EmptyPlacement, FewerReplicas, Loss, Neighbour, OldPlacement,
+            OldStore, Return,
         };
         let plots: &[Plot] = match seed % SEEDS_PER_PLOT {
             _ if !profile.expects_full_coverage() => return None,
-            14 => &[Commands, Copies, Loss],
+            14 => &[
+                OldStore(Accident::LostPart("engine")),
+                Commands,
+                Copies,
+                Loss,
+                OldStore(Accident::OldCopy),
+                Commands,
+                Loss,
+            ],
             34 => &[
                 OldPlacement,
                 Return,
@@ -88,7 +99,7 @@ impl Plot {
     pub(super) fn resize(self, size: Size, random: &mut Prng) -> Size {
         let stores = match self {
             Plot::Return => 5,
-            Plot::FewerReplicas => 3,
+            Plot::FewerReplicas | Plot::OldStore(_) => 3,
             _ => size.stores.min(5),
         };
         let members = match self {
@@ -155,6 +166,20 @@ impl Plot {
                 Wait(3_000),
                 Remedy(Members),
             ],
+            Plot::OldStore(accident) => vec![
+                Calm,
+                Copy(Store(0)),
+                Step::Isolate(1),
+                Wait(2_000),
+                Strike(Store(0), accident),
+                Strike(Store(2), Accident::Away),
+                Strike(Members, Accident::Away),
+                Restart(Stores),
+                Resume,
+                Wait(5_000),
+                Remedy(Stores),
+                Remedy(Members),
+            ],
             Plot::OldPlacement => vec![
                 Copy(Members),
                 pause,
@@ -206,7 +231,9 @@ impl Plot {
                 0..3 => Accident::Away,
                 3 | 4 => Accident::Empty,
                 5 if matches!(target, Target::Member(_)) => Accident::LostPart("MEMBERS"),
-                5 | 6 => Accident::LostPart(part),
+                5 if random.chance(2) => Accident::LostPart("PLACEMENT"),
+                5 => Accident::LostPart("engine/lsm"),
+                6 => Accident::LostPart(part),
                 _ => Accident::OldPart(part),
             };
             if accident == Accident::OldCopy {
@@ -237,6 +264,9 @@ impl Plot {
                         target => Step::Remedy(target),
                     },
                 );
+            }
+            if self == Plot::Commands && random.chance(3) {
+                steps.push(Step::TryRecover);
             }
         }
         steps.extend([

@@ -116,7 +116,7 @@ impl World {
     }
 
     /// Stops all stores, runs `recover` on their directories, and starts them again.
-    fn recover(&mut self) -> Result<Recovery, String> {
+    pub(super) fn recover(&mut self) -> Result<Recovery, String> {
         let stores: Vec<StoreId> = self
             .stores
             .iter()

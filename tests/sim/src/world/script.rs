@@ -55,6 +55,8 @@ pub(super) enum Step {
     TryRebuild,
     /// Runs `member rebuild` until it succeeds.
     Rebuild,
+    /// Runs `recover`, unless the directory of a surviving store is not at hand.
+    TryRecover,
     /// Replaces the lost stores, with `recover` and `region give-up` where they are needed.
     Salvage,
 }
@@ -172,6 +174,14 @@ impl World {
                     self.begin_rebuild(step == Step::Rebuild)?;
                 }
                 return Ok(self.rebuild.is_none());
+            }
+            Step::TryRecover => {
+                if self
+                    .store_ids()
+                    .all(|it| !self.accidents.open.contains_key(&it))
+                {
+                    self.recover()?;
+                }
             }
             Step::Salvage => return self.step_salvage(is_first),
         }
