@@ -87,11 +87,10 @@ fn a_lost_region_is_skipped_by_a_backup_and_then_given_up() {
     site.start(&[MEMBER]);
     site.until_reported("have no good replica");
 
-    for line in [
-        "backup create backups --skip-unavailable --wait",
-        "backup verify backups",
-        "restore backups --dry-run",
-    ] {
+    // A whole backup waits for the lost keys, and must not delay the partial one.
+    site.run("backup create backups");
+    site.run("backup create backups --skip-unavailable --wait");
+    for line in ["backup verify backups", "restore backups --dry-run"] {
         let partial = site.0.json(line);
         let missing = serde_json::json!({"start_key": "cache/", "end_key": "cache0"});
         assert_eq!(

@@ -13,6 +13,7 @@ use tinykv_client::Timestamp;
 use tinykv_keys::Bounds;
 use tinykv_proto::backup::{ExportRegionRequest, Manifest, Part, Progress, StartRequest, Step};
 use tinykv_proto::pdpb::{TsoRequest, UpdateServiceGcSafePointRequest};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Region, RetryPolicy, no_leader, with_long_timeout, with_retries};
@@ -45,6 +46,8 @@ pub struct Job {
     place: Location,
     timestamp: u64,
     skips_unavailable: bool,
+    /// Ends the exports, so that a partial backup can begin.
+    cancellation: Notify,
     manifest: Mutex<Manifest>,
     progress: Mutex<Progress>,
 }
@@ -88,6 +91,7 @@ impl Job {
             place,
             timestamp,
             skips_unavailable: request.skips_unavailable,
+            cancellation: Notify::new(),
             manifest: manifest.into(),
             progress: progress.into(),
         })
@@ -101,6 +105,15 @@ impl Job {
     /// Returns the backup's time in milliseconds since the Unix epoch.
     pub fn time_ms(&self) -> u64 {
         Timestamp(self.timestamp).unix_ms()
+    }
+
+    /// Cancels a whole backup that lacks only unavailable keys, and returns whether it did.
+    pub fn cancel_if_blocked(&self) -> bool {
+        let is_blocked = !self.skips_unavailable && self.is_blocked();
+        if is_blocked {
+            self.cancellation.notify_one();
+        }
+        is_blocked
     }
 
     /// Checks that the backup location is writable.
@@ -130,6 +143,9 @@ impl Job {
         self.progress.lock().pause_us = moment.pause_us;
         let exported = tokio::select! {
             exported = self.export_all(&moment, &reusable) => exported,
+            () = self.cancellation.notified() => Err(Error::Unavailable(
+                "some keys are unavailable, and a partial backup was started instead".to_owned(),
+            )),
             never = self.keep_alive(&moment) => match never {},
         };
         moment.release(&self.cluster).await;
@@ -207,11 +223,15 @@ impl Job {
         let (mut patience, mut skip_at) = (RetryPolicy::default(), None);
         loop {
             let done = self.progress().regions_done;
-            let Err(error) = self.export_round(moment, reusable).await else {
+            let Err(mut error) = self.export_round(moment, reusable).await else {
                 return Ok(());
             };
-            if !self.skips_unavailable || self.lacks_available_keys() {
+            if !self.is_blocked() {
                 skip_at = None;
+            } else if !self.skips_unavailable {
+                if let Error::Unavailable(reason) = &mut error {
+                    *reason += "; --skip-unavailable saves all other keys";
+                }
             } else if Instant::now() >= *skip_at.get_or_insert(Instant::now() + SKIP_DELAY) {
                 return Ok(());
             }
@@ -255,13 +275,14 @@ impl Job {
         Ok(())
     }
 
-    /// Returns whether a range is missing that its region could export.
-    fn lacks_available_keys(&self) -> bool {
+    /// Returns whether ranges are missing, and no region could export any of them.
+    fn is_blocked(&self) -> bool {
         let (manifest, regions) = (self.manifest.lock(), self.cluster.regions());
         let missing = manifest::missing(&manifest);
         let mut available = regions.iter().filter(|it| !it.is_unavailable);
-        regions.is_empty()
-            || available.any(|region| missing.iter().any(|it| it.overlaps(&region.bounds())))
+        !regions.is_empty()
+            && !missing.is_empty()
+            && !available.any(|region| missing.iter().any(|it| it.overlaps(&region.bounds())))
     }
 
     /// Returns the missing ranges, grouped by the leader's store.

@@ -207,6 +207,10 @@ impl Backup for Backups {
             return Ok(Response::new(Progress::default()));
         }
         let turn = Arc::clone(&self.backup_slot).try_acquire_owned().map_err(|_| {
+            let last = self.last.lock().clone();
+            if request.get_ref().skips_unavailable && last.is_some_and(|it| it.0.cancel_if_blocked()) {
+                return Status::unavailable("a backup that waits for unavailable keys is ending");
+            }
             let Progress { url, regions, regions_done, .. } = self.progress();
             Status::failed_precondition(format!("a backup to {url} is in progress, at {regions_done} of {regions} regions: try again after it"))
         })?;
