@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use tinykv_placement::schedule::ManualRequest;
+use tinykv_placement::view::MANUAL_COOLDOWN;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{AdminAction, Peer, PeerChange, PeerRole, Region, SplitIds, StoreId};
 
@@ -107,6 +108,10 @@ impl World {
         };
         if let ManualRequest::RemovePeer { .. } = request {
             self.removals.insert(region.id, region.epoch.conf_ver);
+            if self.has_wipes && self.healed.is_none() {
+                // A round waits for this replica, which placement restores only after its pause.
+                self.safety_until += MANUAL_COOLDOWN;
+            }
         }
         self.request_operator(region.id, request)
     }
