@@ -8,7 +8,8 @@
 //!   member of an existing cluster has called during the founding delay.
 //! - *Takes its place* in a group that knows it only if more of those members answer for that group
 //!   than could belong to another: those that answer for another, and its silent ones.
-//! - *Adds itself* to a group only if every other member is empty or belongs to that group.
+//! - *Adds itself* to a group only if every other member is empty or belongs to that group. Silent ones
+//!   are ignored if a majority of all members answers for it.
 //!
 //! The directory gets no identity before the decision, so a waiting process can still join later.
 
@@ -47,6 +48,8 @@ pub struct Discovery {
 pub enum Answer {
     /// The process has no data.
     Empty,
+    /// The process has no data, but founds no group yet, for this reason.
+    Waiting(String),
     /// The process belongs to this group, which has a leader.
     Member(Box<GetMembersResponse>),
     /// Nothing is known, for this reason.
@@ -86,6 +89,7 @@ impl Answer {
             Ok(it) => (it.asker_incarnation == 0 && !it.has_data).then_some(Answer::Empty),
             Err(status) => match status.code() {
                 Code::NotFound => Some(Answer::Empty),
+                Code::Aborted => Some(Answer::Waiting(status.message().to_owned())),
                 // The member has joined later, or the list has changed since the founding.
                 Code::FailedPrecondition => None,
                 _ => Some(Answer::Unknown(status.message().to_owned())),
@@ -104,7 +108,7 @@ impl Answer {
     fn group(&self) -> Option<&GetMembersResponse> {
         match self {
             Answer::Member(group) => Some(group),
-            Answer::Empty | Answer::Unknown(_) => None,
+            Answer::Empty | Answer::Waiting(_) | Answer::Unknown(_) => None,
         }
     }
 }
@@ -179,7 +183,7 @@ impl Discovery {
             return Status::unavailable("started with another --name or --initial-cluster");
         }
         match self.hold_reason(now) {
-            Some(reason) => Status::unavailable(reason),
+            Some(reason) => Status::aborted(reason),
             None => Status::not_found("this member belongs to no group yet"),
         }
     }
@@ -229,13 +233,16 @@ impl Discovery {
         answers: &[(&Answer, String)],
     ) -> Option<JoinAttempt> {
         let lists = |url: &String| group.members.iter().any(|it| it.client_urls.contains(url));
+        let is_own = |answer: &Answer| answer.group().map(identify) == Some(identify(group));
+        let has_majority = 2 * answers.iter().filter(|it| is_own(it.0)).count() > answers.len() + 1;
         let (mut lead, mut doubt) = (0, None);
         for entry @ (answer, url) in answers {
             match answer {
-                Answer::Empty => {}
-                Answer::Member(other) if identify(other) == identify(group) => lead += 1,
+                Answer::Empty | Answer::Waiting(_) => {}
+                Answer::Member(_) if is_own(answer) => lead += 1,
                 Answer::Member(_) => (lead, doubt) = (lead - 1, describe(entry)),
                 Answer::Unknown(_) if lists(url) => lead -= 1,
+                Answer::Unknown(_) if has_majority => {}
                 Answer::Unknown(_) => doubt = describe(entry),
             }
         }
@@ -290,6 +297,6 @@ fn describe((answer, url): &(&Answer, String)) -> Option<String> {
     match answer {
         Answer::Empty => None,
         Answer::Member(group) => Some(format!("{url} belongs to cluster {}", identify(group).0)),
-        Answer::Unknown(reason) => Some(format!("{url}: {reason}")),
+        Answer::Waiting(reason) | Answer::Unknown(reason) => Some(format!("{url}: {reason}")),
     }
 }

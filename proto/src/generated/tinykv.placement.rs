@@ -3388,7 +3388,7 @@ pub mod members_client {
             self
         }
         /// Returns the callee's identity and its record of the caller's identity. A process that has no identity
-        /// yet, and is ready to found the group, answers NOT_FOUND.
+        /// yet answers NOT_FOUND if it is ready to found the group, and otherwise ABORTED.
         pub async fn greet(
             &mut self,
             request: impl tonic::IntoRequest<super::GreetRequest>,
@@ -3473,7 +3473,7 @@ pub mod members_server {
     #[async_trait]
     pub trait Members: std::marker::Send + std::marker::Sync + 'static {
         /// Returns the callee's identity and its record of the caller's identity. A process that has no identity
-        /// yet, and is ready to found the group, answers NOT_FOUND.
+        /// yet answers NOT_FOUND if it is ready to found the group, and otherwise ABORTED.
         async fn greet(
             &self,
             request: tonic::Request<super::GreetRequest>,

@@ -102,6 +102,21 @@ fn the_first_member_rejoins_the_members_that_were_added_later() {
 }
 
 #[test]
+fn two_appended_members_join_during_each_others_founding_delay() {
+    let (mut site, [first, appended @ ..]) = (Deployment::planned(3, 0), MEMBERS);
+    site.0.remove_flag(first, "--initial-cluster");
+    for member in appended {
+        site.0
+            .add_arguments(member, &["--founding-delay-ms=600000"]);
+    }
+    site.start(&MEMBERS);
+    for member in MEMBERS {
+        site.until_readiness(member, 200, "");
+    }
+    assert_eq!(site.0.json("member list").as_array().map(Vec::len), Some(3));
+}
+
+#[test]
 fn an_empty_member_does_not_join_another_cluster_at_a_listed_address() {
     let (mut site, [displaced, _, empty]) = (Deployment::running(3, 1), MEMBERS);
     site.until_readiness(empty, 200, "");

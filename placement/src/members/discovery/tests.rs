@@ -65,6 +65,11 @@ fn a_member_founds_or_joins_only_on_enough_answers() {
             vec![('a', group(1, "a")), ('b', Answer::Empty)],
             "join 1",
         ),
+        (
+            "abcde",
+            "abd".chars().map(|it| (it, group(1, "abd"))).collect(),
+            "join 1",
+        ),
         // It was rebuilt, and has invited this member. Or it is another cluster, and refuses.
         ("abc", vec![('a', group(1, "a"))], "ask 1"),
         (
@@ -91,6 +96,22 @@ fn a_member_founds_or_joins_only_on_enough_answers() {
             expected,
             "{answers:?}"
         );
+    }
+}
+
+#[test]
+fn a_member_in_its_founding_delay_prevents_a_founding_but_no_join() {
+    let mut other = discovery("abc");
+    let greeting = GreetRequest {
+        group: other.listed.fingerprint(),
+        to: other.listed.own_member().id.0,
+        ..GreetRequest::default()
+    };
+    let waiting =
+        Answer::of_greeting(&Err(other.on_greeting(&greeting, DELAY / 2))).expect("final");
+    for (first, expected) in [(Answer::Empty, "wait"), (group(1, "a"), "join 1")] {
+        let answers = [('a', first), ('b', waiting.clone())];
+        assert_eq!(decide(&discovery("abc"), &answers, DELAY), expected);
     }
 }
 
