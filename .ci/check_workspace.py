@@ -38,10 +38,12 @@ BELOW_NODE = {"node"} | EDGES["tinykv-node"]
 EDGES["tinykv-redis"] = {"client", "command", "keys", "process", "env", "tls", "access", "types", "lua"}
 EDGES["tinykv-machine"] = {"command", "transaction", "replica", "lsm", "raft", "keys", "env"}
 EDGES["tinykv-offline"] = BELOW_NODE | {"machine", "command", "transaction", "keys", "types"}
-EDGES["tinykv-store"] = BELOW_NODE | {"machine", "keys", "client", "command", "transaction", "backup"}
-EDGES["tinykv-store"] |= {"redis", "types", "lua"}
-EDGES["tinykv-placement"] = BELOW_NODE | {"keys"}
-EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store", "placement", "tls", "access", "backup", "checker"}
+EDGES["tinykv-store-server"] = BELOW_NODE | {"machine", "keys", "client", "command", "transaction", "backup"}
+EDGES["tinykv-store-server"] |= {"redis", "types", "lua"}
+EDGES["tinykv-placement-server"] = BELOW_NODE | {"keys"}
+EDGES["tinykv-store"] = {"store-server", "backup"}
+EDGES["tinykv-placement"] = {"placement-server", "process", "proto", "keys"}
+EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store-server", "placement-server", "tls", "access", "backup", "checker"}
 EDGES["tinykv-ctl"] |= {"offline", "command", "redis", "types"}
 # Only the tests of tinykv-types can use tinykv-lua, because Cargo refuses any other cycle.
 EDGES["tinykv-types"] = {"command", "keys", "lua"}
