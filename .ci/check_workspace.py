@@ -43,8 +43,9 @@ EDGES["tinykv-store-server"] |= {"redis", "types", "lua"}
 EDGES["tinykv-placement-server"] = BELOW_NODE | {"keys"}
 EDGES["tinykv-store"] = {"store-server", "backup"}
 EDGES["tinykv-placement"] = {"placement-server", "process", "proto", "keys"}
-EDGES["tinykv-ctl"] = {"client", "proto", "keys", "store-server", "placement-server", "tls", "access", "backup", "checker"}
-EDGES["tinykv-ctl"] |= {"offline", "command", "redis", "types"}
+EDGES["tinykv-cli"] = {"client", "proto", "keys", "process", "placement-server", "tls", "access", "backup", "checker"}
+EDGES["tinykv-cli"] |= {"offline", "command", "redis", "types"}
+EDGES["tinykv-ctl"] = {"cli", "store-server", "placement-server", "backup", "proto"}
 # Only the tests of tinykv-types can use tinykv-lua, because Cargo refuses any other cycle.
 EDGES["tinykv-types"] = {"command", "keys", "lua"}
 EDGES["tinykv-lua"] = {"types"}

@@ -43,7 +43,7 @@ ACYCLIC = [
     Path("store/node/src"),
     Path("store/process/src"),
     Path("placement/src"),
-    Path("client/ctl/src"),
+    Path("client/cli/src"),
 ]
 
 SOURCES = ["client", "placement", "proto", "store", "tests"]

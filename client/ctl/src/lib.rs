@@ -1,84 +1,18 @@
-//! `tinykv-ctl`, the command-line tool for operators. Commands take the form noun, then verb. Keys
-//! are printed in readable form, and output is a table on a terminal or JSON in a pipe. The exit
-//! code is 0 on success, 1 for a refusal, a missing item or wrong usage, and 2 if the cluster is
-//! unreachable.
+//! The program `tinykv-ctl`: the commands of [`tinykv_cli`], and the servers that a playground runs.
 //!
-//! The commands are thin wrappers. Data goes through `tinykv-client` and its single retry loop.
-//! Cluster state comes from the placement driver's status service in one response (`status`).
-//! Region changes, such as `region split` and `region move`, are submitted once to the placement
-//! leader, and `--wait` follows them to completion. `playground` starts each role as a child
-//! process of this binary, using hidden subcommands. These are dispatched before the command line
-//! is parsed, so that each role has its own flags and help.
-
-mod authority;
-mod bench;
-mod command;
-mod failure;
-mod global;
-mod output;
-mod playground;
-mod private;
-mod probes;
-mod processes;
-mod profile;
-mod progress;
-mod protection;
-mod records;
-mod signals;
-mod status;
-mod store_ref;
-mod text;
+//! A hidden subcommand selects a server before the command line is parsed, so that each role has its own
+//! flags and help.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// Runs the command line and returns the exit code of the process.
+/// Runs the role or the command that `arguments` name, and returns the exit code of the process.
 pub fn main(mut arguments: Vec<OsString>) -> ExitCode {
-    let role = arguments
-        .get(1)
-        .and_then(|argument| argument.to_str())
-        .map(str::to_owned);
-    match role.as_deref() {
-        Some("role-placement") => {
-            arguments.drain(..2);
-            arguments.insert(0, "tinykv-placement".into());
-            tinykv_placement::main(arguments)
-        }
-        Some("role-store") => {
-            arguments.drain(..2);
-            arguments.insert(0, "tinykv-store".into());
-            tinykv_store::main(arguments)
-        }
-        _ => run(arguments),
-    }
-}
-
-fn run(arguments: Vec<OsString>) -> ExitCode {
-    let cli = match command::Cli::read(&arguments) {
-        Ok(cli) => cli,
-        Err(error) => {
-            // `--help` and `--version` exit with 0. A failure to print cannot be reported.
-            match command::hint(&error) {
-                Some(hint) => output::print_note(&hint),
-                None => drop(error.print()),
-            }
-            return ExitCode::from(u8::from(error.use_stderr()));
-        }
+    let (name, server): (_, fn(_) -> _) = match arguments.get(1).and_then(|it| it.to_str()) {
+        Some("role-placement") => ("tinykv-placement", tinykv_placement::main),
+        Some("role-store") => ("tinykv-store", tinykv_store::main),
+        _ => return tinykv_cli::main(arguments),
     };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let result = match runtime {
-        Ok(runtime) => runtime.block_on(cli.run()),
-        Err(error) => Err(failure::Failure::Refused(format!("cannot start: {error}"))),
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            if !matches!(failure, failure::Failure::Quiet) {
-                output::print_note(&format!("tinykv-ctl: {failure}"));
-            }
-            ExitCode::from(failure.exit_code())
-        }
-    }
+    arguments.splice(..2, [name.into()]);
+    server(arguments)
 }

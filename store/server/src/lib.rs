@@ -42,5 +42,3 @@ pub mod serve;
 pub mod units;
 
 pub use process::{main, run};
-pub use tinykv_process::memory::{BUDGET_MIN as MEMORY_MIN, system_budget};
-pub use tinykv_process::settings::VERSION;

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
+use tinykv_process::memory::{BUDGET_MIN, system_budget};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
 use crate::failure::Failure;
@@ -169,8 +170,8 @@ async fn supervise(
     signals: &mut Signals,
 ) -> Result<(), Failure> {
     // Divide the memory budget, because the processes share one machine or container.
-    let memory = tinykv_store::system_budget() / planned.len() as u64;
-    let memory = memory.max(tinykv_store::MEMORY_MIN);
+    let memory = system_budget() / planned.len() as u64;
+    let memory = memory.max(BUDGET_MIN);
     for planned in planned {
         let process = Process::start(planned.clone(), memory).map_err(Failure::Refused)?;
         let resp = match &planned.resp_address {

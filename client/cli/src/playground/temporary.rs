@@ -3,6 +3,7 @@
 use std::net::TcpListener;
 
 use tinykv_client::placement::Link;
+use tinykv_process::memory::{BUDGET_MIN, system_budget};
 
 use super::certificates::Certificates;
 use super::layout::{self, Role};
@@ -36,7 +37,7 @@ pub(crate) async fn with_temporary_cluster<T>(
     .map(|(role, address)| layout::process_config(role, 0, address.to_owned(), dir.path()));
     planned[1].arguments.push(format!("--placement={address}"));
     let certificates = Certificates::issue_for(dir.path(), &mut planned)?;
-    let memory = tinykv_store::MEMORY_MIN.max(tinykv_store::system_budget() / 4);
+    let memory = BUDGET_MIN.max(system_budget() / 4);
     let started = planned
         .into_iter()
         .map(|planned| Process::start(planned, memory));

@@ -1,0 +1,63 @@
+//! The commands of `tinykv-ctl`, the tool for operators. They take the form noun, then verb. Keys
+//! are printed in readable form, and output is a table on a terminal or JSON in a pipe. The exit
+//! code is 0 on success, 1 for a refusal, a missing item or wrong usage, and 2 if the cluster is
+//! unreachable.
+//!
+//! The commands are thin wrappers. Data goes through `tinykv-client` and its single retry loop.
+//! Cluster state comes from the placement driver's status service in one response (`status`).
+//! Region changes, such as `region split` and `region move`, are submitted once to the placement
+//! leader, and `--wait` follows them to completion. `playground` starts each role as a child
+//! process of this binary.
+
+mod authority;
+mod bench;
+mod command;
+mod failure;
+mod global;
+mod output;
+mod playground;
+mod private;
+mod probes;
+mod processes;
+mod profile;
+mod progress;
+mod protection;
+mod records;
+mod signals;
+mod status;
+mod store_ref;
+mod text;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+/// Runs the command line and returns the exit code of the process.
+pub fn main(arguments: Vec<OsString>) -> ExitCode {
+    let cli = match command::Cli::read(&arguments) {
+        Ok(cli) => cli,
+        Err(error) => {
+            // `--help` and `--version` exit with 0. A failure to print cannot be reported.
+            match command::hint(&error) {
+                Some(hint) => output::print_note(&hint),
+                None => drop(error.print()),
+            }
+            return ExitCode::from(u8::from(error.use_stderr()));
+        }
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let result = match runtime {
+        Ok(runtime) => runtime.block_on(cli.run()),
+        Err(error) => Err(failure::Failure::Refused(format!("cannot start: {error}"))),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            if !matches!(failure, failure::Failure::Quiet) {
+                output::print_note(&format!("tinykv-ctl: {failure}"));
+            }
+            ExitCode::from(failure.exit_code())
+        }
+    }
+}
