@@ -53,12 +53,15 @@ for may_depend in EDGES.values():
     may_depend.add("mutants")
 EDGES["tinykv-mutants"] = set()
 PRODUCT = {name.removeprefix("tinykv-") for name in EDGES}
+EDGES["tinykv-commit"] = set()
 EDGES["tinykv-proto-generator"] = set()
 EDGES["tinykv-isolation"] = {"env"}
 EDGES["tinykv-sim"] = PRODUCT | {"isolation"}
 EDGES["tinykv-cluster"] = PRODUCT | {"isolation"}
 EDGES["tinykv-lab"] = PRODUCT | {"sim", "cluster"}
 EDGES["tinykv-tests"] = PRODUCT | {"isolation", "cluster"}
+for program in ("store", "placement", "ctl", "lab"):
+    EDGES[f"tinykv-{program}"] |= {"commit", "process"}
 
 # Code of the store once more, on shuttle's locks instead of real ones: nobody else may use these.
 EDGES["tinykv-sync-shuttle"] = set()

@@ -289,7 +289,7 @@ pub(crate) async fn run(args: Args, stop: Stop) -> Result<(), Failure> {
         address = %member.address(),
         name = args.name,
         data = %args.data_dir.display(),
-        version = tinykv_process::settings::VERSION,
+        version = tinykv_process::program::version(),
         "placement member serves"
     );
     Box::pin(member.serve(stop)).await;

@@ -30,7 +30,7 @@ use security::{auth, cert, profile, role, user};
 #[derive(Debug, Parser)]
 #[command(
     name = "tinykv-ctl",
-    version = tinykv_process::settings::VERSION,
+    version = tinykv_process::program::version(),
     after_help = "Exit codes: 0 done; 1 refused, not found or wrong usage; 2 unreachable.",
     subcommand_required = true,
     arg_required_else_help = true

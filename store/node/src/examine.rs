@@ -3,8 +3,8 @@
 use clap::ValueEnum;
 use tinykv_process::descriptors;
 use tinykv_process::logging::{self, LogLevel};
+use tinykv_process::program;
 use tinykv_process::security::Session;
-use tinykv_process::settings::VERSION;
 use tinykv_proto::explain::process_server::Process;
 use tinykv_proto::explain::{Event, ExamineRequest, TimelineRequest, TimelineResponse, Vitals};
 use tinykv_raft::GroupId;
@@ -30,7 +30,7 @@ impl<S: StateMachine> Process for NodeHandle<S> {
         let open_files =
             tokio::task::spawn_blocking(|| std::fs::read_dir("/proc/self/fd").map(Iterator::count));
         Ok(Response::new(Vitals {
-            version: VERSION.to_owned(),
+            version: program::version().to_owned(),
             log_level: logging::update_level(wanted)
                 .map(|it| format!("{it:?}").to_lowercase())
                 .unwrap_or_default(),

@@ -23,6 +23,7 @@ pub mod memory;
 pub mod pages;
 pub mod probes;
 pub mod process;
+pub mod program;
 pub mod reachable;
 pub mod security;
 pub mod server;

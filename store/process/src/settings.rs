@@ -22,14 +22,8 @@ use tinykv_tls::{Credentials, Timeouts};
 
 use crate::failure::Failure;
 use crate::logging::{LogFormat, LogLevel};
+use crate::program;
 use crate::security::SecurityArgs;
-
-/// The commit that this program was built from. A development build has the suffix `-dev` and may
-/// contain later changes.
-pub const COMMIT: &str = env!("TINYKV_COMMIT");
-
-/// Version and commit, as `--version` prints them.
-pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("TINYKV_COMMIT"), ")");
 
 /// Settings common to all processes.
 #[derive(Args, Clone, Debug, PartialEq, Eq)]
@@ -154,7 +148,7 @@ pub fn load<T: CommandFactory + FromArgMatches>() -> Result<LoadOutcome<T>, Fail
 pub fn load_from<T: CommandFactory + FromArgMatches>(
     sources: &Sources<'_>,
 ) -> Result<LoadOutcome<T>, Failure> {
-    let command = T::command().version(VERSION).after_help(
+    let command = T::command().version(program::version()).after_help(
         "Each flag --some-flag can also be given as the environment variable TINYKV_SOME_FLAG or \
          as the key some-flag of the file named by --config; a flag wins over the environment, \
          the environment over the file.",

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use clap::Parser;
 
 /// The commit recorded in the ledger. This program may be older than the checkout in which it runs.
-const BUILT_FROM: Option<&str> = Some(tinykv_process::settings::COMMIT);
+const BUILT_FROM: Option<&str> = Some(tinykv_commit::COMMIT);
 
 fn main() -> ExitCode {
     command::Command::parse().run()

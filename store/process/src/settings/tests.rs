@@ -177,7 +177,10 @@ fn version_and_help_are_printed_despite_invalid_settings() {
     let Ok(LoadOutcome::Print(version)) = load_trial(&["--version"], &[], "") else {
         panic!("--version prints");
     };
-    assert_eq!(version.trim(), format!("trial {VERSION}"));
+    assert_eq!(
+        version.trim(),
+        format!("trial {}", env!("CARGO_PKG_VERSION"))
+    );
     let Ok(LoadOutcome::Print(help)) = load_trial(&["--help"], &[("TINYKV_ADDR", "x")], "") else {
         panic!("--help prints");
     };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tinykv_process::settings::VERSION;
+use tinykv_process::program;
 
 use super::{Action, Arguments, Call, Plan, Reply, Session};
 use crate::limits::CONNECTIONS_MAX;
@@ -203,7 +203,7 @@ impl ServerInfo {
                     ("redis_version", REDIS_VERSION.to_owned()),
                     ("redis_mode", mode_name(self.is_cluster_mode).to_owned()),
                     ("arch_bits", usize::BITS.to_string()),
-                    ("tinykv_version", VERSION.to_owned()),
+                    ("tinykv_version", program::version().to_owned()),
                     ("tinykv_cluster", self.cluster.to_string()),
                     ("tinykv_store", self.store.to_string()),
                     ("tinykv_multi", self.multi.to_string()),

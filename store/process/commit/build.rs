@@ -6,15 +6,18 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=TINYKV_COMMIT");
     // A release is rebuilt for every commit; a development build is not, because each commit
-    // would then recompile every crate above this one.
+    // would then recompile the tests on clusters.
     let release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
-    if let Some(git_dir) = git(&["rev-parse", "--absolute-git-dir"]) {
+    let given = std::env::var("TINYKV_COMMIT")
+        .ok()
+        .filter(|it| !it.is_empty());
+    if given.is_none()
+        && let Some(git_dir) = git(&["rev-parse", "--absolute-git-dir"])
+    {
         let watched = if release { "logs/HEAD" } else { "HEAD" };
         println!("cargo::rerun-if-changed={git_dir}/{watched}");
     }
-    let commit = std::env::var("TINYKV_COMMIT")
-        .ok()
-        .filter(|commit| !commit.is_empty())
+    let commit = given
         .or_else(|| git(&["rev-parse", "--short=12", "HEAD"]))
         .unwrap_or_else(|| "unknown".to_owned());
     // A development build may contain changes made after that commit.
