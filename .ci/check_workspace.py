@@ -43,8 +43,13 @@ EDGES["tinykv-store-server"] |= {"redis", "types", "lua"}
 EDGES["tinykv-placement-server"] = BELOW_NODE | {"keys"}
 EDGES["tinykv-store"] = {"store-server", "backup"}
 EDGES["tinykv-placement"] = {"placement-server", "process", "proto", "keys"}
-EDGES["tinykv-cli"] = {"client", "proto", "keys", "process", "placement-server", "tls", "access", "backup", "checker"}
-EDGES["tinykv-cli"] |= {"offline", "command", "redis", "types"}
+EDGES["tinykv-records"] = {"command", "types", "keys"}
+EDGES["tinykv-console"] = {"records", "access", "backup", "tls", "client", "redis", "proto"}
+EDGES["tinykv-console"] |= {"keys"}
+EDGES["tinykv-transfer"] = {"console", "records", "client", "command", "redis", "types", "keys"}
+EDGES["tinykv-transfer"] |= {"offline"}
+EDGES["tinykv-cli"] = {"console", "records", "transfer", "access", "backup", "tls", "checker"}
+EDGES["tinykv-cli"] |= {"client", "proto", "keys", "process", "offline", "placement-server"}
 EDGES["tinykv-ctl"] = {"cli", "store-server", "placement-server", "backup", "proto"}
 # Only the tests of tinykv-types can use tinykv-lua, because Cargo refuses any other cycle.
 EDGES["tinykv-types"] = {"command", "keys", "lua"}

@@ -43,6 +43,8 @@ ACYCLIC = [
     Path("store/node/src"),
     Path("store/process/src"),
     Path("placement/src"),
+    Path("client/console/src"),
+    Path("client/transfer/src"),
     Path("client/cli/src"),
 ]
 

@@ -13,10 +13,9 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose,
 };
 use tinykv_access::Policy;
+use tinykv_console::failure::Failure;
+use tinykv_console::private::{self, FileMode};
 use tinykv_tls::{PROCESS_UNIT, Tls};
-
-use crate::failure::Failure;
-use crate::private::{self, FileMode};
 
 /// The base name of the authority's own files.
 pub(crate) const CA: &str = "ca";
@@ -67,7 +66,11 @@ impl Authority<'_> {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = new_key()?;
-        self.save(CA, &(params.self_signed(&key)?.pem() + former), &key)
+        self.save(
+            CA,
+            &(params.self_signed(&key).map_err(refused)?.pem() + former),
+            &key,
+        )
     }
 
     /// Issues a user certificate, or a process certificate if `hosts` is not empty.
@@ -87,10 +90,15 @@ impl Authority<'_> {
         }
         let issuer = Issuer::from_ca_cert_pem(
             &self.issuer_pem()?,
-            KeyPair::from_pem(&private::read(&self.key(CA))?)?,
-        )?;
+            KeyPair::from_pem(&private::read(&self.key(CA))?).map_err(refused)?,
+        )
+        .map_err(refused)?;
         let key = new_key()?;
-        self.save(name, &params.signed_by(&key, &issuer)?.pem(), &key)?;
+        self.save(
+            name,
+            &params.signed_by(&key, &issuer).map_err(refused)?.pem(),
+            &key,
+        )?;
         self.tls(name).map(drop)
     }
 
@@ -148,8 +156,8 @@ impl Authority<'_> {
 
 /// Generates a P-256 key. Every client supports this curve, and its handshakes are much cheaper
 /// than those of P-384.
-fn new_key() -> Result<KeyPair, rcgen::Error> {
-    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+fn new_key() -> Result<KeyPair, Failure> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(refused)
 }
 
 /// Parses a certificate name.
@@ -191,7 +199,7 @@ fn certificate_params(
     hosts: &[String],
     days: u16,
 ) -> Result<CertificateParams, Failure> {
-    let mut params = CertificateParams::new(hosts)?;
+    let mut params = CertificateParams::new(hosts).map_err(refused)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = (SystemTime::now() - CLOCK_SLACK).into();
@@ -199,10 +207,8 @@ fn certificate_params(
     Ok(params)
 }
 
-impl From<rcgen::Error> for Failure {
-    fn from(error: rcgen::Error) -> Failure {
-        Failure::Refused(format!(
-            "cannot make the certificate ({error}): check ca.crt and ca.key"
-        ))
-    }
+fn refused(error: rcgen::Error) -> Failure {
+    Failure::Refused(format!(
+        "cannot make the certificate ({error}): check ca.crt and ca.key"
+    ))
 }

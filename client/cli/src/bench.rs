@@ -18,12 +18,12 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tinykv_client::{Options, RawClient, TransactionClient};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output;
 use keys::{Distribution, Keys, PREFIX, PREFIX_END, key};
 use load::{Clients, Load, Pacer, Values};
 use measure::Measurements;

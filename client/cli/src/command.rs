@@ -13,18 +13,19 @@ pub(crate) mod security;
 use std::ffi::OsString;
 
 use clap::{FromArgMatches, Parser, Subcommand};
+use tinykv_transfer::{Export, Import};
 
 pub(crate) use help::hint;
 
 use crate::bench::Bench;
-use crate::failure::Failure;
-use crate::global::Global;
 use crate::playground::{self, PlaygroundArgs, ReportFormat};
 use backups::{backup, clone, restore};
 use cluster::{config, log_level, member, operator, recover, region, rule, simulate, store};
 use diagnose::{check, doctor, explain, status, timeline, verify};
-use keys::{data, export, import, lifetime, txn, update, watch};
+use keys::{data, lifetime, txn, update, watch};
 use security::{auth, cert, profile, role, user};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 
 /// Operate a TinyKV cluster: read and write keys, manage regions and stores, start a playground
 #[derive(Debug, Parser)]
@@ -87,9 +88,9 @@ enum Command {
     /// Read and write transactional keys, which are separate from raw keys
     Txn(txn::Txn),
     /// Write records from a file or standard input: TSV, CSV or JSON
-    Import(import::Import),
+    Import(Import),
     /// Write records to a file or standard output, in the formats that import reads
-    Export(export::Export),
+    Export(Export),
     /// Create, list, verify and schedule backups
     #[command(subcommand)]
     Backup(backup::BackupCommand),

@@ -12,24 +12,17 @@
 mod authority;
 mod bench;
 mod command;
-mod failure;
-mod global;
-mod output;
 mod playground;
-mod private;
 mod probes;
 mod processes;
-mod profile;
-mod progress;
 mod protection;
-mod records;
-mod signals;
 mod status;
 mod store_ref;
-mod text;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
+
+use tinykv_console::{failure, output};
 
 /// Runs the command line and returns the exit code of the process.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {

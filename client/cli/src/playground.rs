@@ -19,13 +19,13 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::output;
+use tinykv_console::signals::Signals;
 use tinykv_process::memory::{BUDGET_MIN, system_budget};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
-use crate::failure::Failure;
-use crate::output;
 use crate::probes::overview_with_probes;
-use crate::signals::Signals;
 use crate::status::Overview;
 use certificates::Certificates;
 use directory::Directory;

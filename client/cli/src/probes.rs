@@ -8,11 +8,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde::Deserialize;
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
 use tinykv_placement::problems::Probe;
 use tinykv_tls::Channel;
 use tonic::{Code, Status};
 
-use crate::failure::Failure;
 use crate::processes;
 use crate::status::{self, Overview};
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tinykv_client::Credentials;
+use tinykv_console::failure::Failure;
 use tinykv_proto::explain::process_client::ProcessClient;
 use tinykv_proto::explain::{ExamineRequest, Vitals};
 use tinykv_tls::{Channel, Recipient};
 use tonic::{Code, Response, Status};
 
-use crate::failure::Failure;
 use crate::status::Overview;
 
 /// A placement member or a store.

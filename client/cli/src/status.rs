@@ -7,8 +7,9 @@ pub(crate) mod network;
 
 use bytes::Bytes;
 use serde::Serialize;
-use tinykv_client::Address;
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::profile::address_from_url;
 use tinykv_placement::feeds::Feeds;
 use tinykv_placement::integrity::Integrity;
 use tinykv_placement::network::Network;
@@ -18,9 +19,7 @@ use tinykv_proto::placement::{
     OperatorStatus, OverviewRequest, OverviewResponse, RegionStatus, StoreStatus,
 };
 use tinykv_proto::{metapb, pdpb};
-
-use crate::failure::Failure;
-use crate::text;
+use tinykv_records::text;
 
 pub(crate) use backups::{Backups, describe_parts};
 
@@ -372,12 +371,6 @@ fn member_from_proto(member: &pdpb::Member, leader: u64) -> Member {
         leader: member.member_id == leader,
         state: None,
     }
-}
-
-/// Extracts the address from a member's URL.
-pub(crate) fn address_from_url(url: &str) -> String {
-    let address = url.parse::<Address>();
-    address.map_or_else(|_| url.to_owned(), |address| address.to_string())
 }
 
 fn store_from_proto(status: &StoreStatus) -> Store {

@@ -2,11 +2,11 @@
 
 use std::str::FromStr;
 
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 use tinykv_proto::metapb::{Store, StoreState};
 use tinykv_proto::placement::StoreStatus;
 
-use crate::failure::Failure;
-use crate::global::Global;
 use crate::status::request_overview;
 
 /// A store that the user has named.

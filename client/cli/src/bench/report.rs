@@ -1,11 +1,11 @@
 //! The benchmark report, printed as tables or as JSON.
 
 use serde::Serialize;
+use tinykv_console::output::{self, Output};
 
 use super::measure::{Failures, Latency, Measurements};
 use super::stores::StoreUsage;
 use super::workload::Workload;
-use crate::output::{self, Output};
 
 /// The results of a benchmark run.
 #[derive(Debug, Serialize)]

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tinykv_client::Address;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use crate::failure::Failure;
-use crate::global::Global;
 use crate::status::{Store, fetch_overview};
 
 /// Timeout for fetching a store's metrics.

@@ -2,9 +2,9 @@
 
 use clap::CommandFactory;
 use clap_complete::Shell;
+use tinykv_console::output;
 
 use super::Cli;
-use crate::output;
 
 /// Print a completion script; save it in your shell's completion directory
 #[derive(Debug, clap::Args)]

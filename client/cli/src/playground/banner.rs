@@ -3,11 +3,12 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use tinykv_records::text::shell_quote;
+
 use super::certificates::{Certificates, FLAGS};
 use super::layout::{ProcessConfig, Role};
 use super::process::Process;
 use crate::authority::ADMIN;
-use crate::text::shell_quote;
 
 /// Returns the framed list of example commands.
 pub(crate) fn banner(
@@ -35,7 +36,7 @@ pub(crate) fn banner(
     let placement = members.first().copied().unwrap_or_default();
     // List all members, because the user may kill any of them.
     let ctl = match (port_offset, members.len()) {
-        (0, 0 | 1) if !crate::profile::has_default() => binary_path(),
+        (0, 0 | 1) if !tinykv_console::profile::has_default() => binary_path(),
         _ => format!("{} -u {}", binary_path(), members.join(",")),
     } + &identity(FLAGS);
     let mut lines = vec![

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use tinykv_client::Credentials;
+use tinykv_console::failure::Failure;
 
 use super::layout::ProcessConfig;
 use crate::authority::{ADMIN, Authority, CA, CERTIFICATE_DAYS, PROCESS};
-use crate::failure::Failure;
 
 /// The flags that pass the CA certificate, the certificate and the key to TinyKV's programs.
 pub(super) const FLAGS: [&str; 3] = ["--tls-ca", "--tls-cert", "--tls-key"];

@@ -3,13 +3,13 @@
 use std::net::TcpListener;
 
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::signals::Signals;
 use tinykv_process::memory::{BUDGET_MIN, system_budget};
 
 use super::certificates::Certificates;
 use super::layout::{self, Role};
 use super::{Process, ReportFormat, STATUS_TIMEOUT, first_exit, stop, wait_until_ready};
-use crate::failure::Failure;
-use crate::signals::Signals;
 
 /// Calls `work` with a link to a new temporary cluster. Other users of the machine cannot access
 /// its services or its files.

@@ -3,9 +3,8 @@
 use std::fmt;
 
 use serde::Serialize;
+use tinykv_console::output::format_duration;
 use tinykv_proto::placement::{BackupSchedule, BackupStatus};
-
-use crate::output::format_duration;
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Backups {

@@ -1,8 +1,7 @@
 //! The part of `status` that shows change feeds.
 
+use tinykv_console::output::{self, Output};
 use tinykv_placement::feeds::{Feeds, StoreFeeds};
-
-use crate::output::{self, Output};
 
 /// Maximum number of region ids in a row, so that it fits on one line.
 const REGIONS_MAX: usize = 5;

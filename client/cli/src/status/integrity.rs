@@ -1,9 +1,8 @@
 //! The lines of `status` on the searches for damage.
 
+use tinykv_console::output::{format_count, format_duration, format_size};
 use tinykv_placement::integrity::Integrity;
 use tinykv_placement::view::PassStats;
-
-use crate::output::{format_count, format_duration, format_size};
 
 /// Returns one line for the files and one for the replicas.
 pub(crate) fn describe(integrity: &Integrity) -> String {

@@ -1,8 +1,7 @@
 //! The table of zones and links in `status`.
 
+use tinykv_console::output::{self, Output};
 use tinykv_placement::network::Network;
-
-use crate::output::{self, Output};
 
 pub(crate) fn print(network: &Network) {
     let header = [

@@ -9,13 +9,13 @@ use std::num::NonZeroUsize;
 use serde::Serialize;
 use serde_json::json;
 use tinykv_backup::{Location, Removal, manifest};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output, format_count, format_size};
 use tinykv_proto::backup::{File, Manifest};
+use tinykv_records::text::{KeyRange, escaped, truncate_key};
 
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output, format_count, format_size};
 use crate::status::describe_parts;
-use crate::text::{KeyRange, escaped, truncate_key};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum BackupCommand {

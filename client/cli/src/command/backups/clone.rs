@@ -7,13 +7,13 @@ use serde::Serialize;
 use serde_json::json;
 use tinykv_backup::{Cluster, ClusterSnapshot, random_id};
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output;
 use tinykv_proto::backup::clones_client::ClonesClient;
 use tinykv_proto::backup::{CloneAction, CloneProcess, ManageRequest};
 use tokio::time::{Instant, sleep};
 
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output;
 use crate::processes::{self, Process};
 use crate::status::{fetch_overview, overview_with_regions};
 

@@ -1,11 +1,11 @@
 //! Users and settings in backups: the flags, and their part of `restore`.
 
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 use tinykv_proto::backup::Manifest;
 use tinykv_proto::placement::{Configuration, RestoreConfigurationRequest};
 
 use crate::command::security::auth::{await_revision, check_all_have_tls};
-use crate::failure::Failure;
-use crate::global::Global;
 use crate::status::fetch_overview;
 
 #[derive(Debug, clap::Args)]

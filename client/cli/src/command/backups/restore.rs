@@ -2,16 +2,16 @@
 
 use serde_json::json;
 use tinykv_backup::{Cluster, Pass, Restore, manifest};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, format_count, format_size};
+use tinykv_console::progress::Progress;
+use tinykv_console::signals::Signals;
 use tinykv_proto::backup::Tally;
+use tinykv_records::text::escaped;
 
 use super::backup::{BackupSelector, describe_missing, missing_ranges, with_read_protection};
 use super::configuration::Parts;
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, format_count, format_size};
-use crate::progress::Progress;
-use crate::signals::Signals;
-use crate::text::escaped;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreCommand {

@@ -2,12 +2,12 @@
 
 use clap::Subcommand;
 use serde::Serialize;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output;
 use tinykv_proto::placement::{self, ConfigureRequest};
 
 use super::simulate::{Change, forecast};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {

@@ -5,12 +5,12 @@
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 use tinykv_proto::placement::{DrainRequest, Leaving};
 
 use super::simulate::{Change, forecast};
 use super::wait::{Stage, poll_until_done};
-use crate::failure::Failure;
-use crate::global::Global;
 use crate::store_ref::StoreRef;
 
 /// Flags of `store drain`.

@@ -3,12 +3,12 @@
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 use tinykv_proto::placement::{EvictLeadersRequest, Eviction};
 
 use super::simulate::{Change, forecast};
 use super::wait::{Stage, poll_until_done};
-use crate::failure::Failure;
-use crate::global::Global;
 use crate::store_ref::StoreRef;
 
 /// Flags of `store evict-leader`.

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output, format_count};
 use tinykv_offline::Recovery;
 use tinykv_proto::pdpb::GetRegionByIdRequest;
 use tinykv_proto::placement::{GiveUpRequest, LostRange};
+use tinykv_records::text::KeyRange;
 
 use super::recover::{confirm, format_stores};
 use super::wait::{Stage, poll_until_done};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output, format_count};
-use crate::text::KeyRange;
 
 /// Time after which a replacement that has not happened is reported as stopped. It takes two heartbeats.
 const REPLACEMENT_TIME_MAX: Duration = Duration::from_secs(60);

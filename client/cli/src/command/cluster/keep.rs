@@ -2,12 +2,11 @@
 
 use bytes::Bytes;
 use serde::Serialize;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output};
 use tinykv_proto::placement::{KeepPrefixRequest, Keeping, KeptPrefix};
-
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output};
-use crate::text;
+use tinykv_records::text;
 
 /// Flags of `region keep`.
 #[derive(Clone, Debug, clap::Args)]

@@ -1,12 +1,12 @@
 //! `store label`: shows or sets a store's location labels.
 
 use serde::Serialize;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 use tinykv_proto::metapb::StoreLabel;
 use tinykv_proto::placement::LabelStoreRequest;
 
 use super::simulate::{Change, forecast};
-use crate::failure::Failure;
-use crate::global::Global;
 use crate::store_ref::StoreRef;
 
 /// Flags of `store label`.

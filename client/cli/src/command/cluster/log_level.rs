@@ -2,12 +2,13 @@
 
 use futures::future::join_all;
 use serde::Serialize;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output;
 
-use crate::failure::Failure;
-use crate::global::Global;
+use crate::processes;
 use crate::status::fetch_overview;
 use crate::store_ref::StoreRef;
-use crate::{output, processes};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct LogLevel {

@@ -2,12 +2,12 @@
 
 use clap::Subcommand;
 use serde::Serialize;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output};
 
 use super::membership::{Add, GroupMember, Leader, MembershipState, Remove, change_members};
 use super::rebuild::Rebuild;
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output};
 use crate::probes::overview_with_probes;
 use crate::status::Member;
 

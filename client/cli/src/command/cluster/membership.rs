@@ -2,14 +2,14 @@
 
 use serde::Serialize;
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output};
+use tinykv_console::profile::address_from_url;
 use tinykv_proto::placement::change_members_request::Change;
 use tinykv_proto::placement::{ChangeMembersRequest, MemberStanding, MemberStatus, NewMember};
 
 use super::wait::{Stage, poll_until_done};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output};
-use crate::status::address_from_url;
 
 /// Flags of `member add`.
 #[derive(Clone, Debug, clap::Args)]

@@ -11,6 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use tinykv_client::placement::{CallError, Link};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output;
 use tinykv_keys::RoutingKey;
 use tinykv_proto::pdpb::ErrorType;
 use tinykv_proto::placement::add_operator_request::Action;
@@ -22,9 +25,6 @@ use tokio::time::{Instant, sleep};
 
 use super::operator;
 use super::simulate::{Change, forecast};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output;
 use crate::status::{Operator, Region, overview_with_regions};
 use crate::store_ref::StoreRef;
 
@@ -230,12 +230,7 @@ impl RegionSelector {
             (Some(id), _) => id,
             (None, key) => {
                 let key = global.parse_key(&key.unwrap_or_default())?;
-                crate::command::keys::data::connect(global)
-                    .locate(key)
-                    .await?
-                    .route
-                    .region
-                    .0
+                global.raw_client().locate(key).await?.route.region.0
             }
         };
         let request = AddOperatorRequest {

@@ -2,11 +2,11 @@
 
 use clap::Subcommand;
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output};
 use tinykv_proto::placement::{CancelOperatorRequest, ListOperatorsRequest};
 
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output};
 use crate::status::Operator;
 
 #[derive(Debug, Subcommand)]

@@ -8,15 +8,15 @@ use std::path::PathBuf;
 
 use futures::future::join_all;
 use tinykv_client::Address;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output};
 use tinykv_placement::rebuild::{EmptyDirectory, GRACE_PERIOD, Plan, Survey};
 use tinykv_proto::rebuild::rebuild_client::RebuildClient;
 use tinykv_proto::rebuild::{FenceRequest, Report, SurveyRequest};
 use tinykv_tls::{Channel, Recipient};
 
 use super::recover::confirm;
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output};
 use crate::processes::Process;
 use summary::Summary;
 

@@ -7,14 +7,14 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use serde::Serialize;
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output};
 use tinykv_offline::{BlockedRegion, RecoverableRegion, Recovery};
 use tinykv_proto::placement::GiveUpRequest;
+use tinykv_records::text::{Format, format_range};
 
 use super::give_up::{LossPlan, LostRow};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output};
-use crate::text::{Format, format_range};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\

@@ -1,15 +1,15 @@
 //! `region list | show | find | hot`, and dispatch to the commands in [`operate`].
 
 use clap::Subcommand;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output};
 use tinykv_keys::Bounds;
+use tinykv_records::text;
 
 use super::{keep, operate, scatter};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output};
 use crate::status::{Region, overview_with_regions};
 use crate::store_ref::StoreRef;
-use crate::text;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegionCommand {

@@ -2,18 +2,18 @@
 
 use bytes::Bytes;
 use serde_json::json;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output};
 use tinykv_keys::Database;
 use tinykv_placement::convert::rules::rule_to_proto;
 use tinykv_placement::rules::RuleSummary;
 use tinykv_placement::state::PlacementRule;
 use tinykv_proto::placement::change_rule_request::Change;
 use tinykv_proto::placement::{ChangeRuleRequest, OverviewRequest};
+use tinykv_records::text;
 
 use super::{label, simulate};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output};
-use crate::text;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum RuleCommand {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 use tinykv_proto::placement::ScatterRequest;
 use tokio::time::Instant;
 
 use super::wait::{Stage, poll_until_done};
-use crate::failure::Failure;
-use crate::global::Global;
 
 /// Flags of `region scatter`.
 #[derive(Clone, Debug, clap::Args)]

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output, format_count, format_duration, format_size};
 use tinykv_proto::metapb::StoreLabel;
 use tinykv_proto::placement::{LabelStoreRequest, Setting, SimulateRequest};
 
 use super::label;
 use crate::command::diagnose::explain;
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output, format_count, format_duration, format_size};
 use crate::store_ref::StoreRef;
 
 pub(crate) use tinykv_proto::placement::simulate_request::Change;

@@ -3,12 +3,12 @@
 
 use clap::Subcommand;
 use serde::Serialize;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output};
 use tinykv_proto::placement::RemoveTombstonesRequest;
 
 use super::{drain, evict, label};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output};
 use crate::status::{Store, fetch_overview};
 use crate::store_ref::StoreRef;
 

@@ -5,11 +5,10 @@
 
 use std::time::Duration;
 
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output;
 use tokio::time::{Instant, sleep};
-
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output;
 
 /// Interval at which the placement driver is polled for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 use tinykv_proto::check::check_client::CheckClient;
 use tinykv_proto::check::{CheckRegionRequest, CheckRegionResponse, Refusal};
 use tinykv_proto::metapb;
@@ -22,8 +24,6 @@ use tinykv_tls::Recipient;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Request, Status};
 
-use crate::failure::Failure;
-use crate::global::Global;
 use crate::status::overview_with_regions;
 use verdict::Verdict;
 

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use serde::Serialize;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, format_count, format_duration};
 use tinykv_proto::explain::Vitals;
 use tokio::time::Instant;
 
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, format_count, format_duration};
 use crate::processes::{self, Process};
 use crate::protection;
 use crate::status::{Overview, fetch_overview};

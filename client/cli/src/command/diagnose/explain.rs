@@ -1,11 +1,11 @@
 //! `explain` and `scheduler list`.
 
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output, format_duration, format_size};
 use tinykv_proto::explain::{Decision, Explanation};
 use tinykv_proto::placement::{ExplainRequest, explain_request};
 
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output, format_duration, format_size};
 use crate::store_ref::StoreRef;
 
 #[derive(Debug, clap::Args)]

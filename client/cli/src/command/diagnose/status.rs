@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, Output};
 use tinykv_proto::explain::OldLocksRequest;
 use tinykv_proto::explain::activity_client::ActivityClient;
 use tokio::time::{Instant, sleep};
 
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, Output};
 use crate::probes::overview_with_probes;
+use crate::processes;
+use crate::protection;
 use crate::status::Overview;
-use crate::{processes, protection};
 
 /// Maximum number of operators to list, so that the output fits on one screen.
 const OPERATORS_MAX: usize = 5;

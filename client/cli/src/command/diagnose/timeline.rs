@@ -4,12 +4,12 @@
 use std::cmp::Reverse;
 
 use futures::future::join_all;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, format_duration};
 use tinykv_proto::explain::TimelineRequest;
 use tinykv_proto::explain::process_client::ProcessClient;
 
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, format_duration};
 use crate::processes::{self, Process};
 use crate::status::fetch_overview;
 

@@ -12,12 +12,11 @@ use rand::{RngExt, SeedableRng};
 use serde_json::json;
 use tinykv_checker::{Action, Operation, Outcome, Violation};
 use tinykv_client::RawClient;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::range::prefix_end;
+use tinykv_console::signals::Signals;
 use tokio::time::Instant;
-
-use crate::command::keys::data::{connect, prefix_end};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::signals::Signals;
 
 const CALLERS: u64 = 8;
 
@@ -38,7 +37,7 @@ const SUCCEEDED_MIN: usize = 20;
 )]
 pub(crate) struct Verify {
     /// Duration of the workload in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = crate::global::seconds)]
+    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = tinykv_console::global::seconds)]
     duration: Duration,
     /// Write the whole history to FILE, as JSON lines
     #[arg(long, value_name = "FILE")]
@@ -55,7 +54,7 @@ struct Workload {
 impl Verify {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (client, prefix) = (
-            connect(global),
+            global.raw_client(),
             format!("tinykv-ctl/verify/{:x}/", tinykv_backup::random_id()),
         );
         let clear = || client.delete_range(prefix.clone(), prefix_end(prefix.as_bytes()));
@@ -69,7 +68,7 @@ impl Verify {
             operations: Cell::new(0),
         };
         let history = tokio::select! {
-            histories = join_all((0..CALLERS).map(|caller| workload.run_caller(caller, connect(global)))) => Some(histories.concat()),
+            histories = join_all((0..CALLERS).map(|caller| workload.run_caller(caller, global.raw_client()))) => Some(histories.concat()),
             () = signals.next() => None,
         };
         let cleared = clear().await;

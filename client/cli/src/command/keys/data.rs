@@ -8,13 +8,13 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
 use tinykv_client::walk::Direction;
-use tinykv_client::{Condition, Options, PutOptions, RawClient, ReadFrom, Scan as ScanRequest};
-
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, JsonArray};
-use crate::records::{self, WrittenRecord};
-use crate::text::Format;
+use tinykv_client::{Condition, PutOptions, RawClient, ReadFrom, Scan as ScanRequest};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, JsonArray};
+use tinykv_console::range::{Range, key_end, prefix_end};
+use tinykv_records::text::Format;
+use tinykv_records::{WrittenRecord, write_line};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Put {
@@ -23,7 +23,7 @@ pub(crate) struct Put {
     /// Value, taken literally [default: standard input]
     value: Option<String>,
     /// Time to live in seconds
-    #[arg(long, value_name = "SECONDS", value_parser = crate::global::seconds)]
+    #[arg(long, value_name = "SECONDS", value_parser = tinykv_console::global::seconds)]
     ttl: Option<Duration>,
     /// Write only if the key does not exist
     #[arg(long)]
@@ -37,7 +37,7 @@ impl Put {
             Some(value) => Bytes::from(value),
             None => read_stdin()?,
         };
-        let client = connect(global);
+        let client = global.raw_client();
         let written = match (self.if_absent, self.ttl) {
             (false, None) => client.put(key, value).await.map(|()| true),
             (false, Some(ttl)) => client.put_with_ttl(key, value, ttl).await.map(|()| true),
@@ -61,43 +61,6 @@ impl Put {
     }
 }
 
-/// The key range of a command: either a prefix, or a start key and an end key.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Range {
-    /// Start key, in the format of --format [default: the first key]
-    #[arg(value_name = "FROM")]
-    from: Option<String>,
-    /// End key, exclusive [default: none]
-    #[arg(value_name = "TO", requires = "from")]
-    to: Option<String>,
-    /// All keys with this prefix
-    #[arg(long, value_name = "KEY", conflicts_with = "from")]
-    prefix: Option<String>,
-}
-
-impl Range {
-    /// Returns the text of the start key, and whether an end key follows it.
-    pub(super) fn start_text(&self) -> Option<(&str, bool)> {
-        Some((self.from.as_deref()?, self.to.is_some()))
-    }
-
-    /// Returns the start key and the exclusive end key. An empty end key means unbounded.
-    pub(crate) fn bounds(&self, global: &Global) -> Result<(Bytes, Bytes), Failure> {
-        let parse = |text: &Option<String>| -> Result<Bytes, Failure> {
-            text.as_ref()
-                .map_or(Ok(Bytes::new()), |text| global.parse_key(text))
-        };
-        match &self.prefix {
-            Some(prefix) => {
-                let prefix = global.parse_key(prefix)?;
-                let end = prefix_end(&prefix);
-                Ok((prefix, end))
-            }
-            None => Ok((parse(&self.from)?, parse(&self.to)?)),
-        }
-    }
-}
-
 /// The replica that serves a read.
 #[derive(Debug, clap::Args)]
 struct Replica {
@@ -105,13 +68,13 @@ struct Replica {
     #[arg(long)]
     nearest: bool,
     /// Accept data that is this many seconds old; implies --nearest
-    #[arg(long, value_name = "SECONDS", value_parser = crate::global::seconds)]
+    #[arg(long, value_name = "SECONDS", value_parser = tinykv_console::global::seconds)]
     max_staleness: Option<Duration>,
 }
 
 impl Replica {
     fn connect(&self, global: &Global) -> RawClient {
-        connect(global).reading_from(match self.max_staleness {
+        global.raw_client().reading_from(match self.max_staleness {
             Some(bound) => ReadFrom::NearestWithin(bound),
             None if self.nearest => ReadFrom::Nearest,
             None => ReadFrom::Leader,
@@ -230,7 +193,7 @@ impl Del {
             };
             let lower = global.parse_key(prefix)?;
             let upper = prefix_end(&lower);
-            let client = connect(global);
+            let client = global.raw_client();
             let count = client.count(lower.clone(), upper.clone()).await?;
             if !self.dry_run {
                 client.delete_range(lower, upper).await?;
@@ -239,7 +202,7 @@ impl Del {
             return Ok(());
         }
         let keys = global.parse_keys(&self.keys)?;
-        let client = connect(global);
+        let client = global.raw_client();
         let count = match self.dry_run {
             true => count_existing(&client, keys).await?,
             false => client.remove(keys).await?,
@@ -306,7 +269,7 @@ pub(crate) struct Count {
 impl Count {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (lower, upper) = self.range.bounds(global)?;
-        let count = connect(global).count(lower, upper).await?;
+        let count = global.raw_client().count(lower, upper).await?;
         global.print_result(&json!({ "count": count }), &count.to_string());
         Ok(())
     }
@@ -333,7 +296,7 @@ struct ChecksumOutput {
 impl Checksum {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let (lower, upper) = self.range.bounds(global)?;
-        let sum = connect(global).checksum(lower, upper).await?;
+        let sum = global.raw_client().checksum(lower, upper).await?;
         let sum = ChecksumOutput {
             crc64_xor: format!("{:016x}", sum.crc64_xor),
             keys: sum.keys,
@@ -368,7 +331,8 @@ impl Cas {
             Some(new) => (Some(Bytes::from(self.expected)), new),
             None => (None, self.expected),
         };
-        let swap = connect(global)
+        let swap = global
+            .raw_client()
             .compare_and_swap(key, expected, Bytes::from(new))
             .await?;
         if swap.swapped {
@@ -384,14 +348,6 @@ impl Cas {
             ),
         }))
     }
-}
-
-/// Creates a client that connects lazily, so an invalid request is rejected without a connection.
-pub(crate) fn connect(global: &Global) -> RawClient {
-    let options = Options {
-        deadline: global.call_timeout(),
-    };
-    RawClient::new_with(&global.placement, options, global.credentials.clone())
 }
 
 /// Passes each pair of a scan to `print`. Adds a note if the scan has left out collections.
@@ -425,14 +381,6 @@ async fn exists(client: &RawClient, key: &Bytes) -> Result<bool, Failure> {
     Ok(client.count(key.clone(), key_end(key)).await? > 0)
 }
 
-/// Returns the exclusive end of the range that holds only `key`.
-pub(super) fn key_end(key: &[u8]) -> Bytes {
-    match key.len() < tinykv_keys::KEY_BYTES_MAX {
-        true => [key, &[0]].concat().into(),
-        false => prefix_end(key),
-    }
-}
-
 async fn count_existing(client: &RawClient, keys: Vec<Bytes>) -> Result<u64, Failure> {
     let mut count = 0;
     for key in BTreeSet::from_iter(keys) {
@@ -446,7 +394,7 @@ async fn count_existing(client: &RawClient, keys: Vec<Bytes>) -> Result<u64, Fai
 pub(crate) fn format_scan_line(format: Format, key: &[u8], value: Option<&[u8]>) -> Vec<u8> {
     let mut line = Vec::new();
     match (format, value) {
-        (Format::Escaped, Some(value)) => records::write_line(&mut line, key, value),
+        (Format::Escaped, Some(value)) => write_line(&mut line, key, value),
         (format, value) => {
             line.extend(format.print(key));
             if let Some(value) = value {
@@ -466,36 +414,10 @@ pub(crate) fn value_text(format: Format, value: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Returns the exclusive end of the key range with `prefix`, or an empty key if the range is
-/// unbounded.
-pub(crate) fn prefix_end(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < 0xff {
-            end.push(last + 1);
-            break;
-        }
-    }
-    Bytes::from(end)
-}
-
 fn read_stdin() -> Result<Bytes, Failure> {
     let mut value = Vec::new();
     std::io::stdin()
         .read_to_end(&mut value)
         .map_err(|error| Failure::Refused(format!("standard input: {error}")))?;
     Ok(Bytes::from(value))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::prefix_end;
-
-    #[test]
-    fn a_prefix_range_ends_at_the_next_prefix() {
-        assert_eq!(prefix_end(b"ab").as_ref(), b"ac");
-        assert_eq!(prefix_end(b"a\xff\xff").as_ref(), b"b");
-        assert_eq!(prefix_end(b"\xff").as_ref(), b"");
-        assert_eq!(prefix_end(b"").as_ref(), b"");
-    }
 }

@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use serde_json::json;
 use tinykv_client::{Expired, Expiry};
-
-use super::data;
-use crate::failure::Failure;
-use crate::global::{Global, seconds};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::{Global, seconds};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Prints seconds, or `never` for a key without a time to live.")]
@@ -19,7 +17,7 @@ pub(crate) struct Ttl {
 impl Ttl {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let key = global.parse_key(&self.key)?;
-        match data::connect(global).expiry(key).await? {
+        match global.raw_client().expiry(key).await? {
             Expiry::NotFound => return Err(missing_key_error(&self.key)),
             Expiry::Never => global.print_result(&json!({ "seconds": null }), "never"),
             Expiry::In(left) => {
@@ -59,7 +57,8 @@ impl Persist {
 }
 
 async fn set_ttl(global: &Global, key: &str, ttl: Option<Duration>) -> Result<(), Failure> {
-    let expired = data::connect(global)
+    let expired = global
+        .raw_client()
         .expire(global.parse_key(key)?, ttl)
         .await?;
     match expired {

@@ -12,12 +12,13 @@ use tinykv_client::walk::Direction;
 use tinykv_client::{
     Scan as ScanRequest, Snapshot, Timestamp, TransactionClient, TransactionError,
 };
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, JsonArray};
+use tinykv_console::range::Range;
+use tinykv_records::WrittenRecord;
 
-use super::data::{Range, format_scan_line};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, JsonArray};
-use crate::records::WrittenRecord;
+use super::data::format_scan_line;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Txn {

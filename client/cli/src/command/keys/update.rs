@@ -2,10 +2,8 @@
 
 use bytes::Bytes;
 use serde_json::json;
-
-use super::data;
-use crate::failure::Failure;
-use crate::global::Global;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 
 /// The examples in the help of these commands, one on each line.
 pub(crate) const EXAMPLES: &str = "incr visits 5\nappend log line";
@@ -42,7 +40,7 @@ pub(crate) struct Incr {
 impl Incr {
     async fn run(self, global: &Global) -> Result<(), Failure> {
         let key = global.parse_key(&self.key)?;
-        let sum = data::connect(global).increment(key, self.delta).await?;
+        let sum = global.raw_client().increment(key, self.delta).await?;
         global.print_result(&json!({ "value": sum }), &sum.to_string());
         Ok(())
     }
@@ -60,7 +58,8 @@ pub(crate) struct Append {
 impl Append {
     async fn run(self, global: &Global) -> Result<(), Failure> {
         let key = global.parse_key(&self.key)?;
-        let length = data::connect(global)
+        let length = global
+            .raw_client()
             .append(key, Bytes::from(self.value))
             .await?;
         global.print_result(&json!({ "length": length }), &length.to_string());

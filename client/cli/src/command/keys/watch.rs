@@ -14,15 +14,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tinykv_client::watch::{self, Position, WatchError};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::{Global, seconds};
+use tinykv_console::key_kind::KeyKind;
+use tinykv_console::output;
+use tinykv_console::range::prefix_end;
 use tinykv_keys::cluster_version::FEEDS_FROM;
+use tinykv_records::text::escaped;
 
-use super::data::prefix_end;
-use super::key_kind::KeyKind;
-use crate::failure::Failure;
-use crate::global::{Global, seconds};
-use crate::output;
 use crate::status::fetch_overview;
-use crate::text::escaped;
 use feed::{Client, Feed, write_error};
 use stdout::Stdout;
 

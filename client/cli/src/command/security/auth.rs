@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde_json::json;
 use tinykv_access::{Change, Policy};
 use tinykv_client::placement::CallError;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 use tinykv_proto::security::{ChangePolicyRequest, GetPolicyRequest};
 use tokio::time::{sleep, timeout};
 
-use crate::failure::Failure;
-use crate::global::Global;
 use crate::protection::query_processes;
 use crate::status::{Overview, fetch_overview};
 
@@ -107,7 +107,7 @@ pub(crate) async fn await_revision(cluster: &Overview, revision: u64, global: &G
         }
     };
     if timeout(PROPAGATION_TIMEOUT, followed).await.is_err() {
-        crate::output::print_note(
+        tinykv_console::output::print_note(
             "some processes do not have the change yet: see `tinykv-ctl status`",
         );
     }

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use serde_json::json;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 
 use crate::authority::{self, ADMIN, Authority, CA, CERTIFICATE_DAYS, PROCESS};
-use crate::failure::Failure;
-use crate::global::Global;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Cert {

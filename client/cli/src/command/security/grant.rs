@@ -2,11 +2,10 @@
 
 use serde::Serialize;
 use tinykv_access::{Grant, Level, Scope};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 use tinykv_keys::Database;
 use tinykv_proto::keyspacepb::LoadKeyspaceRequest;
-
-use crate::failure::Failure;
-use crate::global::Global;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct GrantArgs {

@@ -2,11 +2,10 @@
 
 use serde::Serialize;
 use serde_json::json;
-
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output;
-use crate::profile::{self, DEFAULT, Profile};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output;
+use tinykv_console::profile::{self, DEFAULT, Profile};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ProfileCommand {

@@ -2,12 +2,12 @@
 
 use serde::Serialize;
 use tinykv_access::{Change, Grantee};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output;
 
 use super::auth::{change_and_show, fetch_policy};
 use super::grant::{GrantArgs, GrantRow, incomplete_grant_error};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum RoleCommand {

@@ -6,12 +6,13 @@ use std::io::{self, BufRead, IsTerminal, Read};
 use serde::Serialize;
 use serde_json::json;
 use tinykv_access::{Change, Grantee, Login, SECRET_BYTES_MAX, SecretHash};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output;
+use tinykv_console::private;
 
 use super::auth::{change_and_show, change_policy, fetch_policy};
 use super::grant::{GrantArgs, GrantRow, incomplete_grant_error};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::{output, private};
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum UserCommand {

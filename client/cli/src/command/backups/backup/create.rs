@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use serde_json::json;
 use tinykv_backup::{Cluster, Error, Location};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, format_count, format_size};
+use tinykv_console::progress::Progress;
 use tinykv_proto::backup as pb;
 use tinykv_proto::backup::StartRequest;
 use tinykv_proto::placement::backups_request::Change;
 use tinykv_proto::placement::{BackupSchedule, BackupsRequest};
+use tinykv_records::text::KeyRange;
 use tokio::time::{Instant, sleep};
 
 use super::super::configuration::Parts;
 use super::{Url, describe_missing};
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, format_count, format_size};
-use crate::progress::Progress;
 use crate::status::Backups;
-use crate::text::KeyRange;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -5,15 +5,15 @@ use serde_json::json;
 use tinykv_backup::{Cluster, Location, Pass, Restore, manifest};
 use tinykv_client::Timestamp;
 use tinykv_client::placement::Link;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output::{self, format_count, format_size};
 use tinykv_proto::backup::Manifest;
 use tinykv_proto::placement::backups_request::Change;
 use tinykv_proto::placement::{BackupResult, BackupsRequest};
 
 use super::{BackupSelector, with_read_protection};
 use crate::command::backups::restore::run_pass;
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output::{self, format_count, format_size};
 use crate::playground;
 
 pub(super) async fn run(chosen: &BackupSelector, global: &Global) -> Result<(), Failure> {

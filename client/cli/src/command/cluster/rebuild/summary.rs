@@ -4,11 +4,10 @@ use std::fmt;
 
 use serde::Serialize;
 use tinykv_backup::manifest::format_time;
+use tinykv_console::output::format_count;
 use tinykv_placement::rebuild::Plan;
 use tinykv_placement::timestamps::LOGICAL_BITS;
-
-use crate::output::format_count;
-use crate::text::KeyRange;
+use tinykv_records::text::KeyRange;
 
 /// The output of the command.
 #[derive(Debug, Serialize)]

@@ -1,9 +1,8 @@
 //! The result of checking a region, and its output format.
 
 use serde::Serialize;
+use tinykv_console::output::{self, Output};
 use tinykv_proto::check::{self as pb, CheckRegionResponse};
-
-use crate::output::{self, Output};
 
 /// The result of checking one region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

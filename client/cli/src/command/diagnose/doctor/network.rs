@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use tinykv_console::output::{format_count, format_size};
+
 use super::{Finding, new_finding, warning_findings};
-use crate::output::{format_count, format_size};
 use crate::status::Overview;
 
 /// The longest round trip for which the timeouts of elections are made, with some margin.

@@ -5,13 +5,13 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::json;
 use tinykv_client::{HeldLock, TransactionClient, TransactionState};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output;
+use tinykv_records::UtcTime;
+use tinykv_records::text::{Format, truncate_key};
 
 use super::parse_duration;
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output;
-use crate::records::UtcTime;
-use crate::text::{Format, truncate_key};
 
 /// Default maximum number of locks to list.
 const LIMIT: usize = 1_000;

@@ -3,13 +3,13 @@
 use serde_json::json;
 use tinykv_client::Timestamp;
 use tinykv_client::watch::{Change, ChangeKind};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
 use tinykv_proto::store::KeyChange;
+use tinykv_records::text::escaped;
+use tinykv_records::{UtcTime, WrittenRecord};
 
 use crate::command::keys::data::value_text;
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::records::{UtcTime, WrittenRecord};
-use crate::text::escaped;
 
 /// A write, or the current value of a key.
 pub(super) struct Event<'a> {

@@ -5,18 +5,17 @@ use std::time::Duration;
 
 use tinykv_client::watch::{self, Batch, WatchError, Watcher};
 use tinykv_client::{Error, RawClient, Reason, TransactionClient};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::key_kind::KeyKind;
+use tinykv_console::output;
+use tinykv_console::signals::Signals;
 use tokio::time::{interval, sleep};
 
 use super::Watch;
 use super::event::{Event, format_resolved};
 use super::position_file::PositionFile;
 use super::stdout::Stdout;
-use crate::command::keys::data;
-use crate::command::keys::key_kind::KeyKind;
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output;
-use crate::signals::Signals;
 
 /// Interval between saves of the position, and between checks for an outage.
 const TICK: Duration = Duration::from_millis(250);
@@ -48,7 +47,7 @@ impl Client {
     pub(super) async fn connect(kind: &KeyKind, global: &Global) -> Result<Client, Failure> {
         Ok(match kind.txn {
             true => Client::Transactional(kind.connect(global).await?),
-            false => Client::Raw(data::connect(global)),
+            false => Client::Raw(global.raw_client()),
         })
     }
 

@@ -7,14 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::{self, LocalBoxStream, SelectAll, StreamExt};
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::output;
 use tinykv_proto::store::changes_client::ChangesClient;
 use tinykv_proto::store::{AppliedEntry, WatchRequest, WatchResponse};
 use tonic::{Code, Status, Streaming};
 
 use super::event::Event;
-use crate::failure::Failure;
-use crate::global::Global;
-use crate::output;
 use crate::processes::{self, Process};
 use crate::status::fetch_overview;
 

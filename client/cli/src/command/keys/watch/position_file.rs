@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use tinykv_client::watch::{Position, WatchError};
+use tinykv_console::failure::Failure;
+use tinykv_console::key_kind::KeyKind;
+use tinykv_console::private::{self, FileMode};
+use tinykv_console::range::prefix_end;
+use tinykv_records::text::escaped;
 
 use super::feed::write_error;
 use super::stdout::Stdout;
-use crate::command::keys::data::prefix_end;
-use crate::command::keys::key_kind::KeyKind;
-use crate::failure::Failure;
-use crate::private::{self, FileMode};
-use crate::text::escaped;
 
 /// A larger file is not read, because it cannot be a position.
 const BYTES_MAX: u64 = 256 << 20;

@@ -1,0 +1,125 @@
+//! Command failures, each with an exit code and a message.
+
+use std::fmt;
+
+use tinykv_client::placement::CallError;
+use tinykv_client::{BatchError, Error, RangeError, TlsError, TransactionError};
+use tinykv_redis::units::SendError;
+
+/// The reason a command failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// The request was rejected, invalid or impossible. Exit code 1.
+    Refused(String),
+    /// The command's output already describes the failure. Exit code 1.
+    Quiet,
+    /// The cluster did not respond. Exit code 2.
+    Unreachable(String),
+}
+
+impl Failure {
+    /// Returns the exit code of the process.
+    pub fn exit_code(&self) -> u8 {
+        match self {
+            Failure::Refused(_) | Failure::Quiet => 1,
+            Failure::Unreachable(_) => 2,
+        }
+    }
+
+    /// Appends a line to the message.
+    pub fn with_line(self, sentence: &str) -> Failure {
+        match self {
+            Failure::Refused(first) => Failure::Refused(format!("{first}\n{sentence}")),
+            Failure::Unreachable(first) => Failure::Unreachable(format!("{first}\n{sentence}")),
+            Failure::Quiet => Failure::Quiet,
+        }
+    }
+
+    /// Converts the error of a failed call into `Unreachable` or `Refused`.
+    fn from_call_error(is_unreachable: bool, error: &dyn fmt::Display) -> Failure {
+        match is_unreachable {
+            true => Failure::Unreachable(error.to_string()),
+            false => Failure::Refused(error.to_string()),
+        }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Failure::Refused(sentence) | Failure::Unreachable(sentence) => f.write_str(sentence),
+            Failure::Quiet => Ok(()),
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        Failure::from_call_error(error.is_unreachable() || error.is_undetermined(), &error)
+    }
+}
+
+impl From<TransactionError> for Failure {
+    fn from(error: TransactionError) -> Failure {
+        match error {
+            TransactionError::Call(error) => error.into(),
+            error => Failure::Refused(error.to_string()),
+        }
+    }
+}
+
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Failure {
+        match error {
+            CallError::Unreachable { .. } => {
+                Failure::Unreachable(format!("{error}; give the address of a member with -u"))
+            }
+            CallError::Undetermined { .. } => {
+                Failure::Unreachable(format!("{error}; see `operator list`"))
+            }
+            CallError::NoLeader { .. } | CallError::NoAnswer { .. } => {
+                Failure::Unreachable(error.to_string())
+            }
+            CallError::Refused { message, .. } | CallError::Unauthenticated { message } => {
+                Failure::Refused(message)
+            }
+            CallError::Unsupported | CallError::OtherCluster { .. } => {
+                Failure::Refused(error.to_string())
+            }
+        }
+    }
+}
+
+impl From<BatchError> for Failure {
+    fn from(error: BatchError) -> Failure {
+        Failure::from_call_error(error.is_unreachable() || error.is_undetermined(), &error)
+    }
+}
+
+impl From<RangeError> for Failure {
+    fn from(error: RangeError) -> Failure {
+        let call = &error.error;
+        Failure::from_call_error(call.is_unreachable() || call.is_undetermined(), &error)
+    }
+}
+
+impl From<SendError> for Failure {
+    fn from(error: SendError) -> Failure {
+        Failure::from_call_error(!matches!(error, SendError::Refused(_)), &error)
+    }
+}
+
+impl From<TlsError> for Failure {
+    fn from(error: TlsError) -> Failure {
+        Failure::Refused(error.to_string())
+    }
+}
+
+impl From<tinykv_backup::Error> for Failure {
+    fn from(error: tinykv_backup::Error) -> Failure {
+        Failure::from_call_error(
+            matches!(error, tinykv_backup::Error::Unavailable(_)),
+            &error,
+        )
+    }
+}

@@ -1,0 +1,78 @@
+//! The signals that end a command.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::future::OptionFuture;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::failure::Failure;
+
+/// A listener for Ctrl-C, SIGTERM and SIGHUP (a closed terminal), which are all treated alike.
+pub struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+    /// Absent under `nohup`, whose protection a handler would end.
+    hang_up: Option<Signal>,
+}
+
+impl Signals {
+    /// Installs the handlers.
+    pub fn listen() -> Result<Signals, Failure> {
+        let listen = |kind| {
+            signal(kind).map_err(|error| Failure::Refused(format!("signal handler: {error}")))
+        };
+        Ok(Signals {
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
+            hang_up: (!ignores_hang_up())
+                .then(|| listen(SignalKind::hangup()))
+                .transpose()?,
+        })
+    }
+
+    /// Waits for the next of the signals.
+    pub async fn next(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+            Some(_) = OptionFuture::from(self.hang_up.as_mut().map(Signal::recv)) => {}
+        }
+    }
+}
+
+/// The first Ctrl-C, for a command that blocks its runtime. A second one kills the process.
+pub struct Interrupt(&'static AtomicBool);
+
+impl Interrupt {
+    /// Installs the handler.
+    pub fn catch_once() -> Interrupt {
+        static HAS_COME: AtomicBool = AtomicBool::new(false);
+        extern "C" fn on_signal(_: libc::c_int) {
+            HAS_COME.store(true, Ordering::SeqCst);
+        }
+        // SAFETY: zeros are a valid `sigaction`, and the handler only stores to an atomic.
+        let result = unsafe {
+            let mut action: libc::sigaction = std::mem::zeroed();
+            action.sa_sigaction = on_signal as *const () as libc::sighandler_t;
+            action.sa_flags = libc::SA_RESETHAND | libc::SA_RESTART;
+            libc::sigaction(libc::SIGINT, &raw const action, std::ptr::null_mut())
+        };
+        assert_eq!(result, 0, "SIGINT can be caught");
+        Interrupt(&HAS_COME)
+    }
+
+    /// Returns whether the user has pressed Ctrl-C.
+    pub fn has_come(&self) -> bool {
+        self.0.load(Ordering::SeqCst)
+    }
+}
+
+/// Returns whether the process ignores SIGHUP.
+fn ignores_hang_up() -> bool {
+    // SAFETY: zeros are a valid `sigaction`. Without a new action, the call only fills it.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut action) == 0
+            && action.sa_sigaction == libc::SIG_IGN
+    }
+}

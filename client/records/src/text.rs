@@ -1,0 +1,264 @@
+//! Parsing and printing of keys and values.
+
+use std::fmt::Write;
+
+/// The text encoding of keys, and of printed values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    /// Printable ASCII and UTF-8 unchanged; `\\`, `\n`, `\t`, `\r` and `\xNN` for other bytes.
+    /// Printed keys are valid as input.
+    #[default]
+    Escaped,
+    /// The bytes unchanged.
+    Raw,
+    /// Two hexadecimal digits per byte.
+    Hex,
+}
+
+impl Format {
+    /// Parses user input into bytes.
+    ///
+    /// # Errors
+    /// Returns a message that quotes the input and describes the expected form.
+    pub fn parse(self, text: &str) -> Result<Vec<u8>, String> {
+        match self {
+            Format::Raw => Ok(text.as_bytes().to_vec()),
+            Format::Hex => parse_hex(text),
+            Format::Escaped => parse_escaped(text),
+        }
+    }
+
+    /// Formats bytes for output. With [`Format::Raw`], the result may not be valid text.
+    pub fn print(self, bytes: &[u8]) -> Vec<u8> {
+        match self {
+            Format::Raw => bytes.to_vec(),
+            Format::Hex => hex(bytes).into_bytes(),
+            Format::Escaped => escaped(bytes).into_bytes(),
+        }
+    }
+}
+
+/// Encodes bytes as lowercase hexadecimal, two digits per byte.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes
+        .iter()
+        .fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
+            // Writing to a string cannot fail.
+            let _ = write!(text, "{byte:02x}");
+            text
+        })
+}
+
+/// Escapes bytes into readable text. The encoding is reversible.
+pub fn escaped(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c {
+                '\\' => text.push_str("\\\\"),
+                '\n' => text.push_str("\\n"),
+                '\t' => text.push_str("\\t"),
+                '\r' => text.push_str("\\r"),
+                c if c.is_control() => {
+                    let mut utf8 = [0; 4];
+                    escape_bytes(&mut text, c.encode_utf8(&mut utf8).as_bytes());
+                }
+                c => text.push(c),
+            }
+        }
+        escape_bytes(&mut text, chunk.invalid());
+    }
+    text
+}
+
+/// Truncates a printed key to 40 characters for use in a table column.
+pub fn truncate_key(text: &str) -> String {
+    const WIDTH: usize = 40;
+    match text.char_indices().nth(WIDTH) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+fn escape_bytes(text: &mut String, bytes: &[u8]) {
+    for byte in bytes {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "\\x{byte:02x}");
+    }
+}
+
+fn parse_hex(text: &str) -> Result<Vec<u8>, String> {
+    let digits = text.as_bytes();
+    let byte = |pair: &[u8]| match pair {
+        [high, low] => Some(hex_digit(*high)? << 4 | hex_digit(*low)?),
+        _ => None,
+    };
+    digits
+        .chunks(2)
+        .map(byte)
+        .collect::<Option<Vec<u8>>>()
+        .ok_or_else(|| format!("{text}: not hexadecimal; give two digits a byte"))
+}
+
+fn parse_escaped(text: &str) -> Result<Vec<u8>, String> {
+    unescape(text.as_bytes()).map_err(|UnknownEscape { sequence, .. }| {
+        format!("{text}: unknown escape {sequence}; {KNOWN_ESCAPES}")
+    })
+}
+
+/// The list of valid escapes, which follows "unknown escape" in error messages.
+pub const KNOWN_ESCAPES: &str = "the valid escapes are \\\\ \\n \\t \\r and \\xNN";
+
+/// A backslash that does not start a valid escape.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnknownEscape {
+    /// The byte offset of the backslash.
+    pub at: usize,
+    /// The backslash and the character after it.
+    pub sequence: String,
+}
+
+/// Reverses [`escaped`].
+pub fn unescape(text: &[u8]) -> Result<Vec<u8>, UnknownEscape> {
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
+        bytes.extend_from_slice(&rest[..at]);
+        let (byte, used) = match rest[at + 1..] {
+            [b'\\', ..] => (b'\\', 2),
+            [b'n', ..] => (b'\n', 2),
+            [b't', ..] => (b'\t', 2),
+            [b'r', ..] => (b'\r', 2),
+            [b'x', high, low, ..] if hex_digit(high).is_some() && hex_digit(low).is_some() => {
+                let digit = |digit| hex_digit(digit).unwrap_or_default();
+                (digit(high) << 4 | digit(low), 4)
+            }
+            _ => {
+                return Err(UnknownEscape {
+                    at: text.len() - rest.len() + at,
+                    sequence: String::from_utf8_lossy(&rest[at..])
+                        .chars()
+                        .take(2)
+                        .collect(),
+                });
+            }
+        };
+        bytes.push(byte);
+        rest = &rest[at + used..];
+    }
+    bytes.extend_from_slice(rest);
+    Ok(bytes)
+}
+
+fn hex_digit(digit: u8) -> Option<u8> {
+    char::from(digit).to_digit(16).map(|digit| digit as u8)
+}
+
+/// Quotes a word for the shell, if necessary.
+pub fn shell_quote(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// Formats a region's bound for people.
+pub fn format_bound(key: &[u8]) -> String {
+    if key.is_empty() {
+        return "-".to_owned();
+    }
+    match (
+        tinykv_keys::edge_name(key),
+        tinykv_keys::memcomparable::decode(key),
+    ) {
+        (Some(name), _) => name.to_owned(),
+        (None, Some(user_key)) => {
+            format!("<txn> {}", truncate_key(&escaped(&user_key)))
+        }
+        (None, None) => truncate_key(&escaped(key)),
+    }
+}
+
+/// Describes the keys between two bounds, either of which may be empty.
+pub fn format_range(start: &str, end: &str) -> String {
+    match (start, end) {
+        ("", "") => "all keys".to_owned(),
+        (start, "") => format!("keys from `{start}`"),
+        ("", end) => format!("keys below `{end}`"),
+        (start, end) => format!("keys from `{start}` to `{end}`"),
+    }
+}
+
+/// A range of routing keys, with the JSON fields of a region's range.
+#[derive(Debug, serde::Serialize)]
+pub struct KeyRange {
+    start_key: String,
+    end_key: String,
+    #[serde(skip)]
+    text: String,
+}
+
+impl KeyRange {
+    /// Creates a range. An empty `end` is unbounded.
+    pub fn new(start: &[u8], end: &[u8]) -> KeyRange {
+        let [from, to] = [start, end].map(|it| {
+            if it.is_empty() {
+                String::new()
+            } else {
+                format_bound(it)
+            }
+        });
+        KeyRange {
+            start_key: escaped(start),
+            end_key: escaped(end),
+            text: format_range(&from, &to),
+        }
+    }
+}
+
+impl std::fmt::Display for KeyRange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Format, escaped};
+
+    #[test]
+    fn readable_bytes_stay_readable() {
+        assert_eq!(escaped("user/7 äß".as_bytes()), "user/7 äß");
+        assert_eq!(escaped(b"a\\b\n\t\r\0\xff"), "a\\\\b\\n\\t\\r\\x00\\xff");
+    }
+
+    #[test]
+    fn printed_bytes_parse_back_unchanged() {
+        let all: Vec<u8> = (0..=255).chain(0..=255).collect();
+        for format in [Format::Escaped, Format::Hex] {
+            let text = String::from_utf8(format.print(&all)).expect("text");
+            assert_eq!(format.parse(&text), Ok(all.clone()), "{format:?}");
+        }
+    }
+
+    #[test]
+    fn parse_errors_describe_the_invalid_input() {
+        assert!(
+            Format::Escaped
+                .parse("a\\q")
+                .expect_err("refused")
+                .contains("\\q")
+        );
+        assert!(Format::Escaped.parse("a\\").is_err());
+        assert!(Format::Escaped.parse("\\xg0").is_err());
+        assert!(
+            Format::Hex
+                .parse("abc")
+                .expect_err("refused")
+                .starts_with("abc:")
+        );
+        assert!(Format::Hex.parse("zz").is_err());
+        assert_eq!(Format::Raw.parse("a\\q"), Ok(b"a\\q".to_vec()));
+    }
+}

@@ -1,0 +1,319 @@
+//! `export`: writes the records of a range, in key order, to a file or standard output.
+//!
+//! Only one page of the scan is held in memory, regardless of the size of the range. Each page is a
+//! snapshot of its region, but the export as a whole is not a snapshot: it may or may not include
+//! concurrent writes. Every key that exists throughout the export appears exactly once. `import`
+//! reads the output unchanged and restores each record byte for byte, with its expiry time.
+//!
+//! With `--txn`, the transactional keys are exported, all read at one timestamp (`live`). With
+//! `--data-dir`, the records are read from a stopped store (`stopped`). A URL in place of the file
+//! names a Redis server (`redis`).
+
+mod live;
+mod raw;
+mod redis;
+mod sink;
+mod stopped;
+
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+
+use futures::future::LocalBoxFuture;
+use serde::Serialize;
+use tinykv_client::Scan;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_console::key_kind::KeyKind;
+use tinykv_console::output::{self, Output};
+use tinykv_console::progress::{Progress, TransferStats};
+use tinykv_console::range::Range;
+use tinykv_records::{Encoder, FileFormat, RecordFormat, UtcTime, Writer};
+use tinykv_types::portable::Chunk;
+
+use super::redis::address::Address;
+use raw::Destination;
+use sink::Sink;
+
+/// Number of bytes to buffer before each write.
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
+
+const TRANSACTIONAL_LEFT_OUT: &str = "the transactional keys; export them with --txn";
+const RAW_LEFT_OUT: &str = "the raw keys; export them without --txn";
+
+/// The arguments of `export`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+An import restores exported records byte for byte. During concurrent writes, an export of raw keys is not \
+a snapshot of the whole range: each page of up to 1,024 records is a snapshot of its region. An export with \
+--txn is a snapshot. Keys of the other kind are left out, and the export says so.
+
+A record that expires has a third column or field, expires_at. CSV, for spreadsheets, holds text only, and \
+a cell that a spreadsheet would interpret as a formula gets a leading apostrophe, which import removes. \
+Redis's collections need JSON.
+
+A URL redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], alone or as --file, copies the keys and functions to \
+an empty Redis; rediss:// uses TLS. Stop the writers first.
+
+--data-dir reads the disk of a stopped store and changes nothing there. Data whose checksum is wrong is \
+skipped and listed, with exit code 1. A store holds only the regions that have a replica on it: export \
+several stores to get all regions.")]
+pub struct Export {
+    #[command(flatten)]
+    range: Range,
+    /// File to write, compressed if it ends in .gz or .zst; - for standard output [default: -]
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Overwrite an existing file, or keys of the same names in Redis
+    #[arg(long)]
+    yes: bool,
+    /// Format of the records [default: from the file extension (.jsonl, .json, .csv), otherwise
+    /// tsv]
+    #[arg(long, value_enum, value_name = "FORMAT")]
+    records: Option<RecordFormat>,
+    /// Write CSV cells unchanged, even if a spreadsheet would interpret them as formulas
+    #[arg(long)]
+    no_formula_guard: bool,
+    #[command(flatten)]
+    kind: KeyKind,
+    /// Read the data directory of a stopped store instead of the cluster
+    #[arg(long, value_name = "DIR", conflicts_with = "keyspace")]
+    data_dir: Option<PathBuf>,
+    /// Password of the Redis server, if its URL has none
+    #[arg(
+        long,
+        value_name = "PASSWORD",
+        env = "REDISCLI_AUTH",
+        hide_env_values = true
+    )]
+    redis_password: Option<String>,
+}
+
+/// The summary of an export.
+#[derive(Debug, Default, Serialize)]
+struct ExportSummary {
+    #[serde(flatten)]
+    moved: TransferStats,
+    /// The number of CSV cells that got a leading apostrophe.
+    #[serde(skip_serializing_if = "is_zero")]
+    guarded_cells: u64,
+    /// Descriptions of the data that was not exported.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    left_out: Vec<String>,
+    /// The number of collections of a stopped store that may be incomplete.
+    #[serde(skip_serializing_if = "is_zero")]
+    damaged_collections: u64,
+}
+
+fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
+    *count == T::default()
+}
+
+impl ExportSummary {
+    /// Prints a warning for each way in which the file differs from the stored data.
+    fn warn(&self) {
+        if self.guarded_cells > 0 {
+            output::print_note(&format!(
+                "cells that got a leading apostrophe, so that spreadsheets do not take them for \
+                 formulas: {}; import removes it, and --no-formula-guard leaves it out",
+                self.guarded_cells
+            ));
+        }
+        for what in &self.left_out {
+            output::print_note(&format!("not exported: {what}"));
+        }
+    }
+}
+
+impl Export {
+    /// Runs the command. The future is boxed, so that it is compiled in this crate.
+    pub fn run(self, global: &Global) -> LocalBoxFuture<'_, Result<(), Failure>> {
+        Box::pin(self.execute(global))
+    }
+
+    async fn execute(self, global: &Global) -> Result<(), Failure> {
+        let Some((address, range)) = self.redis_destination(global)? else {
+            return self.write_file(global).await;
+        };
+        if self.kind.txn || self.data_dir.is_some() || self.records.is_some() {
+            return Err(Failure::Refused(
+                "--txn, --data-dir and --records need a file, not Redis".to_owned(),
+            ));
+        }
+        let mut server = redis::Server::open(&address).map_err(|it| address.attribute(it))?;
+        if !self.yes {
+            server.check_empty().map_err(|it| address.attribute(it))?;
+        }
+        Box::pin(server.copy(global, range, &self.kind)).await
+    }
+
+    /// Returns the server and the range, if the file or the start key is a URL of Redis.
+    fn redis_destination(&self, global: &Global) -> Result<Option<(Address, Scan)>, Failure> {
+        let parse = |text: &str| Address::parse(text, self.redis_password.as_deref());
+        if let Some(file) = &self.file {
+            let (lower, upper) = self.range.bounds(global)?;
+            return Ok(parse(&file.to_string_lossy())?.map(|it| {
+                (
+                    it,
+                    Scan {
+                        lower,
+                        upper,
+                        ..Scan::default()
+                    },
+                )
+            }));
+        }
+        let (start, has_end) = self.range.start_text().unwrap_or_default();
+        match parse(start)? {
+            Some(_) if has_end => Err(Failure::Refused(
+                "to copy a range to Redis, give its URL as --file".to_owned(),
+            )),
+            None if self.yes => Err(Failure::Refused(
+                "--yes needs --file, or the URL of a Redis server".to_owned(),
+            )),
+            address => Ok(address.map(|it| (it, Scan::default()))),
+        }
+    }
+
+    async fn write_file(self, global: &Global) -> Result<(), Failure> {
+        let (lower, upper) = self.range.bounds(global)?;
+        let file = self.file.filter(|file| file.as_os_str() != "-");
+        let format = FileFormat::choose(file.as_deref(), self.records).map_err(Failure::Refused)?;
+        let named = |error: io::Error| {
+            let name = file
+                .as_ref()
+                .map_or("standard output".into(), |file| file.to_string_lossy());
+            Failure::Refused(format!("{name}: {error}"))
+        };
+        let stopped = self.data_dir.as_deref().map(stopped::open).transpose()?;
+        let sink = Sink::open(file.as_deref(), self.yes).map_err(named)?;
+        let progress = Progress::new(None);
+        let batches =
+            BatchWriter::new(format, !self.no_formula_guard, sink, &progress).map_err(named)?;
+        let written = match &stopped {
+            Some(store) => stopped::copy(store, (&lower, &upper), self.kind.txn, batches),
+            None => live::copy(global, (lower, upper), &self.kind, batches).await,
+        };
+        let took = progress.finish();
+        let exported = match written {
+            Ok(exported) => exported,
+            // The reader closed the pipe, as `head` does.
+            Err(CopyError::Write(error)) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
+            Err(CopyError::Write(error)) => return Err(named(error)),
+            Err(CopyError::Read(failure)) => return Err(failure),
+        };
+        exported.warn();
+        let sentence = exported.moved.summary(took);
+        if let Some(store) = &stopped {
+            return stopped::print_summary(store, exported, &sentence, global, file.is_some());
+        }
+        match (global.output(), &file) {
+            (Output::Json, Some(_)) => output::print_json(&exported),
+            _ => output::print_note(&format!("exported {sentence}")),
+        }
+        Ok(())
+    }
+}
+
+enum CopyError {
+    /// The records could not be read, or the output format or the server cannot take them.
+    Read(Failure),
+    Write(io::Error),
+}
+
+impl CopyError {
+    fn read(error: impl Into<Failure>) -> CopyError {
+        CopyError::Read(error.into())
+    }
+}
+
+/// A buffer that encodes records and writes them in batches.
+struct BatchWriter<'a> {
+    writer: Writer,
+    output: Encoder<Sink>,
+    progress: &'a Progress,
+    text: Vec<u8>,
+    /// The number of elements written of the current collection.
+    elements: u64,
+    moved: TransferStats,
+}
+
+impl<'a> BatchWriter<'a> {
+    fn new(
+        format: FileFormat,
+        guards_formulas: bool,
+        sink: Sink,
+        progress: &'a Progress,
+    ) -> io::Result<BatchWriter<'a>> {
+        let mut text = Vec::with_capacity(WRITE_BUFFER_BYTES * 2);
+        Ok(BatchWriter {
+            writer: Writer::begin(format, guards_formulas, &mut text),
+            output: Encoder::new(sink, format.compression)?,
+            progress,
+            text,
+            elements: 0,
+            moved: TransferStats::default(),
+        })
+    }
+
+    fn write_if_full(&mut self) -> Result<(), CopyError> {
+        match self.text.len() >= WRITE_BUFFER_BYTES {
+            true => self.write(),
+            false => Ok(()),
+        }
+    }
+
+    /// Writes the remaining records and completes the file.
+    fn finish(mut self) -> Result<ExportSummary, CopyError> {
+        self.writer.end(&mut self.text);
+        self.write()?;
+        self.output
+            .finish()
+            .and_then(Sink::complete)
+            .map_err(CopyError::Write)?;
+        Ok(ExportSummary {
+            moved: self.moved,
+            guarded_cells: self.writer.guarded,
+            ..ExportSummary::default()
+        })
+    }
+
+    fn write(&mut self) -> Result<(), CopyError> {
+        self.output
+            .write_all(&self.text)
+            .map_err(CopyError::Write)?;
+        let written = self.text.len() as u64;
+        self.progress.advance(written, self.moved.records);
+        self.text.clear();
+        Ok(())
+    }
+}
+
+impl Destination for BatchWriter<'_> {
+    fn add(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires_at: Option<UtcTime>,
+    ) -> Result<(), CopyError> {
+        self.writer
+            .add(&mut self.text, key, value, expires_at)
+            .map_err(|what| CopyError::Read(Failure::Refused(what)))?;
+        self.moved.add(key, value);
+        self.write_if_full()
+    }
+
+    /// Adds the next chunk of a collection, without its expired fields, as one or more records.
+    fn add_chunk(&mut self, key: &[u8], mut chunk: Chunk) -> Result<(), CopyError> {
+        let now = UtcTime::now().into();
+        chunk.elements.retain(|element| !element.is_expired(now));
+        chunk.offset = self.elements;
+        self.elements = if chunk.is_last { 0 } else { chunk.end() };
+        for chunk in chunk.split().into_iter().filter(|it| it.end() > 0) {
+            self.moved.add(key, &chunk.encode());
+            let added = self.writer.add_chunk(&mut self.text, key, chunk);
+            added.map_err(|what| CopyError::Read(Failure::Refused(what)))?;
+            self.write_if_full()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,80 @@
+//! Finds what a server has besides its keys. Providers disable many of these commands, so a refusal is no error.
+
+use tinykv_console::failure::Failure;
+use tinykv_records::Outcome;
+
+use crate::redis::connection::{Connection, Reply};
+
+/// Returns a warning for each feature in use that an import does not carry over.
+pub(crate) fn warnings(connection: &mut Connection) -> Result<Vec<String>, Failure> {
+    let (info, mut warnings) = (connection.info("default")?, Vec::new());
+    if info.field("cluster_enabled") == Some("1") {
+        warnings.push("the server is one node of a cluster; import from each primary".to_owned());
+    }
+    if let Some(policy) = info.field("maxmemory_policy")
+        && policy != "noeviction"
+        && info.field("maxmemory") != Some("0")
+    {
+        warnings.push(format!(
+            "the server evicts keys by the policy {policy}; TinyKV evicts nothing"
+        ));
+    }
+    let modules = connection
+        .call(&[b"MODULE", b"LIST"])?
+        .array()
+        .unwrap_or_default();
+    // Valkey lists its interpreter as a module.
+    if let Some(names) = join_except(modules.iter().map(|it| it.field("name")), "lua") {
+        warnings.push(format!(
+            "TinyKV has no modules, so the commands of these will fail: {names}"
+        ));
+    }
+    let users = connection
+        .call(&[b"ACL", b"USERS"])?
+        .array()
+        .unwrap_or_default();
+    if let Some(names) = join_except(users.into_iter(), "default") {
+        warnings.push(format!(
+            "users are not imported; create these with `tinykv-ctl user`: {names}"
+        ));
+    }
+    let setting = "notify-keyspace-events";
+    let events = connection.call(&[b"CONFIG", b"GET", setting.as_bytes()])?;
+    if let Some(flags) = events
+        .field(setting)
+        .text()
+        .ok()
+        .filter(|it| !it.is_empty())
+    {
+        warnings.push(format!(
+            "settings are not imported; run `CONFIG SET {setting} {flags}` on TinyKV"
+        ));
+    }
+    Ok(warnings)
+}
+
+/// Adds the server's libraries of functions to an outcome, or a warning if it does not show them.
+pub(super) fn read_libraries(
+    connection: &mut Connection,
+    outcome: &mut Outcome,
+) -> Result<(), Failure> {
+    match connection.call(&[b"FUNCTION", b"LIST", b"WITHCODE"])? {
+        Reply::Error(error) if error.contains("unknown command") => {}
+        Reply::Error(error) => outcome.warnings.push(format!(
+            "functions, if there are any, are not imported: {error}"
+        )),
+        libraries => {
+            for library in libraries.array()? {
+                outcome
+                    .libraries
+                    .push(library.field("library_code").bytes()?);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn join_except(names: impl Iterator<Item = Reply>, usual: &str) -> Option<String> {
+    let names = Vec::from_iter(names.flat_map(Reply::text).filter(|it| it != usual));
+    (!names.is_empty()).then(|| names.join(", "))
+}

@@ -1,0 +1,75 @@
+//! Loads and lists Redis's libraries of functions in the cluster.
+
+use bytes::Bytes;
+use tinykv_console::failure::Failure;
+use tinykv_console::global::Global;
+use tinykv_keys::cluster_version::ALL_DATA_COMMANDS_FROM;
+use tinykv_records::text::escaped;
+use tinykv_redis::functions::FunctionStore;
+use tinykv_types::reply::Reply;
+
+/// Loads libraries, and replaces those of the same names. Fails with the titles of those that are refused.
+pub(super) async fn load(global: &Global, texts: &[Bytes]) -> Result<(), Failure> {
+    if texts.is_empty() {
+        return Ok(());
+    }
+    let has_functions = global.cluster_version().await? >= ALL_DATA_COMMANDS_FROM;
+    let mut problems = Vec::new();
+    for text in texts {
+        let words = vec![
+            "FUNCTION".into(),
+            "LOAD".into(),
+            "REPLACE".into(),
+            text.clone(),
+        ];
+        let loaded = match has_functions {
+            true => execute(global, words).await,
+            false => Err(Failure::Refused(format!(
+                "they need cluster version {ALL_DATA_COMMANDS_FROM}"
+            ))),
+        };
+        match loaded {
+            Err(Failure::Refused(reason)) => problems.push(format!(
+                "the functions of `{}` were not imported: {reason}",
+                title(text)
+            )),
+            other => other?,
+        }
+    }
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::Refused(problems.join("\n"))),
+    }
+}
+
+/// Runs a `FUNCTION` command. The removal of a missing library succeeds, so that it can be repeated.
+pub(super) async fn execute(global: &Global, words: Vec<Bytes>) -> Result<(), Failure> {
+    let store = FunctionStore::new(global.raw_client());
+    match Box::pin(store.execute(words)).await {
+        Err(reply) if reply != Reply::error("Library not found") => Err(failure(&reply)),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the texts of all libraries.
+pub(super) async fn texts(global: &Global) -> Result<Vec<Bytes>, Failure> {
+    let store = FunctionStore::new(global.raw_client());
+    let libraries = Box::pin(store.libraries())
+        .await
+        .map_err(|it| failure(&it))?;
+    Ok(libraries.iter().map(|it| it.code.clone()).collect())
+}
+
+/// Returns the first line of a library, which has its name.
+pub(super) fn title(text: &[u8]) -> String {
+    let line = text.split(|byte| *byte == b'\n').next();
+    format!("{:.200}", escaped(line.unwrap_or_default()))
+}
+
+fn failure(reply: &Reply) -> Failure {
+    let text = reply.error_text().unwrap_or_default().into_owned();
+    match text.starts_with("TRYAGAIN") || text.starts_with("UNDETERMINED") {
+        true => Failure::Unreachable(text),
+        false => Failure::Refused(text),
+    }
+}
