@@ -26,6 +26,7 @@ use tinykv_console::{failure, output};
 
 /// Runs the command line and returns the exit code of the process.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
+    exit_on_panic();
     let cli = match command::Cli::read(&arguments) {
         Ok(cli) => cli,
         Err(error) => {
@@ -53,4 +54,14 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             ExitCode::from(failure.exit_code())
         }
     }
+}
+
+/// Gives a panic Rust's usual exit code. A release would otherwise abort, and could leave secrets in a core
+/// dump.
+fn exit_on_panic() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print(panic);
+        std::process::exit(101);
+    }));
 }

@@ -210,5 +210,17 @@ pub fn run_with(seed: u64, setup: &Setup, keep_trace: bool) -> Outcome {
     outcome
 }
 
+/// Sets the receiver of failed assertions in a release, where [`run`] cannot catch them. The process then
+/// exits with 1.
+pub fn on_fatal_violation(report: impl Fn(&str) + Send + Sync + 'static) {
+    if cfg!(panic = "abort") {
+        std::panic::set_hook(Box::new(move |panic| {
+            let text = panic.payload_as_str().unwrap_or("a panic without text");
+            report(&format!("assertion: {text}"));
+            std::process::exit(1);
+        }));
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -41,13 +41,12 @@ pub(crate) fn run(mutant: Option<Mutant>, seeds: u64) -> io::Result<()> {
     }
     let mut out = io::stdout().lock();
     for seed in 0..seeds {
+        let failed =
+            move |violation: &str| format!("failed {seed} {}", violation.replace('\n', " "));
+        sim::on_fatal_violation(move |it| println!("{}", failed(it)));
         match sim::run(seed, Profile::Quick, false).violation {
             None => writeln!(out, "clean {seed}")?,
-            Some(violation) => {
-                let violation = violation.replace('\n', " ");
-                writeln!(out, "failed {seed} {violation}")?;
-                return out.flush();
-            }
+            Some(violation) => return writeln!(out, "{}", failed(&violation)),
         }
         out.flush()?;
     }

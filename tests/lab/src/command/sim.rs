@@ -93,7 +93,18 @@ fn replay_command(seed: u64, setup: &Setup) -> String {
     format!("cargo run -p tinykv-lab -- sim --seed {seed} {arguments}")
 }
 
+fn describe_failure(seed: u64, setup: &Setup, violation: &str) -> String {
+    let replay = replay_command(seed, setup);
+    format!("seed {seed} FAILED: {violation}\nreplay: {replay}\nminimize: {replay} --minimize")
+}
+
 fn minimize(setup: &Setup, seed: u64) -> Result<(), String> {
+    if cfg!(panic = "abort") {
+        let replay = replay_command(seed, setup);
+        return Err(format!(
+            "a release ends at the first failed assertion; run `{replay} --minimize`"
+        ));
+    }
     // Silence panic messages, because hundreds of the runs may fail by panicking.
     std::panic::set_hook(Box::new(|_| {}));
     let mut progress = |arguments: &str| println!("still fails: {arguments}");
@@ -113,16 +124,15 @@ fn run(args: &Args, seeds: Range<u64>) -> Result<(), String> {
     let setup = args.setup();
     let mut total = Report::default();
     for seed in seeds.clone() {
+        let replayed = setup.clone();
+        sim::on_fatal_violation(move |it| println!("{}", describe_failure(seed, &replayed, it)));
         let outcome = sim::run_with(seed, &setup, args.trace.is_some());
         if let (Some(path), Some(trace)) = (&args.trace, &outcome.trace) {
             std::fs::write(path, trace).map_err(|error| format!("{}: {error}", path.display()))?;
         }
         if let Some(violation) = outcome.violation {
-            let replay = replay_command(seed, &setup);
             println!("{}", outcome.report);
-            return Err(format!(
-                "seed {seed} FAILED: {violation}\nreplay: {replay}\nminimize: {replay} --minimize"
-            ));
+            return Err(describe_failure(seed, &setup, &violation));
         }
         if args.twice {
             let again = sim::run_with(seed, &setup, false);
