@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -86,10 +87,13 @@ impl Tasks {
 
     /// Starts a task; a panic in it is fatal to the process.
     pub fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(name, Box::pin(task));
+    }
+
+    /// The wrappers of a boxed task are compiled once, and need no room for copies of it.
+    fn spawn_boxed(&self, name: &'static str, task: BoxFuture<'static, ()>) {
         let fatal = self.fatal.clone();
         let abort = self.abort.clone();
-        // Each wrapper below would otherwise keep room for its own copy of the future.
-        let task = Box::pin(task);
         let guarded = async move {
             let run = AssertUnwindSafe(abort.run_until_cancelled(task)).catch_unwind();
             if run.await.is_err() {

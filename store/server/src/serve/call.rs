@@ -125,17 +125,27 @@ async fn respond<C: Call>(
     if let Some(served) = &mut served {
         served.failure = outcome.as_ref().err().map(ServeError::summary);
     }
-    outcome.or_else(|failed| {
-        if platform.directory().group(region).is_some() {
-            platform.directory().timeline().record(
-                region,
-                "refusal",
-                failed.summary(),
-                platform.now(),
-            );
-        }
-        failed.into_fields(key_view).map(C::Response::from)
-    })
+    outcome.or_else(|failed| record_failure(calls, region, failed, key_view).map(C::Response::from))
+}
+
+/// Adds a failure to the timeline of its region, and returns it as the fields of a response.
+#[cold]
+fn record_failure(
+    calls: &Calls,
+    region: GroupId,
+    failed: ServeError,
+    key_view: KeyView,
+) -> Result<ErrorFields, Status> {
+    let (directory, now) = (
+        calls.shared.platform.directory(),
+        calls.shared.platform.now(),
+    );
+    if directory.group(region).is_some() {
+        directory
+            .timeline()
+            .record(region, "refusal", failed.summary(), now);
+    }
+    failed.into_fields(key_view)
 }
 
 /// Returns the guard that records a call of type `C` when it is dropped, if such calls are

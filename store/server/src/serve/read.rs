@@ -3,6 +3,7 @@
 
 mod at_once;
 mod follower;
+mod work;
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -21,12 +22,13 @@ use tinykv_replica::{Answer, Outcome, Region};
 
 use super::blocked::Waiter;
 use super::deadline::latest_start;
-use super::lanes::Lane;
+use super::lanes::{Lane, Slot};
 use super::memory::CallMemory;
 use super::metrics::Kind;
 use super::routing::{LocalRegion, RegionError, Target, check_leader};
 use super::{Calls, ServeError};
 use crate::context::background::published_state;
+use work::{TypedWork, Work};
 
 pub(crate) use at_once::NotAtOnce;
 pub(crate) use follower::ANSWER_TIME_MAX;
@@ -64,6 +66,9 @@ impl FirstAttempt {
     }
 }
 
+/// Checks that the keys of a read are in a region.
+type RangeCheck<'a> = dyn Fn(&Arc<Region>) -> Result<(), RegionError> + Sync + 'a;
+
 /// A snapshot, and the region for which it may be read.
 struct RegionSnapshot {
     snapshot: Snapshot,
@@ -100,26 +105,29 @@ impl Calls {
         target: &Target,
         deadline: Duration,
         first: FirstAttempt,
-        inside: impl Fn(&Arc<Region>) -> Result<(), RegionError>,
+        inside: impl Fn(&Arc<Region>) -> Result<(), RegionError> + Sync,
         work: impl Fn(&View<'_>) -> Result<T, ViewError> + Clone + Send + 'static,
         count: impl FnOnce(&T, &Traffic),
     ) -> Result<T, ServeError> {
+        let mut work = TypedWork::new(work);
         let outcome = self
-            .try_read(target, deadline, first, inside, work, count)
+            .try_read(target, deadline, first, &inside, &mut work)
             .await;
         self.count(Kind::Read, &outcome);
-        outcome
+        let (entry, answer) = (outcome?, work.into_answer());
+        count(&answer, entry.traffic());
+        Ok(answer)
     }
 
-    async fn try_read<T: Send + 'static>(
+    /// Runs `work` until it has its answer, and returns the entry of the region.
+    async fn try_read(
         &self,
         target: &Target,
         deadline: Duration,
         first: FirstAttempt,
-        inside: impl Fn(&Arc<Region>) -> Result<(), RegionError>,
-        work: impl Fn(&View<'_>) -> Result<T, ViewError> + Clone + Send + 'static,
-        count: impl FnOnce(&T, &Traffic),
-    ) -> Result<T, ServeError> {
+        inside: &RangeCheck<'_>,
+        work: &mut dyn Work,
+    ) -> Result<Arc<RegionEntry>, ServeError> {
         let (mut time_moves, mut waiter) = (0, Waiter::default());
         // The time to which this read has advanced the region. With a later one, further values could
         // expire during every attempt.
@@ -136,7 +144,7 @@ impl Calls {
             let time = published_state(&entry).time;
             let granted = match &followed {
                 None => {
-                    self.leader_snapshot(&entry, target, deadline, &inside)
+                    self.leader_snapshot(&entry, target, deadline, inside)
                         .await?
                 }
                 Some(region) => {
@@ -147,12 +155,9 @@ impl Calls {
             let now = advanced_to
                 .take()
                 .map_or_else(|| self.time(), |it| it.max(time));
-            let (work, held) = (work.clone(), slot.clone());
-            let look = move |depth, memory: &CallMemory| {
-                let _held_even_if_the_caller_leaves = &held;
-                work(&granted.view(now, depth, memory))
-            };
-            let (answer, refused) = self.read_snapshot(first, memory, look).await;
+            let (answer, refused) = self
+                .read_snapshot(first, (granted, now), (memory, slot.clone()), work)
+                .await;
             match answer {
                 Err(ViewError::NoMemory) => refused_bytes = refused,
                 Err(_) if followed.is_some() => return Err(self.redirect(target).into()),
@@ -171,12 +176,11 @@ impl Calls {
                     }));
                 }
                 answer => {
-                    let answer = answer?;
-                    count(&answer, entry.traffic());
+                    answer?;
                     if followed.is_some() {
                         self.count_follower_read();
                     }
-                    return Ok(answer);
+                    return Ok(entry);
                 }
             }
         }
@@ -192,7 +196,7 @@ impl Calls {
         entry: &RegionEntry,
         target: &Target,
         deadline: Duration,
-        inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
+        inside: &RangeCheck<'_>,
     ) -> Result<RegionSnapshot, ServeError> {
         let is_current = entry.reads().leader_barrier().is_none()
             || Box::pin(self.pass_barrier(entry, deadline)).await;
@@ -253,7 +257,7 @@ impl Calls {
         &self,
         entry: &RegionEntry,
         target: &Target,
-        inside: &impl Fn(&Arc<Region>) -> Result<(), RegionError>,
+        inside: &(impl Fn(&Arc<Region>) -> Result<(), RegionError> + ?Sized),
     ) -> Option<RegionSnapshot> {
         // Read this before taking the snapshot, which may contain a lock that is cleared a moment
         // later. A lock that is not published after the snapshot is not acknowledged yet.
@@ -281,22 +285,28 @@ impl Calls {
         })
     }
 
-    /// Returns the result of `look`, and the bytes that it was refused.
-    async fn read_snapshot<T: Send + 'static>(
+    /// Returns the result of `work`, and the bytes that it was refused.
+    async fn read_snapshot(
         &self,
         first: FirstAttempt,
-        memory: CallMemory,
-        look: impl Fn(ReadTier, &CallMemory) -> Result<T, ViewError> + Send + 'static,
-    ) -> (Result<T, ViewError>, usize) {
+        (granted, now): (RegionSnapshot, PlacementTime),
+        (memory, slot): (CallMemory, Option<Arc<Slot>>),
+        work: &mut dyn Work,
+    ) -> (Result<(), ViewError>, usize) {
         if first == FirstAttempt::Memory {
-            match look(ReadTier::Memory, &memory) {
+            match work.run(&granted.view(now, ReadTier::Memory, &memory)) {
                 Err(ViewError::NotCached) => {}
-                answer => return (answer, memory.refused_bytes()),
+                result => return (result, memory.refused_bytes()),
             }
         }
-        let patient = move || (look(ReadTier::Disk, &memory), memory);
-        match self.shared.platform.on_pool(patient).await {
-            Ok((answer, memory)) => (answer, memory.refused_bytes()),
+        let mut copy = work.boxed_copy();
+        let job = move || {
+            let _held_even_if_the_caller_leaves = &slot;
+            let result = copy.run(&granted.view(now, ReadTier::Disk, &memory));
+            (result.map(|()| copy), memory)
+        };
+        match self.shared.platform.on_pool(job).await {
+            Ok((copy, memory)) => (copy.map(|it| work.take_answer(it)), memory.refused_bytes()),
             Err(_closed) => (Err(ViewError::ShuttingDown), 0),
         }
     }
