@@ -17,6 +17,7 @@
 //! thread's tasks until it returns, at the latest at its deadline, but it never depends on them.
 //! Prefer the async client in async code.
 
+// The calls are `#[inline]` or generic, so that only the programs that make them compile them.
 mod calls;
 mod scan;
 mod watch;
@@ -50,6 +51,7 @@ impl RawClient {
     ///
     /// # Errors
     /// Fails like [`RawClient::connect`], or if the identity is rejected.
+    #[inline]
     #[doc(hidden)]
     pub fn connect_with(
         placements: &[String],
@@ -81,6 +83,7 @@ impl RawClient {
     }
 
     /// See [`crate::RawClient::placement_leader`].
+    #[inline]
     pub fn placement_leader(&self) -> Result<String, Error> {
         self.call(|client| async move { client.placement_leader().await })
     }

@@ -106,21 +106,25 @@ impl RawClient {
 /// Multi-key calls.
 impl RawClient {
     /// See [`crate::RawClient::batch_get`].
+    #[inline]
     pub fn batch_get(&self, keys: Vec<Bytes>) -> Result<Vec<(Bytes, Bytes)>, Error> {
         self.call(|client| async move { client.batch_get(keys).await })
     }
 
     /// See [`crate::RawClient::write`].
+    #[inline]
     pub fn write(&self, batch: crate::WriteBatch) -> Result<(), Error> {
         self.call(|client| async move { client.write(batch).await })
     }
 
     /// See [`crate::RawClient::batch_put`].
+    #[inline]
     pub fn batch_put(&self, pairs: Vec<(Bytes, Bytes)>) -> Result<(), BatchError> {
         self.call(|client| async move { client.batch_put(pairs).await })
     }
 
     /// See [`crate::RawClient::batch_put_with_ttl`].
+    #[inline]
     pub fn batch_put_with_ttl(
         &self,
         pairs: Vec<(Bytes, Bytes)>,
@@ -130,6 +134,7 @@ impl RawClient {
     }
 
     /// See [`crate::RawClient::batch_put_with_ttls`].
+    #[inline]
     pub fn batch_put_with_ttls(
         &self,
         values: Vec<(Bytes, Bytes, Option<Duration>)>,
@@ -138,16 +143,19 @@ impl RawClient {
     }
 
     /// See [`crate::RawClient::batch_delete`].
+    #[inline]
     pub fn batch_delete(&self, keys: Vec<Bytes>) -> Result<(), BatchError> {
         self.call(|client| async move { client.batch_delete(keys).await })
     }
 
     /// See [`crate::RawClient::remove`].
+    #[inline]
     pub fn remove(&self, keys: Vec<Bytes>) -> Result<u64, BatchError> {
         self.call(|client| async move { client.remove(keys).await })
     }
 
     /// See [`crate::RawClient::batch_scan`].
+    #[inline]
     pub fn batch_scan(&self, scans: Vec<Scan>) -> Result<Vec<Vec<(Bytes, Bytes)>>, Error> {
         self.call(|client| async move { client.batch_scan(scans).await })
     }

@@ -47,6 +47,7 @@ impl RawClient {
 impl Iterator for Pairs {
     type Item = Result<(Bytes, Bytes), Error>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let mut stream = self.stream.take()?;
         let mut next = stream.next_of_page().map(Ok);
@@ -65,6 +66,7 @@ impl Iterator for Pairs {
 impl Iterator for ExpiryPages {
     type Item = Result<Vec<Expiring>, Error>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let mut scan = self.scan.take()?;
         let (page, scan) = self

@@ -31,6 +31,7 @@ pub struct Cache {
 
 impl RawClient {
     /// Starts a watch. It delivers every write that begins after this call has returned.
+    #[inline]
     pub fn watch(&self, watch: Watch) -> Result<Watcher, WatchError> {
         let watcher = self.call(|client| async move { client.watch(watch).await })?;
         Ok(Watcher {
@@ -70,6 +71,7 @@ impl Watcher {
     ///
     /// # Errors
     /// An error ends the watch, and later calls return it again.
+    #[inline]
     pub fn next_timeout(&mut self, timeout: Duration) -> Result<Option<Batch>, WatchError> {
         let mut watcher = self.watcher.take().expect("no read is in progress");
         let (watcher, next) = self.worker.wait(async move {
