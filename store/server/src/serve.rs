@@ -17,10 +17,8 @@ pub(crate) mod deadline;
 pub(crate) mod error_fields;
 pub(crate) mod full_disk;
 pub(crate) mod key_waits;
-pub(crate) mod lanes;
 pub(crate) mod load;
 pub mod lock_waits;
-pub(crate) mod memory;
 pub(crate) mod metrics;
 pub mod outcome;
 pub(crate) mod pause;
@@ -28,7 +26,6 @@ pub(crate) mod read;
 pub(crate) mod request;
 pub mod routing;
 pub(crate) mod write;
-mod write_rate;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -52,7 +49,7 @@ use crate::context::cluster::ClusterState;
 use crate::context::long_reads::LongReads;
 use crate::context::platform::Platform;
 use activity::Activity;
-use admission::Admission;
+use admission::{Admission, lanes};
 use metrics::{CallOutcome, Kind, Metrics};
 use routing::{RegionError, Target, without_dead_leader};
 

@@ -34,8 +34,8 @@ use tokio::time::{Instant, sleep_until};
 use tonic::{Status, Streaming};
 
 use super::services::Services;
+use crate::serve::admission::lanes::BACKLOG_MIN;
 use crate::serve::call::Service;
-use crate::serve::lanes::BACKLOG_MIN;
 use crate::serve::read::SHORT_SCAN_KEYS_MAX;
 use command::StreamCall;
 

@@ -16,9 +16,9 @@ use tinykv_proto::kvrpcpb as pb;
 use tinykv_replica::Region;
 
 use super::RawService;
+use crate::serve::admission::lanes::Lane;
 use crate::serve::blocked::Waiter;
 use crate::serve::call::{Call, Destination};
-use crate::serve::lanes::Lane;
 use crate::serve::read::{FirstAttempt, Freshness, NotAtOnce};
 use crate::serve::routing::RegionError;
 use crate::serve::{ServeError, load};

@@ -5,6 +5,10 @@
 //! their user. Longer shortages cause a refusal with a retry hint (F2). Below the engine's limit,
 //! `write_rate` limits the bytes of all commands, and the node adds a short delay to each.
 
+pub(crate) mod lanes;
+pub(crate) mod memory;
+mod write_rate;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,8 +20,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::deadline::latest_start;
 use super::routing::RegionError;
-use super::write_rate::WriteRate;
 use crate::context::platform::PlatformFuture;
+use write_rate::WriteRate;
 
 /// Fixed cost of a command in bytes, added to its length.
 const COMMAND_OVERHEAD: usize = 512;

@@ -20,10 +20,10 @@ use tinykv_node::regions::lease::{Lease, read_in_lease};
 use tinykv_node::regions::traffic::Traffic;
 use tinykv_replica::{Answer, Outcome, Region};
 
+use super::admission::lanes::{Lane, Slot};
+use super::admission::memory::CallMemory;
 use super::blocked::Waiter;
 use super::deadline::latest_start;
-use super::lanes::{Lane, Slot};
-use super::memory::CallMemory;
 use super::metrics::Kind;
 use super::routing::{LocalRegion, RegionError, Target, check_leader};
 use super::{Calls, ServeError};

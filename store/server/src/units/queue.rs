@@ -18,9 +18,9 @@ use super::batch::{Outcome, Step};
 use super::budget::BudgetClass;
 use crate::raw::locks::coordinator::IN_DOUBT;
 use crate::serve::ServeError;
+use crate::serve::admission::lanes::{BACKLOG_MIN, OVERLOADED};
 use crate::serve::call::Destination;
 use crate::serve::deadline::latest_start;
-use crate::serve::lanes::{BACKLOG_MIN, OVERLOADED};
 use crate::serve::routing::RegionError;
 
 /// Maximum number of calls of one kind that wait in a region. Further calls are refused as busy.

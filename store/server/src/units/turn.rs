@@ -22,8 +22,8 @@ use super::batch::{Batch, Evaluation, Outcome, Records, Step};
 use super::budget::BudgetClass;
 use super::{State, UnitService};
 use crate::serve::ServeError;
+use crate::serve::admission::lanes::Lane;
 use crate::serve::call::Destination;
-use crate::serve::lanes::Lane;
 use crate::serve::read::FirstAttempt;
 
 /// Maximum size of a turn's checks. Every replica looks their keys up on its shard.

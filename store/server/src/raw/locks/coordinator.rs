@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::{FINISH_TIME_MAX, LOCK_LOST, NO_RESPONSE, Participants, fitting_locks};
 use crate::serve::ServeError;
-use crate::serve::memory::CallMemory;
+use crate::serve::admission::memory::CallMemory;
 use crate::serve::routing::RegionError;
 
 pub(crate) const IN_DOUBT: RegionError = RegionError::Undetermined {

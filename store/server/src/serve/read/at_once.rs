@@ -12,8 +12,8 @@ use tinykv_replica::{NotFresh, Region};
 
 use super::Freshness;
 use crate::serve::Calls;
+use crate::serve::admission::memory::Unreserved;
 use crate::serve::call::{Call, call_guard};
-use crate::serve::memory::Unreserved;
 use crate::serve::metrics::Kind;
 use crate::serve::routing::RegionError;
 

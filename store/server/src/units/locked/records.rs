@@ -23,7 +23,7 @@ use tinykv_types::call::Call;
 use tinykv_types::source::{Source, Unavailable, ValuePart};
 
 use super::missing::MissingKeys;
-use crate::serve::memory::CallMemory;
+use crate::serve::admission::memory::CallMemory;
 use crate::units::batch::{Batch, Records, Step};
 
 /// The memory of a missed key, whose bytes the workspace counts.

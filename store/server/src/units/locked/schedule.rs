@@ -16,8 +16,8 @@ use parking_lot::Mutex;
 use tinykv_types::call::Call;
 
 use crate::raw::locks::KEYS_MAX;
+use crate::serve::admission::lanes::BACKLOG_MIN;
 use crate::serve::blocked::RESPONSE_MARGIN;
-use crate::serve::lanes::BACKLOG_MIN;
 use crate::serve::routing::RegionError;
 use crate::units::budget::BudgetClass;
 use crate::units::queue::{CALLS_MAX, HomeRegion, Job, NO_TURN, WAITING_MAX};

@@ -26,7 +26,7 @@ use crate::raw::locks::{
     FINISH_TIME_MAX, LOCK_LOST, NO_RESPONSE, Participants, fitting_locks, fitting_prefix,
 };
 use crate::serve::ServeError;
-use crate::serve::memory::CallMemory;
+use crate::serve::admission::memory::CallMemory;
 use crate::serve::routing::RegionError;
 use crate::units::UnitOptions;
 use crate::units::batch::Batch;

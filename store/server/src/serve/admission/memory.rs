@@ -9,8 +9,8 @@ use tinykv_machine::limits::RequestError;
 use tinykv_machine::probe;
 use tinykv_process::memory::{Reservation, UNRESERVED_BYTES_MAX};
 
-use super::admission::MEMORY_IS_SHORT;
-use super::{Calls, ServeError};
+use crate::serve::admission::MEMORY_IS_SHORT;
+use crate::serve::{Calls, ServeError};
 
 /// A call that was refused memory waits for this multiple of it, so that it starts over only a few times.
 const GROWTH_FACTOR: usize = 4;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::Calls;
-use super::routing::RegionError;
+use crate::serve::Calls;
+use crate::serve::routing::RegionError;
 
 /// Number of calls that must wait together, or must have gone first, for a wait to count as overload and not
 /// as a stall.
