@@ -49,7 +49,7 @@ use crate::context::cluster::ClusterState;
 use crate::context::long_reads::LongReads;
 use crate::context::platform::Platform;
 use activity::Activity;
-use admission::{Admission, lanes};
+use admission::{Admission, Overload, lanes};
 use metrics::{CallOutcome, Kind, Metrics};
 use routing::{RegionError, Target, without_dead_leader};
 
@@ -101,6 +101,12 @@ impl From<RegionError> for ServeError {
     }
 }
 
+impl From<Overload> for ServeError {
+    fn from(overload: Overload) -> ServeError {
+        ServeError::Region(overload.into())
+    }
+}
+
 impl From<RequestError> for ServeError {
     fn from(refused: RequestError) -> ServeError {
         ServeError::Refused(refused)
@@ -132,6 +138,8 @@ impl ServeError {
                 RegionError::NotOpen { .. } => "the region waits for its first replicas",
                 RegionError::DiskFull { .. } => "the disk is full",
                 RegionError::Undetermined { .. } => "the outcome is undetermined",
+                RegionError::Overloaded(overload) => overload.text(),
+                RegionError::StillRunning => "the command is still running",
                 RegionError::Busy { reason, .. } | RegionError::Refused { reason } => reason,
             },
         }

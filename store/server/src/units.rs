@@ -45,7 +45,8 @@ use crate::raw::RawService;
 use crate::raw::keys::check_in_region;
 use crate::raw::keys::time_unknown;
 use crate::regions::splitting::Splitter;
-use crate::serve::admission::lanes::{Lane, OVERLOADED};
+use crate::serve::admission::Overload;
+use crate::serve::admission::lanes::Lane;
 use crate::serve::call::{self, Destination, Service};
 use crate::serve::routing::{RegionError, Target};
 use crate::serve::{Calls, ServeError};
@@ -147,11 +148,11 @@ impl call::Call for RawUnitsRequest {
                     Err(ServeError::Region(RegionError::Refused { .. }))
                         if units.shared.platform.now() >= deadline =>
                     {
-                        return Err(queue::NO_TURN.into());
+                        return Err(Overload::NoTurn.into());
                     }
                     Err(ServeError::Region(error))
                         if units.shared.cluster.cluster_version() >= PROGRESS_FROM
-                            && let Some(response) = progress_response(&error) =>
+                            && let Some(response) = response_for_refusal(&error) =>
                     {
                         response.encode()
                     }
@@ -307,7 +308,7 @@ impl UnitService {
                 needs_locks = true;
             }
         }
-        Err(queue::NO_TURN.into())
+        Err(Overload::NoTurn.into())
     }
 
     fn check(&self, to: &Destination, call: &Call) -> Result<(), ServeError> {
@@ -386,15 +387,12 @@ impl Deref for UnitService {
 }
 
 /// Returns the response for a refusal from which the sender learns whether to keep trying.
-fn progress_response(error: &RegionError) -> Option<Response> {
-    let known = [
-        (OVERLOADED, Response::Overloaded),
-        (locked::STILL_RUNNING, Response::Running),
-    ];
-    known
-        .into_iter()
-        .find(|(it, _)| it == error)
-        .map(|(_, response)| response)
+fn response_for_refusal(error: &RegionError) -> Option<Response> {
+    match error {
+        RegionError::Overloaded(Overload::Backlog) => Some(Response::Overloaded),
+        RegionError::StillRunning => Some(Response::Running),
+        _ => None,
+    }
 }
 
 /// Returns a caller's grants. A caller that has just lost its login has none.

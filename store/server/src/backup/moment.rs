@@ -81,7 +81,9 @@ impl BackupService {
             Ok(MomentResponse::default())
         };
         step.await.map_err(|failed| match failed {
-            ServeError::Region(RegionError::Busy { reason, .. }) => Status::unavailable(reason),
+            ServeError::Region(error) if let Some((reason, _)) = error.as_busy() => {
+                Status::unavailable(reason)
+            }
             ServeError::Region(_) => Status::unavailable("a region or its leader changed"),
             ServeError::Refused(refused) => Status::failed_precondition(refused.to_string()),
             ServeError::Backup(error) => Status::failed_precondition(error.to_string()),

@@ -243,8 +243,9 @@ impl BackupService {
     ) -> Result<T, ServeError> {
         loop {
             let wait = match write().await {
-                Err(ServeError::Region(RegionError::Busy { wait, .. }))
-                    if self.deadline(wait) < to.deadline =>
+                Err(ServeError::Region(error))
+                    if let Some((_, wait)) = error.as_busy()
+                        && self.deadline(wait) < to.deadline =>
                 {
                     wait
                 }

@@ -7,7 +7,7 @@ use tinykv_process::memory::{MemoryPool, Shares};
 use tinykv_proto::kvrpcpb::RawPutResponse;
 
 use crate::serve::ServeError;
-use crate::serve::admission::MEMORY_IS_SHORT;
+use crate::serve::admission::Overload;
 
 pub(super) fn request_limit(shares: &Shares) -> RequestLimit {
     RequestLimit {
@@ -31,6 +31,6 @@ fn applies_to(path: &str) -> bool {
 
 /// Returns a response with only a region error, which is field 1 in the response of each of those RPCs.
 fn refusal() -> Vec<u8> {
-    let fields = ServeError::Region(MEMORY_IS_SHORT).into_fields(KeyView::Encoded);
+    let fields = ServeError::from(Overload::Memory).into_fields(KeyView::Encoded);
     RawPutResponse::from(fields.expect("a response carries any region error")).encode_to_vec()
 }

@@ -7,6 +7,7 @@
 
 pub(crate) mod lanes;
 pub(crate) mod memory;
+mod overload;
 mod write_rate;
 
 use std::sync::Arc;
@@ -19,9 +20,10 @@ use tinykv_process::memory::{MemoryMonitor, MemoryPermit, MemoryPool, Shares};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::deadline::latest_start;
-use super::routing::RegionError;
 use crate::context::platform::PlatformFuture;
 use write_rate::WriteRate;
+
+pub use overload::Overload;
 
 /// Fixed cost of a command in bytes, added to its length.
 const COMMAND_OVERHEAD: usize = 512;
@@ -34,15 +36,6 @@ const WAIT_MAX: Duration = Duration::from_millis(800);
 
 /// Interval at which the engine's pressure is polled while it admits no writes.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Retry delay suggested in a refusal.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
-
-/// The refusal of a request for lack of memory.
-pub(crate) const MEMORY_IS_SHORT: RegionError = RegionError::Busy {
-    reason: "the store is short of memory",
-    wait: RETRY_DELAY,
-};
 
 /// Admission control for a store's commands and reads.
 #[derive(Debug)]
@@ -79,7 +72,7 @@ impl Admission {
     }
 
     /// Waits up to `patience` for enough memory to read a page of a feed.
-    pub async fn admit_read(&self, patience: Duration) -> Result<MemoryPermit, RegionError> {
+    pub async fn admit_read(&self, patience: Duration) -> Result<MemoryPermit, Overload> {
         self.reserve_memory(None, patience).await
     }
 
@@ -92,9 +85,9 @@ impl Admission {
         &self,
         bytes: Option<usize>,
         patience: Duration,
-    ) -> Result<MemoryPermit, RegionError> {
+    ) -> Result<MemoryPermit, Overload> {
         let room = self.memory.acquire(bytes, patience.min(WAIT_MAX)).await;
-        room.ok_or(MEMORY_IS_SHORT)
+        room.ok_or(Overload::Memory)
     }
 
     /// Returns the delay that the engine's pressure imposes on a command.
@@ -103,7 +96,7 @@ impl Admission {
         bytes: usize,
         now: Duration,
         deadline: Duration,
-    ) -> Result<Duration, RegionError> {
+    ) -> Result<Duration, Overload> {
         let pressure = self.lsm.pressure();
         if pressure.fraction <= 0.0 {
             return Ok(Duration::ZERO);
@@ -121,7 +114,7 @@ impl Admission {
         now: Duration,
         deadline: Duration,
         sleep: impl Fn(Duration) -> PlatformFuture<'a, ()>,
-    ) -> Result<Permit, RegionError> {
+    ) -> Result<Permit, Overload> {
         debug_assert!(bytes <= COMMAND_BYTES_MAX, "refused by limits before");
         let units = (bytes + COMMAND_OVERHEAD).div_ceil(BUDGET_UNIT_BYTES);
         let units = u32::try_from(units).expect("commands are limited");
@@ -150,15 +143,11 @@ impl Admission {
     }
 }
 
-fn refusal(pressure: Pressure) -> RegionError {
-    let reason = match pressure.cause {
-        PressureCause::None => "too many bytes are being written to this store",
-        PressureCause::Memtables => "flushing to disk is behind",
-        PressureCause::LevelZero | PressureCause::Debt => "compaction is behind",
-    };
-    RegionError::Busy {
-        reason,
-        wait: RETRY_DELAY,
+fn refusal(pressure: Pressure) -> Overload {
+    match pressure.cause {
+        PressureCause::None => Overload::CommandBytes,
+        PressureCause::Memtables => Overload::Flushes,
+        PressureCause::LevelZero | PressureCause::Debt => Overload::Compactions,
     }
 }
 
@@ -188,7 +177,7 @@ mod tests {
         }
         let refused = admit(Duration::from_millis(5)).await;
         let refused = refused.expect_err("no room");
-        assert!(matches!(refused, RegionError::Busy { .. }), "{refused:?}");
+        assert_eq!(refused, Overload::CommandBytes);
         permits.pop();
         admit(patience).await.expect("room again");
     }

@@ -112,11 +112,12 @@ pub fn error_to_proto(error: &RegionError, key_view: KeyView) -> errorpb::Error 
                 region_id: region.0,
             });
         }
-        RegionError::Busy { reason, wait } => {
-            (*reason).clone_into(&mut out.message);
+        RegionError::Overloaded(_) | RegionError::StillRunning | RegionError::Busy { .. } => {
+            let (reason, wait) = error.as_busy().expect("these errors are busy");
+            reason.clone_into(&mut out.message);
             let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
             out.server_is_busy = Some(errorpb::ServerIsBusy {
-                reason: (*reason).to_owned(),
+                reason: reason.to_owned(),
                 backoff_ms: wait_ms,
                 estimated_wait_ms: u32::try_from(wait_ms).unwrap_or(u32::MAX),
                 applied_index: 0,

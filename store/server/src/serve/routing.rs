@@ -13,6 +13,8 @@ use bytes::Bytes;
 use tinykv_raft::{GroupId, PeerId, Term};
 use tinykv_replica::{Peer, Region, RegionEpoch, RegionState, StoreId};
 
+use super::admission::Overload;
+
 /// The destination that a request is addressed to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Target {
@@ -98,9 +100,13 @@ pub enum RegionError {
         /// The region.
         region: GroupId,
     },
-    /// The store is temporarily overloaded.
+    /// Admission control has refused the call.
+    Overloaded(Overload),
+    /// An earlier copy of a long call has not finished.
+    StillRunning,
+    /// The call has met another temporary obstacle.
     Busy {
-        /// The resource that is exhausted.
+        /// The description of the obstacle.
         reason: &'static str,
         /// The suggested delay before a retry.
         wait: Duration,
@@ -120,6 +126,24 @@ pub enum RegionError {
         /// The reason, as one sentence.
         reason: &'static str,
     },
+}
+
+impl RegionError {
+    /// Returns the message and the suggested delay of an error that clients receive as "busy".
+    pub(crate) fn as_busy(&self) -> Option<(&'static str, Duration)> {
+        match *self {
+            RegionError::Overloaded(overload) => Some((overload.text(), overload.retry_delay())),
+            RegionError::StillRunning => Some(("the command is still running", Duration::ZERO)),
+            RegionError::Busy { reason, wait } => Some((reason, wait)),
+            _ => None,
+        }
+    }
+}
+
+impl From<Overload> for RegionError {
+    fn from(overload: Overload) -> RegionError {
+        RegionError::Overloaded(overload)
+    }
 }
 
 /// Checks that a leader-only request has reached the right peer.

@@ -28,17 +28,18 @@ use tinykv_types::unit::Unit;
 use super::UnitService;
 use super::batch::{Batch, Evaluation, Outcome, Step};
 use super::budget::BudgetClass;
-use super::queue::{Job, NO_TURN, collect_calls, fail};
+use super::queue::{Job, collect_calls, fail};
 use crate::raw::locks::KEYS_MAX;
 use crate::serve::ServeError;
-use crate::serve::admission::lanes::{BACKLOG_MIN, Lane, OVERLOADED};
+use crate::serve::admission::Overload;
+use crate::serve::admission::lanes::{BACKLOG_MIN, Lane};
 use crate::serve::blocked::RESPONSE_MARGIN;
 use crate::serve::call::Destination;
 use records::{LockedRecords, Misses};
 use schedule::{Cost, Group};
 use transaction::{Abort, Transaction};
 
-pub(super) use long_calls::{LongCalls, STILL_RUNNING};
+pub(super) use long_calls::LongCalls;
 pub(super) use schedule::{Arrival, Schedule};
 
 /// Time limit of a long transaction. It outlasts its request, whose repetition finds the receipt.
@@ -86,9 +87,9 @@ impl UnitService {
         // A timely refusal is definite, whereas a timeout leaves a write in doubt.
         let latest = to.deadline.saturating_sub(RESPONSE_MARGIN);
         let refusals = [
-            (ticket.start_by, BACKLOG_MIN, OVERLOADED),
-            (latest, BACKLOG_MIN, OVERLOADED),
-            (latest, 0, NO_TURN),
+            (ticket.start_by, BACKLOG_MIN, Overload::Backlog),
+            (latest, BACKLOG_MIN, Overload::Backlog),
+            (latest, 0, Overload::NoTurn),
         ];
         for (at, backlog, refusal) in refusals {
             tokio::select! {
@@ -144,7 +145,7 @@ impl UnitService {
         group: &mut Group,
     ) -> Result<Vec<Outcome>, Abort> {
         let platform = &self.shared.platform;
-        let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
+        let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(Overload::NoTurn)?;
         transaction.set_deadline(to.deadline.saturating_sub(RESPONSE_MARGIN));
         transaction
             .open(self.choose_primary_key(&to, &calls[0].home)?)
@@ -152,7 +153,7 @@ impl UnitService {
         self.state
             .transactions
             .absorb_waiting(group, platform.now());
-        let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
+        let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(Overload::NoTurn)?;
         transaction.set_deadline(to.deadline.saturating_sub(RESPONSE_MARGIN));
         self.decide(transaction, group, &calls).await
     }
@@ -164,7 +165,7 @@ impl UnitService {
         group: &mut Group,
     ) -> Result<Vec<Outcome>, Abort> {
         let platform = &self.shared.platform;
-        let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(NO_TURN)?;
+        let (calls, to) = collect_calls(&mut group.jobs, platform.now()).ok_or(Overload::NoTurn)?;
         let (running, now) = (self.state.long_calls.begin(calls[0].id), platform.now());
         let start_by = match group.is_promoted {
             true => now + PROMOTED_WAIT_MAX,
@@ -290,6 +291,6 @@ impl UnitService {
             let misses = records.into_misses(&batch);
             (batch, misses)
         });
-        evaluated.await.map_err(|_| NO_TURN.into())
+        evaluated.await.map_err(|_| Overload::NoTurn.into())
     }
 }

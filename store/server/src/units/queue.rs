@@ -18,10 +18,10 @@ use super::batch::{Outcome, Step};
 use super::budget::BudgetClass;
 use crate::raw::locks::coordinator::IN_DOUBT;
 use crate::serve::ServeError;
-use crate::serve::admission::lanes::{BACKLOG_MIN, OVERLOADED};
+use crate::serve::admission::Overload;
+use crate::serve::admission::lanes::BACKLOG_MIN;
 use crate::serve::call::Destination;
 use crate::serve::deadline::latest_start;
-use crate::serve::routing::RegionError;
 
 /// Maximum number of calls of one kind that wait in a region. Further calls are refused as busy.
 pub(super) const WAITING_MAX: usize = 16 << 10;
@@ -32,11 +32,6 @@ pub(super) const CALLS_MAX: usize = 256;
 /// Number of turns that must have gone before a late call in a backlog of heavy ones, for its wait not to be a
 /// stall. [`BACKLOG_MIN`] such turns can outlast the call's request, which would leave a write in doubt.
 const HEAVY_TURNS_MIN: usize = 4;
-
-pub(super) const NO_TURN: RegionError = RegionError::Busy {
-    reason: "too many Redis commands are waiting for the region",
-    wait: Duration::from_millis(50),
-};
 
 /// A region with the version of its range. Calls share a batch only if they agree on both.
 pub(super) type HomeRegion = (GroupId, u64);
@@ -113,7 +108,7 @@ pub(super) fn collect_calls(
     now: Duration,
 ) -> Option<(Arc<[Arc<Call>]>, Destination)> {
     for job in jobs.extract_if(.., |job| job.is_abandoned(now)) {
-        job.end(Err(NO_TURN.into()));
+        job.end(Err(Overload::NoTurn.into()));
     }
     let to = jobs.iter().map(|job| job.to).max_by_key(|to| to.deadline)?;
     Some((jobs.iter().map(|job| Arc::clone(&job.call)).collect(), to))
@@ -180,14 +175,14 @@ impl UnitService {
 
 impl Queues {
     /// Adds a job. Returns whether its queue is new, and needs a task.
-    fn push(&self, mut job: Job) -> Result<bool, RegionError> {
+    fn push(&self, mut job: Job) -> Result<bool, Overload> {
         let mut queues = self.0.lock();
         let is_new = !queues.contains_key(&job.home());
         let queue = queues.entry(job.home()).or_default();
         job.turns_before = queue.turns;
         let waiting = &mut queue.waiting[usize::from(job.is_heavy)];
         if waiting.len() >= WAITING_MAX {
-            return Err(NO_TURN);
+            return Err(Overload::NoTurn);
         }
         waiting.push_back(job);
         Ok(is_new)
@@ -226,7 +221,7 @@ impl Queues {
             queues.remove(&home);
         }
         drop(queues);
-        fail(refused, &OVERLOADED.into());
+        fail(refused, &Overload::Backlog.into());
         !jobs.is_empty()
     }
 }
@@ -286,6 +281,8 @@ mod tests {
         }
         assert!(!queues.refill(HOME, &mut Vec::new(), 1, late));
         let last = outcomes.pop().and_then(FutureExt::now_or_never);
-        assert!(matches!(last, Some(Err(ServeError::Region(error))) if error == OVERLOADED));
+        assert!(
+            matches!(last, Some(Err(ServeError::Region(error))) if error == Overload::Backlog.into())
+        );
     }
 }

@@ -10,19 +10,13 @@ use tinykv_proto::{errorpb, kvrpcpb, tikvpb as pb};
 use tonic::{Code, Status};
 
 use crate::process::services::Services;
+use crate::serve::admission::Overload;
 use crate::serve::call::{self, Call, Service};
 use crate::serve::deadline::latest_start;
-use crate::serve::routing::RegionError;
 use crate::serve::{ErrorFields, ServeError};
 
 /// Maximum delay that an `Empty` call may request.
 const DELAY_MAX: Duration = Duration::from_secs(10);
-
-/// The refusal of a late call. The call has waited already, so the client may repeat it at once.
-const STREAM_IS_BEHIND: RegionError = RegionError::Busy {
-    reason: "too many calls are waiting on this connection",
-    wait: Duration::ZERO,
-};
 
 /// The context of one call on a stream.
 pub(super) struct StreamCall {
@@ -101,7 +95,7 @@ impl StreamCall {
     {
         Box::pin(async move {
             let response = match self.is_late(&call) {
-                true => ServeError::Region(STREAM_IS_BEHIND)
+                true => ServeError::from(Overload::StreamBacklog)
                     .into_fields(call.key_view())
                     .map(C::Response::from),
                 false => self.services.answer(call).await,

@@ -9,22 +9,11 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::serve::Calls;
-use crate::serve::routing::RegionError;
+use crate::serve::admission::Overload;
 
 /// Number of calls that must wait together, or must have gone first, for a wait to count as overload and not
 /// as a stall.
 pub(crate) const BACKLOG_MIN: usize = 16;
-
-/// The refusal of a call that has waited behind many others.
-pub(crate) const OVERLOADED: RegionError = RegionError::Busy {
-    reason: "the store is overloaded with calls of this kind",
-    wait: Duration::from_millis(500),
-};
-
-const NO_SLOT: RegionError = RegionError::Busy {
-    reason: "the store is running other long calls",
-    wait: Duration::from_millis(50),
-};
 
 /// A kind of heavy call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,7 +61,7 @@ impl Lanes {
         &self,
         lane: Lane,
         timeout: impl Future<Output = ()>,
-    ) -> Result<Slot, RegionError> {
+    ) -> Result<Slot, Overload> {
         let slots = &self.0[lane as usize];
         let waiting = Arc::clone(&slots.waiting);
         let has_backlog = || Arc::strong_count(&waiting) > BACKLOG_MIN;
@@ -81,18 +70,14 @@ impl Lanes {
         tokio::select! {
             biased;
             slot = Arc::clone(&slots.free).acquire_owned() => Ok(slot.expect("a lane is never closed")),
-            () = timeout => Err(if had_backlog || has_backlog() { OVERLOADED } else { NO_SLOT }),
+            () = timeout => Err(if had_backlog || has_backlog() { Overload::Backlog } else { Overload::NoSlot }),
         }
     }
 }
 
 impl Calls {
     /// Waits for a slot up to the time `until`.
-    pub(crate) async fn acquire_slot(
-        &self,
-        lane: Lane,
-        until: Duration,
-    ) -> Result<Slot, RegionError> {
+    pub(crate) async fn acquire_slot(&self, lane: Lane, until: Duration) -> Result<Slot, Overload> {
         let platform = &self.shared.platform;
         let timeout = async { platform.sleep(until.saturating_sub(platform.now())).await };
         self.shared.lanes.acquire(lane, timeout).await
@@ -119,8 +104,14 @@ mod tests {
 
         let last = backlog.pop().expect("it was pushed");
         drop((backlog, expire));
-        assert_eq!(last.now_or_never().and_then(Result::err), Some(OVERLOADED));
+        assert_eq!(
+            last.now_or_never().and_then(Result::err),
+            Some(Overload::Backlog)
+        );
         let alone = lanes.acquire(Lane::Scans, ready(()));
-        assert_eq!(alone.now_or_never().and_then(Result::err), Some(NO_SLOT));
+        assert_eq!(
+            alone.now_or_never().and_then(Result::err),
+            Some(Overload::NoSlot)
+        );
     }
 }

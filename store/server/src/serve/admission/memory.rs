@@ -9,7 +9,7 @@ use tinykv_machine::limits::RequestError;
 use tinykv_machine::probe;
 use tinykv_process::memory::{Reservation, UNRESERVED_BYTES_MAX};
 
-use crate::serve::admission::MEMORY_IS_SHORT;
+use crate::serve::admission::Overload;
 use crate::serve::{Calls, ServeError};
 
 /// A call that was refused memory waits for this multiple of it, so that it starts over only a few times.
@@ -46,7 +46,7 @@ impl CallMemory {
         }
         self.grow_to(bytes)
             .then_some(())
-            .ok_or(MEMORY_IS_SHORT.into())
+            .ok_or(Overload::Memory.into())
     }
 }
 
@@ -105,7 +105,7 @@ impl Calls {
         tokio::select! {
             biased;
             reservation = pool.reserve(bytes) => Ok(CallMemory::new(reservation)),
-            () = platform.sleep(until.saturating_sub(platform.now())) => Err(MEMORY_IS_SHORT.into()),
+            () = platform.sleep(until.saturating_sub(platform.now())) => Err(Overload::Memory.into()),
         }
     }
 }

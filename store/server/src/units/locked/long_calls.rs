@@ -4,7 +4,6 @@
 //! response instead of starting the work again.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -17,11 +16,6 @@ use crate::serve::blocked::RESPONSE_MARGIN;
 use crate::serve::call::Destination;
 use crate::serve::routing::RegionError;
 use crate::units::UnitService;
-
-pub(crate) const STILL_RUNNING: RegionError = RegionError::Busy {
-    reason: "the command is still running",
-    wait: Duration::ZERO,
-};
 
 /// The long calls that this store coordinates, each with its latest waiting copy.
 #[derive(Default)]
@@ -71,7 +65,7 @@ impl UnitService {
         tokio::select! {
             biased;
             response = response => Ok(response.ok()),
-            () = platform.sleep(to.deadline.saturating_sub(platform.now() + RESPONSE_MARGIN)) => Err(STILL_RUNNING),
+            () = platform.sleep(to.deadline.saturating_sub(platform.now() + RESPONSE_MARGIN)) => Err(RegionError::StillRunning),
         }
     }
 }

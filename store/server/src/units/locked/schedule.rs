@@ -16,11 +16,11 @@ use parking_lot::Mutex;
 use tinykv_types::call::Call;
 
 use crate::raw::locks::KEYS_MAX;
+use crate::serve::admission::Overload;
 use crate::serve::admission::lanes::BACKLOG_MIN;
 use crate::serve::blocked::RESPONSE_MARGIN;
-use crate::serve::routing::RegionError;
 use crate::units::budget::BudgetClass;
-use crate::units::queue::{CALLS_MAX, HomeRegion, Job, NO_TURN, WAITING_MAX};
+use crate::units::queue::{CALLS_MAX, HomeRegion, Job, WAITING_MAX};
 
 /// Maximum number of transactions that one region coordinates at a time. Further calls wait.
 const RUNNING_MAX: usize = 32;
@@ -126,13 +126,13 @@ impl Schedule {
         keys: BTreeSet<Bytes>,
         cost: Cost,
         arrival: Arrival,
-    ) -> Result<(Ticket, Vec<Group>), RegionError> {
+    ) -> Result<(Ticket, Vec<Group>), Overload> {
         let mut lanes = self.regions.lock();
         let running_max = running_max(lanes.len());
         let lane = lanes.entry(job.home()).or_default();
         let mut position = lane.waiting.len();
         if position >= WAITING_MAX {
-            return Err(NO_TURN);
+            return Err(Overload::NoTurn);
         }
         let mut ticket = Ticket {
             start_by: job.start_by,

@@ -90,9 +90,9 @@ enum Contention {
     Fail,
 }
 
-impl From<RegionError> for Abort {
-    fn from(error: RegionError) -> Abort {
-        Abort::Failed(error.into())
+impl<E: Into<RegionError>> From<E> for Abort {
+    fn from(error: E) -> Abort {
+        Abort::Failed(ServeError::Region(error.into()))
     }
 }
 
