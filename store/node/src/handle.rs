@@ -26,7 +26,7 @@ use crate::regions::checksum::Checksums;
 use crate::regions::directory::Directory;
 use crate::threads::inbox::InboxError;
 use crate::threads::shards::Shards;
-use crate::threads::throttle::{Admission, Throttle};
+use crate::threads::throttle::{RETRY_DELAY, Throttle};
 use crate::transport::{Transport, Unreachable};
 
 /// The retry delay suggested to a caller when a shard has too many requests.
@@ -178,12 +178,11 @@ impl<S: StateMachine> NodeHandle<S> {
                 problem: "the command is larger than the log can hold",
             });
         }
-        match self.inner.throttle.admit_command() {
-            Admission::After(Duration::ZERO) => {}
-            Admission::After(delay) => tokio::time::sleep(delay).await,
-            Admission::Busy { reason, wait } => {
-                return Outcome::DefinitelyNot(Refusal::Busy { reason, wait });
-            }
+        if let Some(reason) = self.inner.throttle.busy_reason() {
+            return Outcome::DefinitelyNot(Refusal::Busy {
+                reason,
+                wait: RETRY_DELAY,
+            });
         }
         let begun = self.now();
         let request = |waiter| {

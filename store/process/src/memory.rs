@@ -14,7 +14,7 @@ use std::fmt;
 
 use crate::failure::Failure;
 
-pub use guard::{MemoryMonitor, MemoryPermit, resident_bytes};
+pub use guard::{COMMAND_BYTES_WHILE_LOW, MemoryMonitor, resident_bytes};
 pub use limit::system_budget;
 pub use pool::{MemoryPool, Reservation};
 
@@ -147,14 +147,18 @@ impl fmt::Display for Shares {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} MiB in all; cache {}, memtables {MEMTABLES} × {}, commands {}, log {}, RESP {}, calls {}",
+            "{} MiB in all; cache {}, memtables {MEMTABLES} × {}, commands {}, log {}, RESP {}, calls {}; \
+             at most: large requests {}, each queue of Raft messages {}, each minor cache {}",
             self.budget >> 20,
             self.cache >> 20,
             self.memtable >> 20,
             self.commands >> 20,
             self.log_queue >> 20,
             self.resp >> 20,
-            self.calls >> 20
+            self.calls >> 20,
+            self.request_bytes_max() >> 20,
+            self.message_queue_bytes_max() >> 20,
+            self.minor_cache_bytes_max() >> 20
         )
     }
 }
@@ -210,6 +214,14 @@ mod tests {
             let memtables = shares.memtable * MEMTABLES;
             let sum = shares.cache + memtables + shares.commands + shares.log_queue + shares.resp;
             assert!(sum + BASE_BYTES <= shares.budget, "{mib} MiB: {shares:?}");
+            // These are rarely full. A small budget leaves their sum to the monitor.
+            let peaks = shares.request_bytes_max()
+                + shares.message_queue_bytes_max()
+                + 3 * shares.minor_cache_bytes_max();
+            assert!(
+                mib < 512 || sum + BASE_BYTES + peaks as u64 <= shares.budget,
+                "{mib} MiB: {shares:?}"
+            );
             // Otherwise a store whose cache is full would serve one request at a time.
             let full = BASE_BYTES + shares.cache / 4 * 5 + 2 * shares.memtable;
             let short = MemoryMonitor::new(&shares).pressure_threshold();

@@ -1,11 +1,10 @@
 //! The path of a client's call, shared by all features.
 //!
 //! Each request implements [`call::Call`], which turns its fields into its response. On the way,
-//! `access` checks the caller's grants, [`admission`] and `memory` bound the memory in use, and [`routing`]
+//! `access` checks the caller's grants, [`admission`] refuses the excess of an overload, and [`routing`]
 //! checks that this store leads the region. `read` serves a snapshot and `write` proposes a command; both
 //! wait for locked keys (`blocked`, [`lock_waits`]). [`outcome`] and `error_fields` turn a failure into
-//! a response, and `activity`, `metrics` and `load` record the call. Heavy calls queue in `lanes`, and
-//! `write_rate` slows writes down while compactions are behind.
+//! a response, and `activity`, `metrics` and `load` record the call.
 
 pub(crate) mod access;
 pub(crate) mod activity;
@@ -49,7 +48,8 @@ use crate::context::cluster::ClusterState;
 use crate::context::long_reads::LongReads;
 use crate::context::platform::Platform;
 use activity::Activity;
-use admission::{Admission, Overload, lanes};
+use admission::lanes::Lanes;
+use admission::{Admission, Overload};
 use metrics::{CallOutcome, Kind, Metrics};
 use routing::{RegionError, Target, without_dead_leader};
 
@@ -67,7 +67,6 @@ pub(crate) struct Shared {
     pub(crate) platform: Arc<dyn Platform>,
     pub(crate) clock: Arc<PlacementClock>,
     pub(crate) admission: Admission,
-    pub(crate) lanes: lanes::Lanes,
     /// The signal that ends the streams of calls.
     pub(crate) stop: Stop,
     /// The state received from placement, including the cluster version in force.
@@ -186,8 +185,11 @@ impl Calls {
             session: None,
             shared: Arc::new(Shared {
                 store: context.store,
-                admission: Admission::new(platform.lsm().clone(), shares, memory),
-                lanes: lanes::Lanes::new(platform.processors()),
+                admission: Admission::new(
+                    platform.lsm().clone(),
+                    memory,
+                    Lanes::new(platform.processors()),
+                ),
                 platform,
                 clock: Arc::clone(&context.clock),
                 stop,

@@ -1,15 +1,14 @@
-//! Admission control. The maintenance and log threads update its state, and every request reads it.
+//! The conditions under which the node accepts no entries, from its own store or from other leaders. The
+//! maintenance and log threads update them. A store slows its clients down long before these limits.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tinykv_lsm::{Pressure, PressureCause};
 use tinykv_replica::BusyReason;
 
-/// Maximum delay of a command while the engine is under pressure but not yet at its limit.
-const DELAY_MAX: Duration = Duration::from_millis(50);
 /// The retry delay suggested to a rejected caller.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The state of all resources that may run low. It is only advisory: hard limits are enforced where
 /// the resources are used.
@@ -17,8 +16,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(crate) struct Throttle {
     log_queue_bytes: AtomicUsize,
     log_queue_bytes_max: usize,
-    /// The engine's write pressure, in thousandths.
-    pressure: AtomicU32,
+    /// Whether the engine's pressure is at its limit. Background tasks and placement meet only this stop.
+    engine_is_full: AtomicBool,
     memtables_are_full: AtomicBool,
     log_is_stuck: AtomicBool,
     disk_is_low: AtomicBool,
@@ -29,26 +28,12 @@ pub(crate) struct Throttle {
     maintenance_failures: parking_lot::Mutex<[Option<String>; 2]>,
 }
 
-/// The throttle's decision about a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
-    /// The command is admitted after this delay.
-    After(Duration),
-    /// The command is rejected for now.
-    Busy {
-        /// The exhausted resource.
-        reason: BusyReason,
-        /// The suggested delay before a retry.
-        wait: Duration,
-    },
-}
-
 impl Throttle {
     pub(crate) fn new(log_queue_bytes_max: usize) -> Throttle {
         Throttle {
             log_queue_bytes: AtomicUsize::new(0),
             log_queue_bytes_max,
-            pressure: AtomicU32::new(0),
+            engine_is_full: AtomicBool::new(false),
             memtables_are_full: AtomicBool::new(false),
             log_is_stuck: AtomicBool::new(false),
             disk_is_low: AtomicBool::new(false),
@@ -59,21 +44,13 @@ impl Throttle {
         }
     }
 
-    /// Decides whether to admit a client's command.
-    pub(crate) fn admit_command(&self) -> Admission {
-        let busy = |reason| Admission::Busy {
-            reason,
-            wait: RETRY_DELAY,
-        };
+    /// Returns the reason for which the node accepts no command at present, if there is one.
+    pub(crate) fn busy_reason(&self) -> Option<BusyReason> {
         if self.log_is_stuck.load(Ordering::Relaxed) && self.disk_is_low() {
-            return busy(BusyReason::DiskFull);
+            return Some(BusyReason::DiskFull);
         }
-        let pressure = self.pressure.load(Ordering::Relaxed);
-        if pressure >= 1000 || !self.accepts_entries() {
-            return busy(BusyReason::WriteStall);
-        }
-        let share = f64::from(pressure) / 1000.0;
-        Admission::After(DELAY_MAX.mul_f64(share * share))
+        (self.engine_is_full.load(Ordering::Relaxed) || !self.accepts_entries())
+            .then_some(BusyReason::WriteStall)
     }
 
     /// Returns whether to accept entries from other leaders, which requires the log and the flushes
@@ -98,10 +75,10 @@ impl Throttle {
     }
 
     pub(crate) fn set_pressure(&self, Pressure { fraction, cause }: Pressure) {
+        self.engine_is_full
+            .store(fraction >= 1.0, Ordering::Relaxed);
         let are_full = fraction >= 1.0 && cause == PressureCause::Memtables;
         self.memtables_are_full.store(are_full, Ordering::Relaxed);
-        let thousandths = (fraction.clamp(0.0, 1.0) * 1000.0) as u32;
-        self.pressure.store(thousandths, Ordering::Relaxed);
     }
 
     pub(crate) fn set_disk_is_low(&self, low: bool) {
@@ -177,23 +154,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_slowed_before_they_are_refused() {
+    fn commands_are_refused_while_the_engine_or_the_log_queue_is_full() {
         let throttle = Throttle::new(100);
-        assert_eq!(throttle.admit_command(), Admission::After(Duration::ZERO));
+        assert_eq!(throttle.busy_reason(), None);
         let set_pressure = |fraction, cause| throttle.set_pressure(Pressure { fraction, cause });
         set_pressure(0.5, PressureCause::Memtables);
-        assert_eq!(throttle.admit_command(), Admission::After(DELAY_MAX / 4));
+        assert_eq!(throttle.busy_reason(), None);
         set_pressure(1.0, PressureCause::Debt);
-        assert!(matches!(throttle.admit_command(), Admission::Busy { .. }));
+        assert_eq!(throttle.busy_reason(), Some(BusyReason::WriteStall));
         assert!(throttle.accepts_entries());
         set_pressure(1.0, PressureCause::Memtables);
         assert!(!throttle.accepts_entries());
         set_pressure(0.0, PressureCause::None);
         throttle.log_queue_grew(100);
         assert!(!throttle.accepts_entries());
-        assert!(matches!(throttle.admit_command(), Admission::Busy { .. }));
+        assert_eq!(throttle.busy_reason(), Some(BusyReason::WriteStall));
         throttle.log_queue_shrank(1);
-        assert_eq!(throttle.admit_command(), Admission::After(Duration::ZERO));
+        assert_eq!(throttle.busy_reason(), None);
     }
 
     #[test]
@@ -201,11 +178,7 @@ mod tests {
         let throttle = Throttle::new(100);
         throttle.set_log_is_stuck(true);
         assert!(!throttle.accepts_entries());
-        let reason = match throttle.admit_command() {
-            Admission::Busy { reason, .. } => Some(reason),
-            Admission::After(_) => None,
-        };
-        assert_eq!(reason, Some(BusyReason::WriteStall));
+        assert_eq!(throttle.busy_reason(), Some(BusyReason::WriteStall));
         throttle.set_log_is_stuck(false);
         assert!(throttle.accepts_entries());
     }
@@ -214,15 +187,8 @@ mod tests {
     fn a_full_disk_refuses_commands_only_once_the_log_is_stuck() {
         let throttle = Throttle::new(100);
         throttle.set_disk_is_low(true);
-        assert_eq!(throttle.admit_command(), Admission::After(Duration::ZERO));
+        assert_eq!(throttle.busy_reason(), None);
         throttle.set_log_is_stuck(true);
-        let verdict = throttle.admit_command();
-        assert_eq!(
-            verdict,
-            Admission::Busy {
-                reason: BusyReason::DiskFull,
-                wait: RETRY_DELAY
-            }
-        );
+        assert_eq!(throttle.busy_reason(), Some(BusyReason::DiskFull));
     }
 }

@@ -139,7 +139,8 @@ impl Gate {
             && memory.is_low()
             && Purpose::from_path(path) == Purpose::Client
         {
-            Box::pin(memory.wait_while_low(UNREAD_TIME_MAX)).await;
+            let _is_read_in_any_case =
+                Box::pin(timeout(UNREAD_TIME_MAX, memory.wait_while_low())).await;
         }
         let mut reservation = None;
         if let Some(limit) = self.handlers.get().and_then(|it| it.request_limit.as_ref())

@@ -14,7 +14,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 
 use crate::huge_pages;
 use crate::process::Stop;
@@ -36,10 +36,11 @@ const STATM: &str = "/proc/self/statm";
 /// allocate, and a container also counts the executable and the socket buffers.
 const HEADROOM_MIN: u64 = 32 << 20;
 
-/// The unit in which requests are counted while memory is low, in bytes.
-const UNIT_BYTES: usize = 16 << 10;
-/// Maximum number of units served concurrently while memory is low.
-const UNITS_WHILE_LOW: u32 = 64;
+/// The bytes of the commands in flight while memory is low. A larger command runs alone.
+pub const COMMAND_BYTES_WHILE_LOW: usize = 1 << 20;
+
+/// The fraction of their share that calls get while memory is low.
+const CALLS_FRACTION_WHILE_LOW: usize = 4;
 
 /// A monitor of the process's memory usage against its budget. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -49,16 +50,9 @@ pub struct MemoryMonitor {
     pressure_threshold: u64,
     resident: Arc<AtomicU64>,
     is_low: Arc<watch::Sender<bool>>,
-    /// Permits held by the requests that are served while memory is low.
-    permits: Arc<Semaphore>,
     waits: Counter,
     calls: MemoryPool,
-}
-
-/// A permit to process a request. It must be held until the request is answered.
-#[derive(Debug)]
-pub struct MemoryPermit {
-    _permit: Option<OwnedSemaphorePermit>,
+    commands: MemoryPool,
 }
 
 impl MemoryMonitor {
@@ -69,7 +63,7 @@ impl MemoryMonitor {
             pressure_threshold: shares.budget - (shares.budget / 8).max(HEADROOM_MIN),
             resident: Arc::default(),
             is_low: Arc::new(watch::Sender::new(false)),
-            permits: Arc::new(Semaphore::new(UNITS_WHILE_LOW as usize)),
+            commands: MemoryPool::new(usize::try_from(shares.commands).unwrap_or(usize::MAX)),
             waits: Counter::default(),
             calls: MemoryPool::new(usize::try_from(shares.calls).unwrap_or(usize::MAX)),
         }
@@ -78,6 +72,11 @@ impl MemoryMonitor {
     /// Returns the pool of [`Shares::calls`]. It grants less while memory is low.
     pub fn calls(&self) -> &MemoryPool {
         &self.calls
+    }
+
+    /// Returns the pool of [`Shares::commands`]. It grants less while memory is low.
+    pub fn commands(&self) -> &MemoryPool {
+        &self.commands
     }
 
     /// Returns the resident size at which requests start to wait, in bytes.
@@ -140,20 +139,9 @@ impl MemoryMonitor {
         self.resident.load(Ordering::Relaxed)
     }
 
-    /// Waits until a request of size `bytes` may proceed. An unknown size counts as the largest.
-    /// Returns `None` if `patience` elapses first.
-    pub async fn acquire(&self, bytes: Option<usize>, patience: Duration) -> Option<MemoryPermit> {
-        if !self.is_low() {
-            return Some(MemoryPermit { _permit: None });
-        }
+    /// Counts a request that arrives while memory is low.
+    pub fn count_wait(&self) {
         self.waits.inc();
-        let units = bytes.and_then(|bytes| u32::try_from(bytes / UNIT_BYTES + 1).ok());
-        let units = units.map_or(UNITS_WHILE_LOW, |units| units.min(UNITS_WHILE_LOW));
-        tokio::select! {
-            () = self.wait_until_available() => Some(MemoryPermit { _permit: None }),
-            few = Arc::clone(&self.permits).acquire_many_owned(units) => Some(MemoryPermit { _permit: few.ok() }),
-            () = tokio::time::sleep(patience) => None,
-        }
     }
 
     /// Returns whether the process uses nearly all of its budget.
@@ -161,15 +149,8 @@ impl MemoryMonitor {
         self.resident() >= self.pressure_threshold
     }
 
-    /// Waits up to `patience` while memory is low.
-    pub async fn wait_while_low(&self, patience: Duration) {
-        if self.is_low() {
-            // The caller continues even after a timeout.
-            let _ = tokio::time::timeout(patience, self.wait_until_available()).await;
-        }
-    }
-
-    async fn wait_until_available(&self) {
+    /// Waits while memory is low. The caller must limit the time.
+    pub async fn wait_while_low(&self) {
         let mut changes = self.is_low.subscribe();
         // The sender lives as long as `self`.
         let _ = changes.wait_for(|is_short| !is_short).await;
@@ -181,11 +162,15 @@ impl MemoryMonitor {
         Duration::from_millis(room / GROWTH_MAX).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
     }
 
-    fn record_resident(&self, resident: u64) {
+    /// Records a sample of the resident size in bytes, and restricts the pools if it is near the budget.
+    pub fn record_resident(&self, resident: u64) {
         self.resident.store(resident, Ordering::Relaxed);
         let is_short = self.is_low();
         let room = self.shares.budget.saturating_sub(resident) as usize;
-        self.calls.restrict(is_short.then_some(room));
+        let calls_max = self.calls.capacity() / CALLS_FRACTION_WHILE_LOW;
+        self.calls.restrict(is_short.then_some((calls_max, room)));
+        self.commands
+            .restrict(is_short.then_some((COMMAND_BYTES_WHILE_LOW, usize::MAX)));
         self.is_low
             .send_if_modified(|was| std::mem::replace(was, is_short) != is_short);
     }
@@ -211,41 +196,6 @@ fn read_resident(statm: &File) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test]
-    async fn large_requests_run_one_at_a_time_while_memory_is_low() {
-        let memory = MemoryMonitor::new(&Shares::from_budget(128 << 20));
-        let room = |bytes| memory.acquire(bytes, Duration::from_millis(20));
-        let first = room(None).await.expect("enough");
-        memory.record_resident(120 << 20);
-        let one = room(None).await.expect("the only one");
-        assert!(room(Some(100)).await.is_none(), "it waited in vain");
-        drop(first);
-        assert!(room(Some(9 << 20)).await.is_none(), "it was no part");
-        drop(one);
-        let one = room(Some(9 << 20)).await.expect("its turn");
-        let (waiting, ()) = tokio::join!(room(None), async {
-            memory.record_resident(50 << 20);
-        });
-        assert!(waiting.is_some(), "there is enough again");
-        drop(one);
-        assert_eq!(memory.waits.get(), 5);
-    }
-
-    #[tokio::test]
-    async fn small_requests_run_concurrently_while_memory_is_low() {
-        let memory = MemoryMonitor::new(&Shares::from_budget(128 << 20));
-        memory.record_resident(120 << 20);
-        let room = |bytes| memory.acquire(Some(bytes), Duration::from_millis(20));
-        let mut small = Vec::new();
-        for _ in 0..UNITS_WHILE_LOW {
-            small.push(room(100).await.expect("it is small"));
-        }
-        assert!(room(100).await.is_none(), "they are many");
-        small.truncate(8);
-        assert!(room(512 << 10).await.is_some(), "there is room beside them");
-        assert!(room(1 << 20).await.is_none(), "and no more");
-    }
 
     #[test]
     fn the_resident_size_includes_a_large_allocation() {

@@ -13,9 +13,6 @@ use tokio::sync::oneshot;
 /// Reservations of up to this fraction of the capacity may overtake waiting ones.
 const SMALL_FRACTION: usize = 32;
 
-/// The fraction of the capacity that is available while the process is short of memory.
-const RESTRICTED_FRACTION: usize = 4;
-
 /// A number of bytes that calls share. Clones share their state.
 ///
 /// A reservation that is alone in the pool is granted even above the capacity, unless the process is short
@@ -98,6 +95,18 @@ impl MemoryPool {
         Bytes::from_owner(ChargedBytes(bytes, reservation))
     }
 
+    /// Reserves `bytes` if they are free and no caller waits.
+    pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
+        let mut state = self.state.lock();
+        (state.waiters.is_empty() && state.fits(0, bytes)).then(|| {
+            state.used += bytes;
+            Reservation {
+                pool: self.clone(),
+                bytes,
+            }
+        })
+    }
+
     /// Waits until `bytes` are free and all earlier callers are served. Dropping the future ends the wait.
     pub async fn reserve(&self, bytes: usize) -> Reservation {
         let (grant, granted) = oneshot::channel();
@@ -111,13 +120,9 @@ impl MemoryPool {
             .expect("only abandoned waiters are dropped")
     }
 
-    /// Restricts the pool to a part of its capacity, or to one reservation within the `room` that is left
-    /// of the budget. `None` ends the restriction.
-    pub(super) fn restrict(&self, room: Option<usize>) {
-        let limits = match room {
-            Some(room) => (self.capacity / RESTRICTED_FRACTION, room),
-            None => (self.capacity, usize::MAX),
-        };
+    /// Lowers the limits for all reservations together and for one that is alone. `None` restores them.
+    pub(super) fn restrict(&self, limits: Option<(usize, usize)>) {
+        let limits = limits.unwrap_or((self.capacity, usize::MAX));
         self.update(|state| (state.limit, state.room) = limits);
     }
 
@@ -247,21 +252,21 @@ mod tests {
     #[test]
     fn a_large_call_starts_only_with_room_and_then_finishes() {
         let pool = MemoryPool::new(3_200);
-        pool.restrict(Some(0));
+        pool.restrict(Some((800, 0)));
         assert!(pool.charge(0).try_grow_to(800));
         assert!(!pool.charge(800).try_grow_to(801));
         let mut large = pool.reserve(2_000).boxed();
         assert!((&mut large).now_or_never().is_none());
-        pool.restrict(Some(2_000));
+        pool.restrict(Some((800, 2_000)));
         let mut large = large.now_or_never().expect("there is room");
-        pool.restrict(Some(0));
+        pool.restrict(Some((800, 0)));
         assert!(large.try_grow_to(3_000));
     }
 
     #[test]
     fn a_restricted_pool_still_serves_one_large_call() {
         let pool = MemoryPool::new(3_200);
-        pool.restrict(Some(2_000));
+        pool.restrict(Some((800, 2_000)));
         let _large = pool.reserve(2_000).now_or_never().expect("it is alone");
         let mut next = pool.reserve(1_000).boxed();
         assert!((&mut next).now_or_never().is_none());

@@ -84,8 +84,7 @@ impl FeedService {
         let (platform, tails) = (&self.shared.platform, &self.state.tails);
         loop {
             let view = self.check_local_leader(&to.target)?.view();
-            let patience = to.deadline.saturating_sub(platform.now());
-            let room = Box::pin(self.shared.admission.admit_read(patience)).await?;
+            let room = Box::pin(self.admit_page(to.deadline)).await?;
             let tail = tails.get(to.target.region, &page.cursor.journal);
             let end = match tail.and_then(|tail| tail.fill(page)) {
                 Some(end) => end,

@@ -64,7 +64,7 @@ async fn receive_message(
     services: &Services,
     requests: &mut Streaming<BatchCommandsRequest>,
 ) -> Result<Option<BatchCommandsRequest>, Status> {
-    services.calls().shared.admission.wait_for_memory().await;
+    services.calls().wait_for_memory().await;
     requests.message().await
 }
 

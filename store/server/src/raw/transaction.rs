@@ -115,7 +115,7 @@ impl RawService {
         }
         self.check_locks_allowed(to)?;
         let now = self.time_for(&plan::steps(to.space, transaction.clone())?)?;
-        self.shared.admission.wait_for_memory().await;
+        self.wait_for_memory().await;
         let memory = self.call_memory(0, to.deadline).await?;
         let participants = Participants {
             platform: Arc::clone(&self.shared.platform),

@@ -1,79 +1,64 @@
-//! Admission control for proposals, based on a byte budget and engine pressure.
+//! Overload control: decides whether a call starts, waits or is refused.
 //!
-//! All checks run before a command is proposed, so a refusal means "definitely not applied".
-//! Requests wait out brief shortages here, because several clients pass a busy error straight to
-//! their user. Longer shortages cause a refusal with a retry hint (F2). Below the engine's limit,
-//! `write_rate` limits the bytes of all commands, and the node adds a short delay to each.
+//! | module | limit |
+//! | --- | --- |
+//! | this one | the bytes of commands in flight |
+//! | `write_rate` | the rate of writes while the engine is under pressure |
+//! | `memory` | the memory of running calls |
+//! | `lanes` | the threads of heavy calls |
+//!
+//! A refusal is an [`Overload`], and means "definitely not applied" (F2). Calls wait out brief shortages,
+//! because several clients pass a busy error straight to their user. All timers are the platform's, so the
+//! simulator runs this code.
 
 pub(crate) mod lanes;
 pub(crate) mod memory;
 mod overload;
 mod write_rate;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tinykv_lsm::{Lsm, Pressure, PressureCause};
-use tinykv_machine::limits::COMMAND_BYTES_MAX;
-use tinykv_process::memory::{MemoryMonitor, MemoryPermit, MemoryPool, Shares};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tinykv_lsm::{Lsm, PressureCause};
+use tinykv_machine::probe;
+use tinykv_process::memory::{COMMAND_BYTES_WHILE_LOW, MemoryMonitor, MemoryPool, Reservation};
 
+use super::Calls;
 use super::deadline::latest_start;
 use crate::context::platform::PlatformFuture;
+use lanes::Lanes;
 use write_rate::WriteRate;
 
 pub use overload::Overload;
 
 /// Fixed cost of a command in bytes, added to its length.
-const COMMAND_OVERHEAD: usize = 512;
+const COMMAND_OVERHEAD: usize = 1 << 10;
 
-/// Size of one unit of the budget, in bytes.
-const BUDGET_UNIT_BYTES: usize = 1 << 10;
+/// The least that a command counts while memory is low, so that 64 run at a time.
+const LOW_MEMORY_BYTES_MIN: usize = 16 << 10;
 
-/// Maximum time a command waits for admission.
+/// Maximum time for which a request waits for memory.
 const WAIT_MAX: Duration = Duration::from_millis(800);
 
-/// Interval at which the engine's pressure is polled while it admits no writes.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Starts a timer of the platform.
+type Sleep<'a> = &'a (dyn Fn(Duration) -> PlatformFuture<'a, ()> + Sync);
 
-/// Admission control for a store's commands and reads.
-#[derive(Debug)]
-pub struct Admission {
+/// The limits of a store's calls.
+pub(crate) struct Admission {
     lsm: Lsm,
-    /// The unused part of [`Shares::commands`].
-    budget: Arc<Semaphore>,
     memory: MemoryMonitor,
     rate: Mutex<WriteRate>,
-}
-
-/// A reservation of budget and memory, held while a command is in flight.
-#[derive(Debug)]
-pub struct Permit {
-    _budget: OwnedSemaphorePermit,
-    _room: MemoryPermit,
+    pub(crate) lanes: Lanes,
 }
 
 impl Admission {
-    /// Creates an admission controller with its full budget available.
-    pub fn new(lsm: Lsm, shares: &Shares, memory: MemoryMonitor) -> Admission {
-        let units = usize::try_from(shares.commands).unwrap_or(usize::MAX) / BUDGET_UNIT_BYTES;
+    pub(super) fn new(lsm: Lsm, memory: MemoryMonitor, lanes: Lanes) -> Admission {
         Admission {
             lsm,
-            budget: Arc::new(Semaphore::new(units.min(Semaphore::MAX_PERMITS))),
             memory,
             rate: Mutex::default(),
+            lanes,
         }
-    }
-
-    /// Waits while memory is short. The wait is bounded, so the caller always makes progress.
-    pub async fn wait_for_memory(&self) {
-        self.memory.wait_while_low(WAIT_MAX).await;
-    }
-
-    /// Waits up to `patience` for enough memory to read a page of a feed.
-    pub async fn admit_read(&self, patience: Duration) -> Result<MemoryPermit, Overload> {
-        self.reserve_memory(None, patience).await
     }
 
     /// Returns the pool from which running calls reserve their memory.
@@ -81,104 +66,100 @@ impl Admission {
         self.memory.calls()
     }
 
-    async fn reserve_memory(
-        &self,
-        bytes: Option<usize>,
-        patience: Duration,
-    ) -> Result<MemoryPermit, Overload> {
-        let room = self.memory.acquire(bytes, patience.min(WAIT_MAX)).await;
-        room.ok_or(Overload::Memory)
-    }
-
-    /// Returns the delay that the engine's pressure imposes on a command.
-    fn reserve_rate(
+    /// Waits until a command of `bytes` bytes may be proposed. The reservation must be held until the
+    /// command's outcome is known.
+    pub(super) async fn admit_command(
         &self,
         bytes: usize,
-        now: Duration,
+        clock: impl Fn() -> Duration,
         deadline: Duration,
-    ) -> Result<Duration, Overload> {
-        let pressure = self.lsm.pressure();
-        if pressure.fraction <= 0.0 {
-            return Ok(Duration::ZERO);
-        }
-        let start_by = latest_start(now, deadline);
-        let mut rate = self.rate.lock();
-        rate.reserve(bytes, pressure.fraction, now, start_by)
-            .ok_or_else(|| refusal(pressure))
-    }
-
-    /// Waits until a command of `bytes` bytes may be proposed, at most up to `deadline`.
-    pub async fn admit<'a>(
-        &self,
-        bytes: usize,
-        now: Duration,
-        deadline: Duration,
-        sleep: impl Fn(Duration) -> PlatformFuture<'a, ()>,
-    ) -> Result<Permit, Overload> {
-        debug_assert!(bytes <= COMMAND_BYTES_MAX, "refused by limits before");
-        let units = (bytes + COMMAND_OVERHEAD).div_ceil(BUDGET_UNIT_BYTES);
-        let units = u32::try_from(units).expect("commands are limited");
-        let delay = self.reserve_rate(bytes, now, deadline)?;
-        if !delay.is_zero() {
-            sleep(delay).await;
-        }
-        let patience = deadline.saturating_sub(now + delay);
-        let admitted = async {
-            while self.lsm.pressure().fraction >= 1.0 {
-                sleep(POLL_INTERVAL).await;
+        sleep: Sleep<'_>,
+    ) -> Result<Reservation, Overload> {
+        let mut now = clock();
+        let (arrival, mut uncounted) = (now, Some(bytes));
+        while let pressure = self.lsm.pressure()
+            && pressure.fraction > 0.0
+        {
+            let start_by = latest_start(arrival, deadline);
+            let delay = self
+                .rate
+                .lock()
+                .delay(uncounted.take(), pressure.fraction, now, start_by);
+            match delay {
+                Some(Duration::ZERO) => break,
+                Some(delay) => {
+                    probe::hit("write_waits_for_the_engine");
+                    sleep(delay).await;
+                    now = clock();
+                }
+                None if pressure.cause == PressureCause::Memtables => {
+                    return Err(Overload::Flushes);
+                }
+                None => return Err(Overload::Compactions),
             }
-            let permit = Arc::clone(&self.budget).acquire_many_owned(units).await;
-            permit.expect("the budget is never closed")
-        };
-        let room = self.reserve_memory(Some(bytes), patience).await?;
+        }
+        self.reserve(
+            bytes + COMMAND_OVERHEAD,
+            deadline.saturating_sub(now),
+            sleep,
+        )
+        .await
+    }
+
+    async fn reserve(
+        &self,
+        mut bytes: usize,
+        patience: Duration,
+        sleep: Sleep<'_>,
+    ) -> Result<Reservation, Overload> {
+        let (pool, mut refusal) = (self.memory.commands(), Overload::CommandBytes);
+        if self.memory.is_low() {
+            self.memory.count_wait();
+            (bytes, refusal) = (bytes.max(LOW_MEMORY_BYTES_MIN), Overload::Memory);
+        }
+        if let Some(reservation) = pool.try_reserve(bytes) {
+            return Ok(reservation);
+        }
+        probe::hit("command_waits_for_memory");
         tokio::select! {
             biased;
-            permit = admitted => Ok(Permit {
-                _budget: permit,
-                _room: room,
-            }),
-            // The block defers the timer's allocation until the command has to wait.
-            () = async { sleep(patience.min(WAIT_MAX)).await } => Err(refusal(self.lsm.pressure())),
+            reservation = pool.reserve(bytes) => Ok(reservation),
+            () = sleep(patience.min(WAIT_MAX)) => Err(refusal),
         }
     }
 }
 
-fn refusal(pressure: Pressure) -> Overload {
-    match pressure.cause {
-        PressureCause::None => Overload::CommandBytes,
-        PressureCause::Memtables => Overload::Flushes,
-        PressureCause::LevelZero | PressureCause::Debt => Overload::Compactions,
+impl Calls {
+    /// Waits while memory is low. The wait is bounded, so the caller always makes progress.
+    pub(crate) async fn wait_for_memory(&self) {
+        let memory = &self.shared.admission.memory;
+        if memory.is_low() {
+            tokio::select! {
+                biased;
+                () = memory.wait_while_low() => {}
+                () = self.shared.platform.sleep(WAIT_MAX) => {}
+            }
+        }
+    }
+
+    /// Waits until a page of a feed may be read. While memory is low, it runs alone like a large command.
+    pub(crate) async fn admit_page(
+        &self,
+        deadline: Duration,
+    ) -> Result<Option<Reservation>, Overload> {
+        let (admission, platform) = (&self.shared.admission, &self.shared.platform);
+        if !admission.memory.is_low() {
+            return Ok(None);
+        }
+        let (patience, sleep) = (deadline.saturating_sub(platform.now()), |it| {
+            platform.sleep(it)
+        });
+        admission
+            .reserve(COMMAND_BYTES_WHILE_LOW, patience, &sleep)
+            .await
+            .map(Some)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use tinykv_env::OsEnv;
-    use tinykv_lsm::LsmOptions;
-
-    use super::*;
-
-    fn sleep(time: Duration) -> PlatformFuture<'static, ()> {
-        Box::pin(tokio::time::sleep(time))
-    }
-
-    #[tokio::test]
-    async fn permits_return_their_budget_and_waiters_time_out() {
-        let dir = tempfile::tempdir().expect("temp dir");
-        let lsm = Lsm::open(OsEnv::shared(), dir.path(), LsmOptions::default()).expect("open");
-        let shares = Shares::from_budget(1 << 30);
-        let admission = Admission::new(lsm, &shares, MemoryMonitor::new(&shares));
-        let large = COMMAND_BYTES_MAX;
-        let admit = |deadline| admission.admit(large, Duration::ZERO, deadline, sleep);
-        let patience = Duration::from_secs(10);
-        let mut permits = Vec::new();
-        for _ in 0..shares.commands as usize / (large + COMMAND_OVERHEAD) {
-            permits.push(admit(patience).await.expect("room"));
-        }
-        let refused = admit(Duration::from_millis(5)).await;
-        let refused = refused.expect_err("no room");
-        assert_eq!(refused, Overload::CommandBytes);
-        permits.pop();
-        admit(patience).await.expect("room again");
-    }
-}
+mod tests;

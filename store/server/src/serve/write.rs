@@ -12,10 +12,10 @@ use tinykv_command::value::PlacementTime;
 use tinykv_command::{Command, Operation, Reply};
 use tinykv_mutants::{Mutant, planted};
 use tinykv_node::handle::RequestTarget as Address;
+use tinykv_process::memory::Reservation;
 use tinykv_raft::Term;
 use tinykv_replica::{Answer, Outcome, UndeterminedReason};
 
-use super::admission::Permit;
 use super::full_disk::adds_data;
 use super::metrics::Kind;
 use super::read::node_target;
@@ -104,12 +104,12 @@ impl Calls {
             false => Vec::new(),
         };
         let len = command.encoded_len();
-        let now = self.shared.platform.now();
+        let clock = || self.shared.platform.now();
         let sleep = |time| self.shared.platform.sleep(time);
         let permit = self
             .shared
             .admission
-            .admit(len, now, deadline, sleep)
+            .admit_command(len, clock, deadline, &sleep)
             .await?;
         let (term, finish) = in_term.unzip();
         let commit = finish.and_then(|finish| finish(&mut command.operation));
@@ -173,7 +173,7 @@ struct Proposal<'a> {
 }
 
 /// The reservations that last until a command's outcome is known.
-type Reservations = (Permit, Option<Guard>);
+type Reservations = (Reservation, Option<Guard>);
 
 impl Proposal<'_> {
     async fn outcome(mut self) -> Outcome<Reply> {

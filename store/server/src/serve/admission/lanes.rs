@@ -80,7 +80,7 @@ impl Calls {
     pub(crate) async fn acquire_slot(&self, lane: Lane, until: Duration) -> Result<Slot, Overload> {
         let platform = &self.shared.platform;
         let timeout = async { platform.sleep(until.saturating_sub(platform.now())).await };
-        self.shared.lanes.acquire(lane, timeout).await
+        self.shared.admission.lanes.acquire(lane, timeout).await
     }
 }
 

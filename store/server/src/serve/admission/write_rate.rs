@@ -16,6 +16,9 @@ const SMALL_BYTES_MAX: usize = 16 << 10;
 /// The time by which commands may run ahead of the rate. It saves the timers of short waits.
 const BURST: Duration = Duration::from_millis(10);
 
+/// Interval at which a command asks again while the engine accepts nothing.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// Leaky buckets for small commands and for large ones. Each drains at the full rate.
 #[derive(Debug, Default)]
 pub(super) struct WriteRate([Bucket; 2]);
@@ -28,9 +31,28 @@ struct Bucket {
 }
 
 impl WriteRate {
+    /// Returns the time after which a command must ask again, zero if it may start, or `None` if it cannot
+    /// start by `start_by`. It gives its `bytes` only the first time.
+    pub(super) fn delay(
+        &mut self,
+        bytes: Option<usize>,
+        pressure: f64,
+        now: Duration,
+        start_by: Duration,
+    ) -> Option<Duration> {
+        let delay = match bytes {
+            Some(bytes) => self.reserve(bytes, pressure, now, start_by)?,
+            None => Duration::ZERO,
+        };
+        if pressure < 1.0 {
+            return Some(delay);
+        }
+        Some(delay.max(POLL_INTERVAL)).filter(|it| now + *it <= start_by)
+    }
+
     /// Accepts a command of `bytes` bytes, and returns its delay. Returns `None` and counts nothing if the
     /// command could not start by `start_by`. `pressure` is between 0 and 1.
-    pub(super) fn reserve(
+    fn reserve(
         &mut self,
         bytes: usize,
         pressure: f64,
@@ -67,6 +89,14 @@ mod tests {
         assert_eq!(rate.reserve(100, 1.0, NOW, SECOND), Some(Duration::ZERO));
         // The backlog drains at the current rate.
         assert_eq!(rate.reserve(MIB, 0.01, NOW, SECOND), Some(Duration::ZERO));
+    }
+
+    #[test]
+    fn a_command_waits_at_full_pressure_until_it_is_late() {
+        let mut rate = WriteRate::default();
+        assert_eq!(rate.delay(Some(1), 1.0, NOW, SECOND), Some(POLL_INTERVAL));
+        assert_eq!(rate.delay(None, 1.0, SECOND, SECOND), None);
+        assert_eq!(rate.delay(None, 0.9, SECOND, SECOND), Some(Duration::ZERO));
     }
 
     /// Models a minute without a finished compaction. Tables have 128 MiB; 8 start the pressure, and 24 stop
