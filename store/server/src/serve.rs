@@ -49,7 +49,7 @@ use crate::context::long_reads::LongReads;
 use crate::context::platform::Platform;
 use activity::Activity;
 use admission::lanes::Lanes;
-use admission::{Admission, Overload};
+use admission::{Admission, BacklogRule, Overload};
 use metrics::{CallOutcome, Kind, Metrics};
 use routing::{RegionError, Target, without_dead_leader};
 
@@ -180,6 +180,7 @@ impl Calls {
         context: &StoreContext,
         stop: Stop,
         (shares, memory): (&Shares, MemoryMonitor),
+        backlog: BacklogRule,
     ) -> Calls {
         Calls {
             session: None,
@@ -189,6 +190,7 @@ impl Calls {
                     platform.lsm().clone(),
                     memory,
                     Lanes::new(platform.processors()),
+                    backlog,
                 ),
                 platform,
                 clock: Arc::clone(&context.clock),

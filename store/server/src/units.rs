@@ -190,7 +190,10 @@ impl UnitService {
         let state = Arc::new(State {
             options,
             queues: queue::Queues::default(),
-            transactions: locked::Schedule::new(raw.shared.admission.lanes.slots(Lane::LongUnits)),
+            transactions: locked::Schedule::new(
+                raw.shared.admission.lanes.slots(Lane::LongUnits),
+                raw.shared.admission.backlog,
+            ),
             long_calls: locked::LongCalls::default(),
             costs: costs::RecentCosts::default(),
             waiters: waiters::Waiters::default(),

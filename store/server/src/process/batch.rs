@@ -34,7 +34,6 @@ use tokio::time::{Instant, sleep_until};
 use tonic::{Status, Streaming};
 
 use super::services::Services;
-use crate::serve::admission::lanes::BACKLOG_MIN;
 use crate::serve::call::Service;
 use crate::serve::read::SHORT_SCAN_KEYS_MAX;
 use command::StreamCall;
@@ -237,7 +236,8 @@ impl Batch {
     fn next_call(&self) -> StreamCall {
         StreamCall {
             services: Arc::clone(&self.services),
-            queued_at: (self.running.len() >= BACKLOG_MIN).then_some(self.received_at),
+            received_at: self.received_at,
+            calls_ahead: self.running.len(),
         }
     }
 

@@ -6,11 +6,13 @@
 //! | `write_rate` | the rate of writes while the engine is under pressure |
 //! | `memory` | the memory of running calls |
 //! | `lanes` | the threads of heavy calls |
+//! | `backlog` | the time that a call spends in any queue |
 //!
 //! A refusal is an [`Overload`], and means "definitely not applied" (F2). Calls wait out brief shortages,
 //! because several clients pass a busy error straight to their user. All timers are the platform's, so the
 //! simulator runs this code.
 
+mod backlog;
 pub(crate) mod lanes;
 pub(crate) mod memory;
 mod overload;
@@ -29,6 +31,8 @@ use crate::context::platform::PlatformFuture;
 use lanes::Lanes;
 use write_rate::WriteRate;
 
+pub use backlog::BacklogRule;
+pub(crate) use backlog::Wait;
 pub use overload::Overload;
 
 /// Fixed cost of a command in bytes, added to its length.
@@ -49,15 +53,22 @@ pub(crate) struct Admission {
     memory: MemoryMonitor,
     rate: Mutex<WriteRate>,
     pub(crate) lanes: Lanes,
+    pub(crate) backlog: BacklogRule,
 }
 
 impl Admission {
-    pub(super) fn new(lsm: Lsm, memory: MemoryMonitor, lanes: Lanes) -> Admission {
+    pub(super) fn new(
+        lsm: Lsm,
+        memory: MemoryMonitor,
+        lanes: Lanes,
+        backlog: BacklogRule,
+    ) -> Admission {
         Admission {
             lsm,
             memory,
             rate: Mutex::default(),
             lanes,
+            backlog,
         }
     }
 

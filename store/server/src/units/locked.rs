@@ -32,7 +32,7 @@ use super::queue::{Job, collect_calls, fail};
 use crate::raw::locks::KEYS_MAX;
 use crate::serve::ServeError;
 use crate::serve::admission::Overload;
-use crate::serve::admission::lanes::{BACKLOG_MIN, Lane};
+use crate::serve::admission::lanes::Lane;
 use crate::serve::blocked::RESPONSE_MARGIN;
 use crate::serve::call::Destination;
 use records::{LockedRecords, Misses};
@@ -73,31 +73,29 @@ impl UnitService {
         } else {
             Cost::Quick
         };
-        let (job, outcome) = Job::new(to, call, platform.now());
+        let wait = self
+            .shared
+            .admission
+            .backlog
+            .begin(platform.now(), to.deadline);
+        let (job, outcome) = Job::new(to, call, wait);
         let (home, mut outcome) = (job.home(), pin!(outcome));
-        let (ticket, groups) = schedule.push(job, keys, cost, *arrival)?;
+        let (wait, groups) = schedule.push(job, keys, cost, *arrival)?;
         self.start(groups);
         let mut on_outcome = |outcome: &Outcome| {
             *arrival = match outcome.step {
-                Step::Later if outcome.touched.is_empty() => Arrival::Postponed(ticket),
+                Step::Later if outcome.touched.is_empty() => Arrival::Postponed(wait),
                 Step::TooLong => Arrival::Promoted,
                 _ => Arrival::New,
             };
         };
-        // A timely refusal is definite, whereas a timeout leaves a write in doubt.
-        let latest = to.deadline.saturating_sub(RESPONSE_MARGIN);
-        let refusals = [
-            (ticket.start_by, BACKLOG_MIN, Overload::Backlog),
-            (latest, BACKLOG_MIN, Overload::Backlog),
-            (latest, 0, Overload::NoTurn),
-        ];
-        for (at, backlog, refusal) in refusals {
+        for at in [wait.start_by, to.deadline.saturating_sub(RESPONSE_MARGIN)] {
             tokio::select! {
                 biased;
                 outcome = &mut outcome => return outcome.inspect(&mut on_outcome),
                 () = platform.sleep(at.saturating_sub(platform.now())) => {}
             }
-            if schedule.withdraw(home, call, backlog) {
+            if let Some(refusal) = schedule.withdraw(home, call, at) {
                 return Err(refusal.into());
             }
         }
@@ -169,7 +167,7 @@ impl UnitService {
         let (running, now) = (self.state.long_calls.begin(calls[0].id), platform.now());
         let start_by = match group.is_promoted {
             true => now + PROMOTED_WAIT_MAX,
-            false => group.jobs[0].start_by,
+            false => group.jobs[0].wait.start_by,
         };
         let _slot = self.acquire_slot(Lane::LongUnits, start_by).await?;
         let deadline = now + LONG_TIME_MAX;

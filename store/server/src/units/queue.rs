@@ -18,10 +18,8 @@ use super::batch::{Outcome, Step};
 use super::budget::BudgetClass;
 use crate::raw::locks::coordinator::IN_DOUBT;
 use crate::serve::ServeError;
-use crate::serve::admission::Overload;
-use crate::serve::admission::lanes::BACKLOG_MIN;
+use crate::serve::admission::{Overload, Wait};
 use crate::serve::call::Destination;
-use crate::serve::deadline::latest_start;
 
 /// Maximum number of calls of one kind that wait in a region. Further calls are refused as busy.
 pub(super) const WAITING_MAX: usize = 16 << 10;
@@ -29,8 +27,8 @@ pub(super) const WAITING_MAX: usize = 16 << 10;
 /// Maximum number of calls in one turn or transaction.
 pub(super) const CALLS_MAX: usize = 256;
 
-/// Number of turns that must have gone before a late call in a backlog of heavy ones, for its wait not to be a
-/// stall. [`BACKLOG_MIN`] such turns can outlast the call's request, which would leave a write in doubt.
+/// Number of turns after which the heavy calls that still wait count as a backlog. Until then, they may have
+/// gathered during a stall, and share the next few turns.
 const HEAVY_TURNS_MIN: usize = 4;
 
 /// A region with the version of its range. Calls share a batch only if they agree on both.
@@ -52,13 +50,8 @@ struct Queue {
 pub(super) struct Job {
     pub(super) call: Arc<Call>,
     pub(super) to: Destination,
-    /// The time after which an overloaded region refuses the call.
-    pub(super) start_by: Duration,
+    pub(super) wait: Wait,
     is_heavy: bool,
-    /// The value of [`Queue::turns`] at the call's arrival.
-    turns_before: usize,
-    /// Whether the call is heavy, and has waited in a backlog of such calls.
-    met_backlog: bool,
     outcome: oneshot::Sender<Result<Outcome, ServeError>>,
 }
 
@@ -67,7 +60,7 @@ impl Job {
     pub(super) fn new(
         to: Destination,
         call: &Arc<Call>,
-        now: Duration,
+        wait: Wait,
     ) -> (
         Job,
         impl Future<Output = Result<Outcome, ServeError>> + use<>,
@@ -76,10 +69,8 @@ impl Job {
         let job = Job {
             call: Arc::clone(call),
             to,
-            start_by: latest_start(now, to.deadline),
+            wait,
             is_heavy: false,
-            turns_before: 0,
-            met_backlog: false,
             outcome,
         };
         (job, async {
@@ -134,7 +125,8 @@ impl UnitService {
         call: &Arc<Call>,
     ) -> Result<Outcome, ServeError> {
         let now = self.shared.platform.now();
-        let (mut job, outcome) = Job::new(to, call, now);
+        let wait = self.shared.admission.backlog.begin(now, to.deadline);
+        let (mut job, outcome) = Job::new(to, call, wait);
         job.is_heavy = self.state.costs.is_heavy(call, now);
         let home = job.home();
         if self.state.queues.push(job)? {
@@ -179,7 +171,7 @@ impl Queues {
         let mut queues = self.0.lock();
         let is_new = !queues.contains_key(&job.home());
         let queue = queues.entry(job.home()).or_default();
-        job.turns_before = queue.turns;
+        job.wait.observe(queue.turns, 0);
         let waiting = &mut queue.waiting[usize::from(job.is_heavy)];
         if waiting.len() >= WAITING_MAX {
             return Err(Overload::NoTurn);
@@ -198,18 +190,16 @@ impl Queues {
         for job in jobs.drain(..).rev() {
             waiting[usize::from(job.is_heavy)].push_front(job);
         }
-        let (mut refused, has_backlog) = (Vec::new(), waiting[1].len() > BACKLOG_MIN);
+        let (mut refused, heavy) = (Vec::new(), waiting[1].len());
         for kind in [*turns % 2, 1 - *turns % 2] {
             while jobs.len() < count
                 && let Some(mut job) = waiting[kind].pop_front()
             {
-                job.met_backlog |= job.is_heavy && has_backlog;
-                let turns_min = if job.met_backlog {
-                    HEAVY_TURNS_MIN
-                } else {
-                    BACKLOG_MIN
-                };
-                if job.start_by < now && *turns - job.turns_before >= turns_min {
+                let shares_no_turn =
+                    job.is_heavy && job.wait.served_since_arrival(*turns) >= HEAVY_TURNS_MIN;
+                job.wait
+                    .observe(*turns, if shares_no_turn { heavy - 1 } else { 0 });
+                if job.wait.is_overload(now) {
                     refused.push(job);
                 } else {
                     jobs.push(job);
@@ -231,7 +221,9 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
+    use crate::serve::admission::BacklogRule;
 
+    const BACKLOG_MIN: usize = BacklogRule::STANDARD.0;
     const DEADLINE: Duration = Duration::from_secs(2);
     const HOME: HomeRegion = (GroupId(0), 0);
 
@@ -240,7 +232,8 @@ mod tests {
         is_heavy: bool,
     ) -> impl Future<Output = Result<Outcome, ServeError>> + use<> {
         let to = Destination::new(None, "", DEADLINE).expect("a destination");
-        let (job, outcome) = Job::new(to, &Arc::default(), Duration::ZERO);
+        let wait = BacklogRule::STANDARD.begin(Duration::ZERO, DEADLINE);
+        let (job, outcome) = Job::new(to, &Arc::default(), wait);
         queues.push(Job { is_heavy, ..job }).expect("room");
         outcome
     }

@@ -27,6 +27,7 @@ use tinykv_store::regions::RegionsContext;
 use tinykv_store::regions::integrity::{Schedule, verification};
 use tinykv_store::regions::load_split::watch::Thresholds;
 use tinykv_store::serve::Calls;
+use tinykv_store::serve::admission::BacklogRule;
 use tinykv_store::units::UnitOptions;
 
 use super::super::event::{Caller, Context};
@@ -120,7 +121,13 @@ impl RunningStore {
         let reporting = RegionsContext::new(reporting, Arc::default());
         let shares = Shares::from_budget(MEMORY_BYTES);
         let memories = (&shares, MemoryMonitor::new(&shares));
-        let calls = Calls::new(platform.clone(), &reporting, Stop::new(), memories);
+        let calls = Calls::new(
+            platform.clone(),
+            &reporting,
+            Stop::new(),
+            memories,
+            BacklogRule::STANDARD,
+        );
         let mut options = context
             .units
             .map_or_else(UnitOptions::default, UnitSettings::options);

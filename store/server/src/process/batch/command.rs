@@ -12,7 +12,6 @@ use tonic::{Code, Status};
 use crate::process::services::Services;
 use crate::serve::admission::Overload;
 use crate::serve::call::{self, Call, Service};
-use crate::serve::deadline::latest_start;
 use crate::serve::{ErrorFields, ServeError};
 
 /// Maximum delay that an `Empty` call may request.
@@ -21,8 +20,9 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 /// The context of one call on a stream.
 pub(super) struct StreamCall {
     pub(super) services: Arc<Services>,
-    /// The time at which the call was received, if it waits behind a backlog.
-    pub(super) queued_at: Option<Duration>,
+    pub(super) received_at: Duration,
+    /// The stream's running calls when this one was started.
+    pub(super) calls_ahead: usize,
 }
 
 impl StreamCall {
@@ -94,7 +94,7 @@ impl StreamCall {
         Services: AsRef<C::Service>,
     {
         Box::pin(async move {
-            let response = match self.is_late(&call) {
+            let response = match self.is_overload(call.context()) {
                 true => ServeError::from(Overload::StreamBacklog)
                     .into_fields(call.key_view())
                     .map(C::Response::from),
@@ -106,11 +106,17 @@ impl StreamCall {
         })
     }
 
-    fn is_late(&self, call: &impl Call) -> bool {
-        self.queued_at.is_some_and(|at| {
-            let start_by = latest_start(at, at + call::timeout(call.context()));
-            start_by < self.services.calls().shared.platform.now()
-        })
+    fn is_overload(&self, context: Option<&kvrpcpb::Context>) -> bool {
+        let (shared, at) = (&self.services.calls().shared, self.received_at);
+        // Most calls need not read the clock.
+        shared.admission.backlog.is_backlog(self.calls_ahead) && {
+            let mut wait = shared
+                .admission
+                .backlog
+                .begin(at, at + call::timeout(context));
+            wait.observe(0, self.calls_ahead);
+            wait.is_overload(shared.platform.now())
+        }
     }
 }
 

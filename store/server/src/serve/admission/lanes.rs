@@ -9,11 +9,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::serve::Calls;
-use crate::serve::admission::Overload;
-
-/// Number of calls that must wait together, or must have gone first, for a wait to count as overload and not
-/// as a stall.
-pub(crate) const BACKLOG_MIN: usize = 16;
+use crate::serve::admission::{Overload, Wait};
 
 /// A kind of heavy call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,21 +52,24 @@ impl Lanes {
         self.0[lane as usize].count
     }
 
-    /// Waits for a slot until `timeout` resolves.
+    /// Waits for a slot until `timeout` resolves, which it does when the call is late.
     async fn acquire(
         &self,
         lane: Lane,
+        mut wait: Wait,
         timeout: impl Future<Output = ()>,
     ) -> Result<Slot, Overload> {
         let slots = &self.0[lane as usize];
         let waiting = Arc::clone(&slots.waiting);
-        let has_backlog = || Arc::strong_count(&waiting) > BACKLOG_MIN;
-        // Otherwise the last calls of an overload would be retried until all of them have run.
-        let had_backlog = has_backlog();
+        let others = || Arc::strong_count(&waiting) - 2;
+        wait.observe(0, others());
         tokio::select! {
             biased;
             slot = Arc::clone(&slots.free).acquire_owned() => Ok(slot.expect("a lane is never closed")),
-            () = timeout => Err(if had_backlog || has_backlog() { Overload::Backlog } else { Overload::NoSlot }),
+            () = timeout => {
+                wait.observe(0, others());
+                Err(if wait.is_overload(wait.start_by) { Overload::Backlog } else { Overload::NoSlot })
+            }
         }
     }
 }
@@ -80,7 +79,11 @@ impl Calls {
     pub(crate) async fn acquire_slot(&self, lane: Lane, until: Duration) -> Result<Slot, Overload> {
         let platform = &self.shared.platform;
         let timeout = async { platform.sleep(until.saturating_sub(platform.now())).await };
-        self.shared.admission.lanes.acquire(lane, timeout).await
+        let admission = &self.shared.admission;
+        admission
+            .lanes
+            .acquire(lane, admission.backlog.wait_until(until), timeout)
+            .await
     }
 }
 
@@ -92,14 +95,18 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
+    use crate::serve::admission::BacklogRule;
 
     #[test]
     fn a_call_is_refused_as_overload_only_if_it_met_a_backlog() {
         let (lanes, (expire, expired)) = (Lanes::new(1), oneshot::channel::<()>());
-        let _slot = lanes.acquire(Lane::Scans, pending()).now_or_never();
-        let mut backlog =
-            Vec::from_iter((0..BACKLOG_MIN).map(|_| lanes.acquire(Lane::Scans, pending()).boxed()));
-        backlog.push(lanes.acquire(Lane::Scans, expired.map(drop)).boxed());
+        let wait = BacklogRule::STANDARD.wait_until(Duration::ZERO);
+        let _slot = lanes.acquire(Lane::Scans, wait, pending()).now_or_never();
+        let mut backlog = Vec::from_iter(
+            (0..BacklogRule::STANDARD.0)
+                .map(|_| lanes.acquire(Lane::Scans, wait, pending()).boxed()),
+        );
+        backlog.push(lanes.acquire(Lane::Scans, wait, expired.map(drop)).boxed());
         assert!(backlog.iter_mut().all(|it| it.now_or_never().is_none()));
 
         let last = backlog.pop().expect("it was pushed");
@@ -108,7 +115,7 @@ mod tests {
             last.now_or_never().and_then(Result::err),
             Some(Overload::Backlog)
         );
-        let alone = lanes.acquire(Lane::Scans, ready(()));
+        let alone = lanes.acquire(Lane::Scans, wait, ready(()));
         assert_eq!(
             alone.now_or_never().and_then(Result::err),
             Some(Overload::NoSlot)

@@ -16,7 +16,10 @@ fn admission() -> (TempDir, Admission) {
     let dir = tempfile::tempdir().expect("a directory");
     let lsm = Lsm::open(OsEnv::shared(), dir.path(), LsmOptions::default()).expect("a tree");
     let memory = MemoryMonitor::new(&Shares::from_budget(BUDGET));
-    (dir, Admission::new(lsm, memory, Lanes::new(1)))
+    (
+        dir,
+        Admission::new(lsm, memory, Lanes::new(1), BacklogRule::STANDARD),
+    )
 }
 
 /// Offers a command whose timers expire at once.

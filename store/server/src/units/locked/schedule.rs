@@ -16,8 +16,7 @@ use parking_lot::Mutex;
 use tinykv_types::call::Call;
 
 use crate::raw::locks::KEYS_MAX;
-use crate::serve::admission::Overload;
-use crate::serve::admission::lanes::BACKLOG_MIN;
+use crate::serve::admission::{BacklogRule, Overload, Wait};
 use crate::serve::blocked::RESPONSE_MARGIN;
 use crate::units::budget::BudgetClass;
 use crate::units::queue::{CALLS_MAX, HomeRegion, Job, WAITING_MAX};
@@ -40,6 +39,7 @@ pub(crate) struct Schedule {
     regions: Mutex<BTreeMap<HomeRegion, RegionQueue>>,
     /// Maximum number of a region's running groups that may be long.
     long_max: usize,
+    backlog: BacklogRule,
 }
 
 /// The expected cost of a call.
@@ -56,20 +56,9 @@ pub(super) enum Cost {
 pub(crate) enum Arrival {
     New,
     /// The call's group had no time left for it. Its wait counts from its first arrival.
-    Postponed(Ticket),
+    Postponed(Wait),
     /// The call was too long for its group. It goes first, because finding that out took a transaction.
     Promoted,
-}
-
-/// The start of a call's wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ticket {
-    /// See [`Job::start_by`].
-    pub(super) start_by: Duration,
-    /// The value of [`RegionQueue::finished_for`] at the call's arrival.
-    finished_before: usize,
-    /// Whether the call may be long, and arrived behind a backlog of such calls.
-    met_backlog: bool,
 }
 
 /// The calls of one transaction.
@@ -80,7 +69,6 @@ pub(super) struct Group {
     pub(super) keys: Arc<BTreeSet<Bytes>>,
     /// The cost of the call that began the group. A long call is alone in its group.
     cost: Cost,
-    ticket: Ticket,
     /// See [`Arrival::Promoted`].
     pub(super) is_promoted: bool,
 }
@@ -112,21 +100,22 @@ impl Group {
 
 impl Schedule {
     /// Creates the schedule of a store that has this many slots for long calls.
-    pub(crate) fn new(long_slots: usize) -> Schedule {
+    pub(crate) fn new(long_slots: usize, backlog: BacklogRule) -> Schedule {
         Schedule {
             regions: Mutex::default(),
             long_max: 2 * long_slots,
+            backlog,
         }
     }
 
-    /// Adds a call, and returns its ticket and the groups to start.
+    /// Adds a call, and returns its wait and the groups to start.
     pub(super) fn push(
         &self,
         mut job: Job,
         keys: BTreeSet<Bytes>,
         cost: Cost,
         arrival: Arrival,
-    ) -> Result<(Ticket, Vec<Group>), Overload> {
+    ) -> Result<(Wait, Vec<Group>), Overload> {
         let mut lanes = self.regions.lock();
         let running_max = running_max(lanes.len());
         let lane = lanes.entry(job.home()).or_default();
@@ -134,58 +123,67 @@ impl Schedule {
         if position >= WAITING_MAX {
             return Err(Overload::NoTurn);
         }
-        let mut ticket = Ticket {
-            start_by: job.start_by,
-            finished_before: lane.finished_for(cost),
-            met_backlog: cost != Cost::Quick && lane.has_long_backlog(BACKLOG_MIN, self.long_max),
-        };
         match arrival {
             Arrival::New => {}
-            Arrival::Postponed(first) => {
-                ticket.start_by = first.start_by;
-                // A queue that was empty meanwhile counts from 0 again.
-                ticket.finished_before = ticket.finished_before.min(first.finished_before);
-                ticket.met_backlog |= first.met_backlog;
-            }
+            Arrival::Postponed(first) => job.wait = first,
             Arrival::Promoted => {
-                ticket.start_by = job.to.deadline.saturating_sub(RESPONSE_MARGIN);
+                job.wait.start_by = job.to.deadline.saturating_sub(RESPONSE_MARGIN);
                 position = lane.waiting.partition_point(|it| it.is_promoted);
             }
         }
-        job.start_by = ticket.start_by;
+        let waiting = if cost == Cost::Quick {
+            0
+        } else {
+            self.waiting_long(lane)
+        };
+        job.wait.observe(lane.finished_for(cost), waiting);
+        let wait = job.wait;
         let group = Group {
             home: job.home(),
             jobs: vec![job],
             keys: Arc::new(keys),
             cost,
-            ticket,
             is_promoted: arrival == Arrival::Promoted,
         };
         lane.waiting.insert(position, group);
-        Ok((
-            ticket,
-            lane.start_from(position, running_max, self.long_max),
-        ))
+        Ok((wait, lane.start_from(position, running_max, self.long_max)))
     }
 
-    /// Removes a call that is still waiting, if it met a backlog, or if at least `backlog` other groups have
-    /// finished since its arrival or are long and wait too. Returns whether it was removed.
-    pub(super) fn withdraw(&self, home: HomeRegion, call: &Arc<Call>, backlog: usize) -> bool {
+    /// Removes a call that is still waiting, and returns its refusal, if it is late behind a backlog or its
+    /// request is about to end. A timely refusal is definite, whereas a timeout leaves a write in doubt.
+    pub(super) fn withdraw(
+        &self,
+        home: HomeRegion,
+        call: &Arc<Call>,
+        now: Duration,
+    ) -> Option<Overload> {
         let mut lanes = self.regions.lock();
-        let Some(lane) = lanes.get_mut(&home) else {
-            return false;
-        };
+        let lane = lanes.get_mut(&home)?;
         let is_call = |it: &Group| Arc::ptr_eq(&it.jobs[0].call, call);
-        let Some(position) = lane.waiting.iter().position(is_call) else {
-            return false;
+        let position = lane.waiting.iter().position(is_call)?;
+        let Group { cost, jobs, .. } = &lane.waiting[position];
+        let mut wait = jobs[0].wait;
+        wait.observe(lane.finished_for(*cost), self.waiting_long(lane));
+        let refusal = if wait.is_overload(now) {
+            Overload::Backlog
+        } else if jobs[0].to.deadline <= now + RESPONSE_MARGIN {
+            Overload::NoTurn
+        } else {
+            return None;
         };
-        let Group { cost, ticket, .. } = lane.waiting[position];
-        let missing = backlog.saturating_sub(lane.finished_for(cost) - ticket.finished_before);
-        let is_due = ticket.met_backlog || lane.has_long_backlog(missing, self.long_max);
-        if is_due {
-            lane.waiting.remove(position);
-        }
-        is_due
+        lane.waiting.remove(position);
+        Some(refusal)
+    }
+
+    /// Counts the waiting calls that are long, or may be long and wait for `long_max`, up to a backlog.
+    fn waiting_long(&self, lane: &RegionQueue) -> usize {
+        let is_full = lane.running_long >= self.long_max;
+        let counts = |it: &&Group| it.cost == Cost::Long || (it.cost == Cost::MaybeLong && is_full);
+        lane.waiting
+            .iter()
+            .filter(counts)
+            .take(self.backlog.0)
+            .count()
     }
 
     /// Adds the calls that wait only for this running group, or only for room, to it. Late calls go last,
@@ -195,7 +193,7 @@ impl Schedule {
         let running_max = running_max(lanes.len());
         let lane = lanes.entry(group.home).or_default();
         // Their keys would be locked in vain, and they could not be refused meanwhile.
-        if group.cost == Cost::MaybeLong && lane.has_long_backlog(BACKLOG_MIN, self.long_max) {
+        if group.cost == Cost::MaybeLong && self.backlog.is_backlog(self.waiting_long(lane)) {
             return;
         }
         let RegionQueue {
@@ -228,7 +226,7 @@ impl Schedule {
         let candidates = waiting.len().min(CANDIDATES_MAX);
         waiting.extract_if(..candidates, absorb).for_each(drop);
         running.push(Arc::clone(&group.keys));
-        group.jobs.sort_by_key(|job| job.start_by < now);
+        group.jobs.sort_by_key(|job| job.wait.start_by < now);
     }
 
     /// Removes a group that has released its locks, and returns the groups to start.
@@ -261,13 +259,6 @@ impl RegionQueue {
             Cost::Quick => self.finished,
             Cost::MaybeLong | Cost::Long => self.finished_long,
         }
-    }
-
-    /// Returns whether `count` waiting calls are long, or may be long and wait for `long_max`.
-    fn has_long_backlog(&self, count: usize, long_max: usize) -> bool {
-        let is_full = self.running_long >= long_max;
-        let counts = |it: &&Group| it.cost == Cost::Long || (it.cost == Cost::MaybeLong && is_full);
-        self.waiting.iter().filter(counts).take(count).count() == count
     }
 
     /// Starts the waiting groups from `position` on whose keys are free. None may overtake the oldest

@@ -1,13 +1,17 @@
 use super::*;
 use crate::serve::call::Destination;
 
+const RULE: BacklogRule = BacklogRule::STANDARD;
+const BACKLOG_MIN: usize = RULE.0;
+const LATE: Duration = Duration::from_secs(1);
+
 /// Adds a call with one key.
 fn arrive(
     schedule: &Schedule,
     call: &Arc<Call>,
     key: usize,
     arrival: Arrival,
-) -> (Ticket, Vec<Group>) {
+) -> (Wait, Vec<Group>) {
     arrive_with(schedule, call, key, Cost::Quick, arrival)
 }
 
@@ -17,9 +21,9 @@ fn arrive_with(
     key: usize,
     cost: Cost,
     arrival: Arrival,
-) -> (Ticket, Vec<Group>) {
+) -> (Wait, Vec<Group>) {
     let to = Destination::new(None, "", Duration::from_secs(2)).expect("a destination");
-    let (job, _) = Job::new(to, call, Duration::ZERO);
+    let (job, _) = Job::new(to, call, RULE.begin(Duration::ZERO, to.deadline));
     let keys = BTreeSet::from([key.to_string().into()]);
     schedule.push(job, keys, cost, arrival).expect("room")
 }
@@ -32,7 +36,7 @@ fn push(schedule: &Schedule, keys: impl Iterator<Item = usize>) -> Vec<Group> {
 
 #[test]
 fn promoted_calls_start_in_order_before_the_backlog() {
-    let schedule = Schedule::new(2);
+    let schedule = Schedule::new(2, RULE);
     let mut running = push(&schedule, [7; 10].into_iter()).remove(0);
     let promoted = [Arc::default(), Arc::default()];
     for call in &promoted {
@@ -46,26 +50,26 @@ fn promoted_calls_start_in_order_before_the_backlog() {
 
 #[test]
 fn the_backlog_of_a_postponed_call_counts_from_its_first_arrival() {
-    let (schedule, call) = (Schedule::new(2), Arc::default());
-    let (ticket, mut running) = arrive(&schedule, &call, 7, Arrival::New);
-    push(&schedule, [7; 10].into_iter());
-    for _ in 0..3 {
-        running = schedule.finish(&running[0], false);
+    for (finished, refusal) in [
+        (BACKLOG_MIN - 1, None),
+        (BACKLOG_MIN, Some(Overload::Backlog)),
+    ] {
+        let (schedule, call) = (Schedule::new(2, RULE), Arc::default());
+        let (wait, mut running) = arrive(&schedule, &call, 7, Arrival::New);
+        push(&schedule, [7; 2 * BACKLOG_MIN].into_iter());
+        for _ in 0..finished {
+            running = schedule.finish(&running[0], false);
+        }
+        arrive(&schedule, &call, 7, Arrival::Postponed(wait));
+        assert_eq!(schedule.withdraw(running[0].home, &call, LATE), refusal);
     }
-    arrive(&schedule, &call, 7, Arrival::Postponed(ticket));
-    assert!(!schedule.withdraw(running[0].home, &call, 4));
-    assert!(schedule.withdraw(running[0].home, &call, 3));
 }
 
 #[test]
 fn a_late_call_goes_last_in_its_group() {
-    let (schedule, late) = (Schedule::new(2), Arc::default());
-    let ticket = Ticket {
-        start_by: Duration::ZERO,
-        finished_before: 0,
-        met_backlog: false,
-    };
-    let (_, mut running) = arrive(&schedule, &late, 7, Arrival::Postponed(ticket));
+    let (schedule, late) = (Schedule::new(2, RULE), Arc::default());
+    let wait = RULE.wait_until(Duration::ZERO);
+    let (_, mut running) = arrive(&schedule, &late, 7, Arrival::Postponed(wait));
     push(&schedule, [7; 2].into_iter());
     schedule.absorb_waiting(&mut running[0], Duration::from_millis(1));
     let is_late = running[0]
@@ -77,7 +81,7 @@ fn a_late_call_goes_last_in_its_group() {
 
 #[test]
 fn a_backlog_of_unrelated_calls_shares_transactions_until_one_fails() {
-    let schedule = Schedule::new(2);
+    let schedule = Schedule::new(2, RULE);
     let mut running = push(&schedule, 0..200);
     assert_eq!(running.len(), RUNNING_MAX);
     schedule.absorb_waiting(&mut running[0], Duration::ZERO);
@@ -107,14 +111,14 @@ fn push_with(
 #[test]
 fn few_calls_that_may_be_long_run_at_once_and_quick_ones_pass_them() {
     for cost in [Cost::MaybeLong, Cost::Long] {
-        let schedule = Schedule::new(2);
+        let schedule = Schedule::new(2, RULE);
         let (calls, running) = push_with(&schedule, 0..10, cost);
         assert_eq!(running.len(), 4);
         for key in 100..200 {
             let quick = push(&schedule, [key].into_iter()).remove(0);
             assert!(schedule.finish(&quick, false).is_empty());
         }
-        assert!(!schedule.withdraw(running[0].home, &calls[9], BACKLOG_MIN));
+        assert_eq!(schedule.withdraw(running[0].home, &calls[9], LATE), None);
         assert_eq!(schedule.finish(&running[0], false).len(), 1);
     }
 }
@@ -122,10 +126,13 @@ fn few_calls_that_may_be_long_run_at_once_and_quick_ones_pass_them() {
 #[test]
 fn the_last_calls_of_a_long_backlog_are_refused_too() {
     for cost in [Cost::MaybeLong, Cost::Long] {
-        let schedule = Schedule::new(2);
+        let schedule = Schedule::new(2, RULE);
         let (calls, running) = push_with(&schedule, 0..4 + 2 * BACKLOG_MIN, cost);
         for call in &calls[4..] {
-            assert!(schedule.withdraw(running[0].home, call, BACKLOG_MIN));
+            assert_eq!(
+                schedule.withdraw(running[0].home, call, LATE),
+                Some(Overload::Backlog)
+            );
         }
     }
 }
@@ -133,7 +140,7 @@ fn the_last_calls_of_a_long_backlog_are_refused_too() {
 #[test]
 fn calls_that_may_be_long_share_a_group_only_without_a_backlog() {
     for (waiting, shared) in [(BACKLOG_MIN - 1, BACKLOG_MIN), (BACKLOG_MIN, 1)] {
-        let schedule = Schedule::new(2);
+        let schedule = Schedule::new(2, RULE);
         let keys = (0..4).chain(vec![0; waiting]);
         let (_, mut running) = push_with(&schedule, keys, Cost::MaybeLong);
         schedule.absorb_waiting(&mut running[0], Duration::ZERO);
@@ -143,8 +150,12 @@ fn calls_that_may_be_long_share_a_group_only_without_a_backlog() {
 
 #[test]
 fn calls_behind_one_similar_long_call_are_no_backlog() {
-    let schedule = Schedule::new(2);
+    let schedule = Schedule::new(2, RULE);
     let (_, running) = push_with(&schedule, 7..8, Cost::Long);
     let (calls, _) = push_with(&schedule, [7; 100].into_iter(), Cost::MaybeLong);
-    assert!(!schedule.withdraw(running[0].home, &calls[99], BACKLOG_MIN));
+    assert_eq!(schedule.withdraw(running[0].home, &calls[99], LATE), None);
+    assert_eq!(
+        schedule.withdraw(running[0].home, &calls[99], 2 * LATE),
+        Some(Overload::NoTurn)
+    );
 }
