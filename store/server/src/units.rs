@@ -7,13 +7,14 @@
 //!
 //! `at_once` is the shortcut for short reads. `budget` limits each unit, and `costs` remembers the heavy ones.
 //! `wait` and `waiters` serve blocked clients, and `garbage` removes the pages of deleted collections.
-//! `drafts` builds the long collections of imports and restores.
+//! `drafts` builds the long collections of imports and restores. `escalation` chooses how each attempt runs.
 
 mod at_once;
 mod batch;
 mod budget;
 mod costs;
 mod drafts;
+mod escalation;
 mod fetch;
 pub(crate) mod garbage;
 mod locked;
@@ -31,7 +32,6 @@ use bytes::Bytes;
 use tinykv_keys::cluster_version::{PROGRESS_FROM, UNITS_FROM};
 use tinykv_lua::Scripts;
 use tinykv_machine::limits::RequestError;
-use tinykv_machine::probe;
 use tinykv_machine::space::Space;
 use tinykv_process::security::Session;
 use tinykv_proto::store::{RawUnitsRequest, RawUnitsResponse};
@@ -52,12 +52,10 @@ use crate::serve::routing::{RegionError, Target};
 use crate::serve::{Calls, ServeError};
 use batch::{Outcome, Step};
 use budget::BudgetClass;
+use escalation::{Attempt, Escalation};
 
 pub use budget::UnitLimits;
 pub use recordings::Recordings;
-
-/// Number of conflicts and foreign locks after which a call takes locks itself, and so cannot starve.
-const CONFLICTS_MAX: u32 = 3;
 
 /// The settings of a store's units.
 #[derive(Debug)]
@@ -236,42 +234,39 @@ impl UnitService {
         let (platform, costs, only_reads) =
             (&self.shared.platform, &self.state.costs, !call.may_write());
         // A turn finds the receipt of a repeated call at once.
-        let mut pace = if call.is_repeated {
+        let class = if call.is_repeated {
             BudgetClass::Inline
         } else {
             costs.class_of(&call, platform.now())
         };
-        let (mut setbacks, mut needs_locks) = (
-            0,
-            pace == BudgetClass::Long && !only_reads && !call.may_move,
-        );
+        let mut needs = if only_reads {
+            Escalation::for_read(class)
+        } else {
+            Escalation::for_write(class)
+        };
+        needs.needs_locks &= !call.may_move;
         let (mut keys, mut arrival) = (Vec::new(), locked::Arrival::New);
         while platform.now() < to.deadline {
-            // A call that leaves the stream only after an attempt under locks loses its promotion.
-            let is_long = pace == BudgetClass::Long
-                || (only_reads && pace == BudgetClass::Quick)
-                || (needs_locks && costs.may_be_long(&call, platform.now()));
-            if self.shares_stream && is_long {
+            if self.shares_stream && needs.is_long(|| costs.may_be_long(&call, platform.now())) {
                 return Ok(Response::TooLongForStream.encode());
             }
             let Outcome {
                 step,
                 touched,
                 is_heavy,
-            } = if needs_locks {
-                pace = pace.max(BudgetClass::Quick);
-                Box::pin(self.run_locked(to, &call, &keys, pace, &mut arrival)).await?
-            } else if only_reads && (setbacks == 0 || pace == BudgetClass::Long) {
-                Box::pin(self.run_alone(&to, &call, pace)).await?
-            } else {
-                pace = BudgetClass::Quick;
-                self.enqueue(to, &call).await?
+            } = match needs.next_attempt() {
+                Attempt::Locked => {
+                    Box::pin(self.run_locked(to, &call, &keys, needs.class, &mut arrival)).await?
+                }
+                Attempt::Alone => Box::pin(self.run_alone(&to, &call, needs.class)).await?,
+                Attempt::Queued => self.enqueue(to, &call).await?,
             };
             keys.extend(touched);
-            self.maybe_require_leader(&mut to, &step, pace)?;
+            self.maybe_require_leader(&mut to, &step, needs.class)?;
             if is_heavy && !only_reads {
                 costs.record(&call, BudgetClass::Quick, platform.now());
             }
+            needs.on_step(&step);
             match step {
                 Step::Answer(response) => {
                     self.record_attempt(&call, &response);
@@ -284,31 +279,20 @@ impl UnitService {
                 Step::Unreadable(error) => return Err(error.into()),
                 Step::NeedsTime => return Err(time_unknown()),
                 Step::NeedsSpace => return Err(self.no_space(&to.target).into()),
-                Step::Later | Step::NeedsMemory => {}
-                Step::Conflict => setbacks += 1,
-                Step::TooLong => {
-                    needs_locks |= !only_reads || pace == BudgetClass::Long;
-                    pace = pace.next();
-                    costs.record(&call, pace, platform.now());
-                }
+                Step::TooLong => costs.record(&call, needs.class, platform.now()),
                 Step::NeedsLocks
                     if call.may_move
                         && let Some(first) = keys.first() =>
                 {
                     return Ok(Response::Moved(first.clone()).encode());
                 }
-                Step::NeedsLocks => needs_locks = true,
+                Step::NeedsLocks | Step::Conflict | Step::Later | Step::NeedsMemory => {}
                 Step::Blocked(_) if self.declares_other_region(&to, &call.units[0])? => {
-                    needs_locks = true
+                    needs.needs_locks = true
                 }
                 Step::Blocked(blocker) => {
-                    setbacks += 1;
                     Box::pin(self.wait_for_release(&to, &blocker)).await?;
                 }
-            }
-            if setbacks >= CONFLICTS_MAX && !needs_locks {
-                probe::hit("unit_locks_after_setbacks");
-                needs_locks = true;
             }
         }
         Err(Overload::NoTurn.into())
