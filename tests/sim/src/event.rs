@@ -223,6 +223,8 @@ pub(super) struct Context {
     pub(super) relayed_calls: Vec<RelayedCall>,
     /// The stores' settings, if the seed runs units.
     pub(super) units: Option<UnitSettings>,
+    /// Whether the stores run short of memory, and take few calls for a backlog.
+    pub(super) has_tight_limits: bool,
     /// The watchers, if the seed has any.
     pub(super) feeds: Option<Arc<Feeds>>,
 }
@@ -246,6 +248,7 @@ impl Context {
             hellos: HelloCache::default(),
             relayed_calls: Vec::new(),
             units: None,
+            has_tight_limits: false,
             feeds: None,
             backups: tinykv_backup::Location::in_memory(),
             identities: Identities::default(),

@@ -4,6 +4,7 @@
 mod calls;
 mod gc;
 mod link;
+mod overload;
 mod platform;
 mod running;
 mod space;

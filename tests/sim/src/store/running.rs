@@ -37,6 +37,7 @@ use super::super::runtime::{Runtime, Syscalls, set_clocks};
 use super::super::units::UnitSettings;
 use super::FIRST_STORE;
 use super::link::Link;
+use super::overload::{TIGHT_BACKLOG, exhaust_memory};
 use super::platform::{Condition, SimPlatform};
 
 /// The store's intervals, all shorter than in a real process.
@@ -120,19 +121,22 @@ impl RunningStore {
         };
         let reporting = RegionsContext::new(reporting, Arc::default());
         let shares = Shares::from_budget(MEMORY_BYTES);
-        let memories = (&shares, MemoryMonitor::new(&shares));
-        let calls = Calls::new(
-            platform.clone(),
-            &reporting,
-            Stop::new(),
-            memories,
-            BacklogRule::STANDARD,
-        );
+        let memory = MemoryMonitor::new(&shares);
+        let memories = (&shares, memory.clone());
+        let backlog = if context.has_tight_limits {
+            TIGHT_BACKLOG
+        } else {
+            BacklogRule::STANDARD
+        };
+        let calls = Calls::new(platform.clone(), &reporting, Stop::new(), memories, backlog);
         let mut options = context
             .units
             .map_or_else(UnitOptions::default, UnitSettings::options);
         options.recordings = Arc::clone(&running.recordings);
         let mut runtime = Runtime::new(syscalls);
+        if context.has_tight_limits {
+            runtime.spawn(exhaust_memory(Arc::clone(&platform), memory));
+        }
         if host.computer.may_rot {
             runtime.spawn(verification::run(reporting.clone(), VERIFICATION));
         }

@@ -125,7 +125,8 @@ impl World {
             safety_until: BOOTSTRAP_TIMEOUT,
             healed: None,
         };
-        let world = if has_units { world.with_units() } else { world };
+        let mut world = if has_units { world.with_units() } else { world };
+        world.context.has_tight_limits = focus::has_tight_limits(seed);
         world
             .with_feeds(seed)
             .with_replica_reads(seed)

@@ -57,6 +57,11 @@ pub(super) fn reads_at_followers(seed: u64) -> bool {
     seed % 4 == 1 || seed % SEEDS_PER_FOCUS == 5
 }
 
+/// Returns whether the seed's stores are overloaded.
+pub(super) fn has_tight_limits(seed: u64) -> bool {
+    matches!(seed % 100, 7 | 33 | 53 | 67)
+}
+
 /// Returns whether the seed wipes volumes. Such a run is long, so the gate has few.
 fn has_wipes(seed: u64) -> bool {
     seed % if seed < GATE_SEEDS { 500 } else { 100 } == 94
