@@ -109,7 +109,7 @@ impl RawClient {
         let route = self.driver.locate(point.clone(), deadline).await?;
         // Try the single-region call first: older stores support no other.
         if route.bounds().contains(last) {
-            match self.transact(steps.clone()).await {
+            match self.transact_until(steps.clone(), deadline).await {
                 Err(StepsError::Apart(_)) => {}
                 ended => return ended,
             }
@@ -134,11 +134,18 @@ impl RawClient {
     /// encoded outcome.
     #[doc(hidden)]
     pub async fn transact(&self, steps: EncodedSteps) -> Result<Bytes, StepsError> {
+        self.transact_until(steps, self.deadline()).await
+    }
+
+    async fn transact_until(
+        &self,
+        steps: EncodedSteps,
+        deadline: Duration,
+    ) -> Result<Bytes, StepsError> {
         let Some(first) = steps.keys.first() else {
             return Err(Error::bad_request("a transaction must name at least one key").into());
         };
         let point = Point::At(steps.routing_key(first));
-        let deadline = self.deadline();
         let mut is_fresh = false;
         loop {
             let mut apart = None;
