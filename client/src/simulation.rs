@@ -1,8 +1,9 @@
-//! Lets the simulator run [`TransactionClient`](crate::TransactionClient) and watches in virtual time.
+//! Lets the simulator run both clients and their watches in virtual time.
 //!
 //! A [`Host`] replaces the clock, the runtime, the connections and placement. Routing, retries, lock
 //! resolution and all forms of commit are the code that programs run.
 
+use std::any::Any;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +35,14 @@ pub trait Host: Debug + Send + Sync {
         target: &'a Target,
         request: Request,
     ) -> BoxFuture<'a, Result<Response, Failure>>;
+    /// Like `send`, for a request message that no stream can carry. Returns its response message.
+    fn send_unary<'a>(
+        &'a self,
+        _target: &'a Target,
+        _request: Box<dyn Any + Send>,
+    ) -> BoxFuture<'a, Result<Box<dyn Any + Send>, Failure>> {
+        panic!("this host supports only the calls of batch streams")
+    }
     /// Like `send`, for a read of a change feed. The target's timeout includes the read's wait.
     fn read_feed<'a>(
         &'a self,
@@ -48,7 +57,7 @@ pub fn transaction_client(host: Arc<dyn Host>, seed: u64, limit: Duration) -> Tr
     TransactionClient::simulated(host, seed, limit)
 }
 
-/// Like [`transaction_client`], for raw keys. It supports watches and the calls of batch streams.
+/// Like [`transaction_client`], for raw keys.
 pub fn raw_client(host: Arc<dyn Host>, seed: u64, limit: Duration) -> RawClient {
     RawClient::simulated(host, seed, limit)
 }

@@ -464,7 +464,15 @@ impl Driver {
 
     fn look_up<'a>(&'a self, point: &'a Point, timeout: Duration) -> Lookup<'a, Route> {
         if let Some(host) = &self.host {
-            return host.locate(point);
+            return Box::pin(async move {
+                tokio::select! {
+                    biased;
+                    located = host.locate(point) => located,
+                    () = host.sleep_until(host.now() + timeout) => Err(LookupFailure::Unreachable {
+                        cause: "no answer in time".to_owned(),
+                    }),
+                }
+            });
         }
         let deadline = self.lookup_deadline(timeout);
         Box::pin(async move {

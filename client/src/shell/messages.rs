@@ -188,7 +188,14 @@ impl<R: Rpc> Messages for MessagesOf<'_, R> {
         host: &'a dyn Host,
         target: &'a Target,
     ) -> BoxFuture<'a, Result<(), Failure>> {
-        simulate_command(self, host, target)
+        if let Some(command) = self.take_command() {
+            return simulate_command(self, host.send(target, command));
+        }
+        let request = self.request.take().expect("it is prepared first");
+        let sent = host.send_unary(target, Box::new(request));
+        Box::pin(sent.map(|it| {
+            self.store_response(*it?.downcast().expect("the type of its request's response"))
+        }))
     }
 }
 
@@ -214,11 +221,7 @@ pub(super) fn send_unary<R: Rpc>(
 
 fn simulate_command<'a>(
     messages: &'a mut dyn Messages,
-    host: &'a dyn Host,
-    target: &'a Target,
+    sent: BoxFuture<'a, Result<Answer, Failure>>,
 ) -> BoxFuture<'a, Result<(), Failure>> {
-    let request = messages
-        .take_command()
-        .expect("simulated requests fit a stream");
-    Box::pin(async move { messages.on_command_answered(host.send(target, request).await?) })
+    Box::pin(sent.map(|answer| messages.on_command_answered(answer?)))
 }

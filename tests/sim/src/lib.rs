@@ -25,7 +25,7 @@
 //! In seeds without members, the simulator does placement's work, more aggressively than any
 //! administrator, and clients get their routes directly from the simulator.
 //!
-//! Clients run the cores of `tinykv-client` and exchange wire protocol messages with the stores.
+//! Clients run the shipped `RawClient`, and exchange wire protocol messages with the stores.
 //! Their requests come from one of two independent workload generators. MVCC transactions also run
 //! through the whole `TransactionClient`. Some seeds run Redis's commands, transactions and scripts
 //! instead, from the sender's `Attempts` to Lua and the collections. The Redis port is not simulated.

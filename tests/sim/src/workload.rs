@@ -58,6 +58,15 @@ impl ClientOperation {
         }
     }
 
+    pub(super) fn writes(&self) -> bool {
+        match self {
+            ClientOperation::One { action, .. } => *action != Action::Get,
+            ClientOperation::Together(actions) => actions.values().any(|it| *it != Action::Get),
+            ClientOperation::Scan { .. } | ClientOperation::BatchGet(_) => false,
+            ClientOperation::BatchPut(_) | ClientOperation::Remove { .. } => true,
+        }
+    }
+
     pub(super) fn scan_all() -> ClientOperation {
         ClientOperation::Scan {
             from: String::new(),

@@ -44,6 +44,12 @@ impl Driver {
     /// Records the round trips of open connections, and opens the others in the background. Waits for the
     /// first of those only if the route has no measured store.
     async fn measure(&self, route: &Route, stores: Vec<StoreId>, until: Duration) {
+        if self.host.is_some() {
+            // All simulated stores are equally near.
+            return stores
+                .into_iter()
+                .for_each(|it| self.distances.lock().on_measured(it, Duration::ZERO));
+        }
         let addresses = join_all(stores.iter().map(|it| self.cached_address(*it, until))).await;
         let mut opening = Vec::new();
         for (store, address) in stores.into_iter().zip(addresses) {

@@ -1,6 +1,8 @@
 //! Messages between clients and stores. Each is a wire protocol message, encoded and decoded on
 //! every hop, with a mark that identifies its client and call.
 
+use std::any::Any;
+
 use bytes::Bytes;
 use prost::Message;
 use tinykv_client::retry::{Access, Failure};
@@ -22,14 +24,14 @@ pub(crate) struct Packet {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AttemptId {
     pub(crate) client: usize,
-    /// Sequence number of the client's call. All attempts of a call request the same operation.
+    /// The id of the client's call. All attempts of a call request the same operation.
     pub(crate) call: u64,
     /// Sequence number of the client's attempt. Responses to earlier attempts are ignored.
     pub(crate) attempt: u64,
 }
 
 macro_rules! methods {
-    ($($name:ident: $request:ty => $told:expr),* $(,)?) => {
+    ($($name:ident: $request:ty),* $(,)?) => {
         /// The kind of a request.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Method {
@@ -87,18 +89,34 @@ macro_rules! methods {
             }
 
             /// Decodes a response and classifies it as the production client does.
-            pub(crate) fn verdict(self, bytes: &Bytes) -> Result<StoreResponse, Failure> {
+            pub(crate) fn verdict(self, bytes: &Bytes) -> Result<Box<dyn Any + Send>, Failure> {
                 match self {
                     $(Method::$name => {
                         let decoded = <$request as Ask>::Response::decode(bytes.clone());
                         let response = decoded.expect("what was encoded can be decoded");
-                        wire::verdict::<$request>(response).map($told)
+                        wire::verdict::<$request>(response).map(|it| Box::new(it) as _)
                     }),*
                 }
             }
         }
 
         impl Asked {
+            /// Copies a request message of any type.
+            pub(super) fn from_any(request: &dyn Any) -> Asked {
+                $(if let Some(request) = request.downcast_ref::<$request>() {
+                    return Asked::$name(request.clone());
+                })*
+                panic!("the simulator lacks the method of a request")
+            }
+
+            /// Returns the id that the shipped client has given to the request's call.
+            pub(super) fn call_id(&self) -> u64 {
+                let context = match self {
+                    $(Asked::$name(request) => call::Message::context(request)),*
+                };
+                context.map_or(0, |it| it.task_id)
+            }
+
             pub(super) fn method(&self) -> Method {
                 match self {
                     $(Asked::$name(_) => Method::$name),*
@@ -121,51 +139,36 @@ macro_rules! methods {
 }
 
 methods!(
-    Get: kvrpcpb::RawGetRequest => StoreResponse::Get,
-    Put: kvrpcpb::RawPutRequest => |_| StoreResponse::Done,
-    Delete: kvrpcpb::RawDeleteRequest => |_| StoreResponse::Done,
-    Swap: kvrpcpb::RawCasRequest => StoreResponse::Swap,
-    Append: store::RawAppendRequest => StoreResponse::Append,
-    Increment: store::RawIncrementRequest => StoreResponse::Increment,
-    Scan: kvrpcpb::RawScanRequest => StoreResponse::Scan,
-    BatchGet: kvrpcpb::RawBatchGetRequest => StoreResponse::BatchGet,
-    BatchPut: kvrpcpb::RawBatchPutRequest => |_| StoreResponse::Done,
-    DeleteRange: kvrpcpb::RawDeleteRangeRequest => StoreResponse::DeleteRange,
-    Together: store::RawWriteRequest => |it| StoreResponse::Together(it.outcome),
-    // The callers of these methods decode the responses themselves.
-    Locking: store::RawLockingRequest => |_| StoreResponse::Done,
-    Units: store::RawUnitsRequest => |_| StoreResponse::Done,
-    TransactionGet: kvrpcpb::GetRequest => |_| StoreResponse::Done,
-    TransactionScan: kvrpcpb::ScanRequest => |_| StoreResponse::Done,
-    Prewrite: kvrpcpb::PrewriteRequest => |_| StoreResponse::Done,
-    Commit: kvrpcpb::CommitRequest => |_| StoreResponse::Done,
-    CheckTxnStatus: kvrpcpb::CheckTxnStatusRequest => |_| StoreResponse::Done,
-    CheckSecondaries: kvrpcpb::CheckSecondaryLocksRequest => |_| StoreResponse::Done,
-    Heartbeat: kvrpcpb::TxnHeartBeatRequest => |_| StoreResponse::Done,
-    BatchRollback: kvrpcpb::BatchRollbackRequest => |_| StoreResponse::Done,
-    ScanLock: kvrpcpb::ScanLockRequest => |_| StoreResponse::Done,
-    PessimisticRollback: kvrpcpb::PessimisticRollbackRequest => |_| StoreResponse::Done,
-    PessimisticLock: kvrpcpb::PessimisticLockRequest => |_| StoreResponse::Done,
-    ResolveLock: kvrpcpb::ResolveLockRequest => |_| StoreResponse::Done,
-    Remove: store::RawRemoveRequest => |_| StoreResponse::Done,
-    Expire: store::RawExpireRequest => |_| StoreResponse::Done,
-    Destroy: kvrpcpb::DeleteRangeRequest => |_| StoreResponse::Done,
-    Feed: feed::ReadFeedRequest => |_| StoreResponse::Done,
-    Export: backup::ExportRegionRequest => |_| StoreResponse::Done,
-    Restore: backup::RestoreFileRequest => |_| StoreResponse::Done,
+    Get: kvrpcpb::RawGetRequest,
+    Put: kvrpcpb::RawPutRequest,
+    Delete: kvrpcpb::RawDeleteRequest,
+    Swap: kvrpcpb::RawCasRequest,
+    Append: store::RawAppendRequest,
+    Increment: store::RawIncrementRequest,
+    Scan: kvrpcpb::RawScanRequest,
+    BatchGet: kvrpcpb::RawBatchGetRequest,
+    BatchPut: kvrpcpb::RawBatchPutRequest,
+    DeleteRange: kvrpcpb::RawDeleteRangeRequest,
+    Together: store::RawWriteRequest,
+    Transact: store::RawTransactRequest,
+    Locking: store::RawLockingRequest,
+    Units: store::RawUnitsRequest,
+    TransactionGet: kvrpcpb::GetRequest,
+    TransactionScan: kvrpcpb::ScanRequest,
+    Prewrite: kvrpcpb::PrewriteRequest,
+    Commit: kvrpcpb::CommitRequest,
+    CheckTxnStatus: kvrpcpb::CheckTxnStatusRequest,
+    CheckSecondaries: kvrpcpb::CheckSecondaryLocksRequest,
+    Heartbeat: kvrpcpb::TxnHeartBeatRequest,
+    BatchRollback: kvrpcpb::BatchRollbackRequest,
+    ScanLock: kvrpcpb::ScanLockRequest,
+    PessimisticRollback: kvrpcpb::PessimisticRollbackRequest,
+    PessimisticLock: kvrpcpb::PessimisticLockRequest,
+    ResolveLock: kvrpcpb::ResolveLockRequest,
+    Remove: store::RawRemoveRequest,
+    Expire: store::RawExpireRequest,
+    Destroy: kvrpcpb::DeleteRangeRequest,
+    Feed: feed::ReadFeedRequest,
+    Export: backup::ExportRegionRequest,
+    Restore: backup::RestoreFileRequest,
 );
-
-/// A store's successful response.
-#[derive(Clone, Debug)]
-pub(crate) enum StoreResponse {
-    /// The request succeeded and returns no data.
-    Done,
-    Get(kvrpcpb::RawGetResponse),
-    Swap(kvrpcpb::RawCasResponse),
-    Append(store::RawAppendResponse),
-    Increment(store::RawIncrementResponse),
-    Scan(kvrpcpb::RawScanResponse),
-    BatchGet(kvrpcpb::RawBatchGetResponse),
-    DeleteRange(kvrpcpb::RawDeleteRangeResponse),
-    Together(Bytes),
-}

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tinykv_client::ReadFrom;
 use tinykv_client::retry::Call;
 use tinykv_client::routing::{Point, Routes};
 use tinykv_env::Prng;
@@ -18,26 +19,25 @@ impl ReplicaChoice {
         ReplicaChoice(Some(random))
     }
 
-    /// Returns a random bound on staleness.
-    pub(super) fn bound(&mut self) -> Duration {
-        let bound = self.0.as_mut().and_then(|it| it.pick(&BOUNDS_MS));
-        Duration::from_millis(bound.copied().unwrap_or(0))
+    /// Usually lets the nearest replica serve a read, with a random bound on staleness.
+    pub(super) fn read_from(&mut self) -> ReadFrom {
+        if let Some(random) = &mut self.0
+            && !random.chance(4)
+            && let Some(bound) = random.pick(&BOUNDS_MS)
+        {
+            return ReadFrom::NearestWithin(Duration::from_millis(*bound));
+        }
+        ReadFrom::Leader
     }
 
     /// Usually directs a read to one of the cached replicas of its region.
-    pub(crate) fn direct(
-        &mut self,
-        call: &mut Call,
-        routes: &Routes,
-        point: &Point,
-        bound: Duration,
-    ) {
+    pub(crate) fn direct(&mut self, call: &mut Call, routes: &Routes, point: &Point) {
         if let Some(random) = &mut self.0
             && !random.chance(4)
             && let Some(route) = routes.find(point)
             && let Some(peer) = random.pick(&route.peers)
         {
-            call.prefer_replica(peer.store, bound);
+            call.prefer_replica(peer.store, Duration::ZERO);
         }
     }
 }

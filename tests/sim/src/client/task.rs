@@ -1,352 +1,265 @@
-//! A client's task. The cores of the production client split it into calls to stores, and the
-//! results become operations for the checker.
+//! Runs one operation of the workload, and records it for the checker.
+//!
+//! The outcomes are those that the client returns to its caller. Each key takes its time span from the last
+//! request that covered it, and the keys of one request must take effect at one instant (C4).
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use tinykv_client::batch::{Parts, sort_and_deduplicate};
-use tinykv_client::range::{Pages, Removal, Scan, Visit};
-use tinykv_client::retry::Access;
-use tinykv_client::routing::{Point, Route};
-use tinykv_proto::kvrpcpb::{self, KvPair};
-use tinykv_proto::store;
+use tinykv_checker::{Action, Operation, Outcome};
+use tinykv_client::retry::Failure;
+use tinykv_client::simulation::Host;
+use tinykv_client::walk::Direction;
+use tinykv_client::{Error, RawClient, Scan, Scope, StepsError};
 
-use tinykv_checker::{Action, Operation, Outcome, Value};
+use super::link::Link;
+use super::{Asked, TaskResult, together};
+use crate::workload::ClientOperation;
 
-use super::super::workload::ClientOperation;
-use super::message::{Asked, StoreResponse};
-use super::together;
-
-/// A workload request in progress.
-#[derive(Debug)]
-pub(super) enum Task {
-    /// A single call on one key.
-    One { key: String, action: Action },
-    /// A single call on several keys, in ascending order.
-    Together(Vec<(String, Action)>),
-    /// A scan that reads each page from one region.
-    Scan(Pages),
-    /// A batch of reads, sent region by region.
-    BatchGet(Parts<Vec<Bytes>>),
-    /// A batch of writes, sent region by region.
-    BatchPut(Parts<Vec<(Bytes, Bytes)>>),
-    /// A range deletion, sent region by region.
-    Remove(Removal),
-}
-
-/// The client, number and time span of one call.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Span {
-    pub(super) client: usize,
-    pub(super) call: u64,
-    pub(super) begin: Duration,
-    pub(super) end: Duration,
+/// An operation of the workload in progress.
+pub(super) struct Task {
+    link: Arc<Link>,
+    raw: RawClient,
+    /// All keys of the run.
+    keys: Arc<[String]>,
+    outcomes: Vec<(String, Action, Outcome)>,
+    result: TaskResult,
 }
 
 impl Task {
-    pub(super) fn new(wanted: ClientOperation) -> Task {
-        let pair = |(key, value): (String, Value)| (Bytes::from(key), Bytes::from(value));
+    pub(super) fn new(link: Arc<Link>, raw: RawClient, keys: Arc<[String]>) -> Task {
+        let result = TaskResult {
+            succeeded: true,
+            ..TaskResult::default()
+        };
+        Task {
+            link,
+            raw,
+            keys,
+            outcomes: Vec::new(),
+            result,
+        }
+    }
+
+    pub(super) async fn run(mut self, wanted: ClientOperation) {
+        self.link.begin(&wanted);
+        let (writes, is_single) = (
+            wanted.writes(),
+            matches!(wanted, ClientOperation::One { .. }),
+        );
+        self.execute(wanted).await;
+        assert!(
+            writes || !self.result.unknown,
+            "K3: a read is of unknown fate"
+        );
+        let (attempts, now) = (self.link.take_attempts(), self.link.now());
+        for (key, action, outcome) in self.outcomes {
+            let attempt = attempts
+                .iter()
+                .rfind(|it| covers(&it.request, key.as_bytes()));
+            let (begin, end) = attempt.map_or((now, now), |it| (it.begin, it.end));
+            let operation = Operation {
+                client: self.link.client as u64,
+                key,
+                action,
+                outcome,
+                begin: begin.as_nanos() as u64,
+                end: end.as_nanos() as u64,
+                at_once: attempt.filter(|_| !is_single).map(|it| it.id.attempt),
+            };
+            assert!(
+                !operation.succeeded() || attempt.is_some_and(|it| it.failure.is_none()),
+                "C4: no store has answered for {operation:?}"
+            );
+            self.result.operations.push(operation);
+        }
+        self.result.across_split = attempts
+            .iter()
+            .any(|it| matches!(it.failure, Some(Failure::EpochNotMatch { .. })));
+        self.link.finish(self.result);
+    }
+
+    async fn execute(&mut self, wanted: ClientOperation) {
         match wanted {
-            ClientOperation::One { key, action } => Task::One { key, action },
-            ClientOperation::Together(actions) => Task::Together(actions.into_iter().collect()),
+            ClientOperation::One { key, action } => {
+                let result = call(&self.raw, key.clone(), action.clone()).await;
+                let outcome = result.unwrap_or_else(|error| self.on_error(&error));
+                self.outcomes.push((key, action, outcome));
+            }
+            ClientOperation::Together(actions) => self.transact(Vec::from_iter(actions)).await,
             ClientOperation::Scan {
                 from,
                 upto,
                 direction,
                 limit,
-            } => Task::Scan(Pages::new(Scan {
-                lower: Bytes::from(from),
-                upper: Bytes::from(upto),
-                direction,
-                limit,
-                keys_only: false,
-            })),
-            ClientOperation::BatchGet(keys) => {
-                let keys = keys.into_iter().map(Bytes::from).collect();
-                Task::BatchGet(Parts::new(sort_and_deduplicate(keys)))
+            } => {
+                let (lower, upper) = (from.into(), upto.into());
+                self.scan(Scan {
+                    lower,
+                    upper,
+                    direction,
+                    limit,
+                    keys_only: false,
+                })
+                .await;
+            }
+            ClientOperation::BatchGet(mut keys) => {
+                let result = self
+                    .raw
+                    .batch_get(keys.iter().cloned().map(Bytes::from).collect())
+                    .await;
+                keys.sort();
+                keys.dedup();
+                match result {
+                    Ok(pairs) => self.on_read(keys, pairs),
+                    Err(error) => drop(self.on_error(&error)),
+                }
             }
             ClientOperation::BatchPut(pairs) => {
-                let pairs = pairs.into_iter().map(pair).collect();
-                Task::BatchPut(Parts::new(sort_and_deduplicate(pairs)))
+                let bytes = pairs
+                    .iter()
+                    .cloned()
+                    .map(|(key, value)| (key.into(), value.into()));
+                let error = self.raw.batch_put(bytes.collect()).await.err();
+                for (key, value) in BTreeMap::from_iter(pairs) {
+                    let failed = error
+                        .iter()
+                        .flat_map(|it| &it.failed)
+                        .find(|part| part.keys.iter().any(|it| *it == key));
+                    let outcome = failed.map_or(Outcome::Done, |it| self.on_error(&it.error));
+                    self.outcomes.push((key, Action::Put(value), outcome));
+                }
             }
             ClientOperation::Remove { from, upto } => {
-                Task::Remove(Removal::new(Bytes::from(from), Bytes::from(upto)))
+                let keys = self.keys_in(from.as_bytes(), upto.as_bytes());
+                let error = self.raw.delete_range(from, upto).await.err();
+                let rest = error.map(|it| (it.removed_below, self.on_error(&it.error)));
+                for key in keys {
+                    let failed = rest.as_ref().filter(|(start, _)| *start <= key);
+                    let outcome = failed.map_or(Outcome::Done, |(_, it)| it.clone());
+                    self.outcomes.push((key, Action::Delete, outcome));
+                }
             }
         }
     }
 
-    /// Returns the position in the key space that the next call addresses, or `None` if the task is
-    /// complete. A single-call task always has a position, and ends with its response instead.
-    pub(super) fn point(&self) -> Option<Point> {
-        match self {
-            Task::One { key, .. } => Some(Point::At(Bytes::from(key.clone()))),
-            Task::Together(actions) => Some(Point::At(actions.first()?.0.clone().into())),
-            Task::Scan(pages) => pages.point(),
-            Task::BatchGet(parts) => parts.point(),
-            Task::BatchPut(parts) => parts.point(),
-            Task::Remove(removal) => removal.point(),
-        }
-    }
-
-    pub(super) fn access(&self) -> Access {
-        match self {
-            Task::One {
-                action: Action::Get,
-                ..
-            }
-            | Task::Scan(_)
-            | Task::BatchGet(_) => Access::Read,
-            Task::One { .. } | Task::Together(_) | Task::BatchPut(_) | Task::Remove(_) => {
-                Access::Write
+    async fn transact(&mut self, actions: Vec<(String, Action)>) {
+        let outcomes = match self
+            .raw
+            .steps(together::steps(&actions), Scope::AnyRegions)
+            .await
+        {
+            Ok(answer) => together::outcomes(&actions, answer),
+            // The store has not learned the cluster version yet.
+            Err(StepsError::Apart(_)) => vec![Outcome::DefinitelyNot; actions.len()],
+            Err(StepsError::Call(error)) => vec![self.on_error(&error); actions.len()],
+        };
+        for ((key, action), outcome) in actions.into_iter().zip(outcomes) {
+            // A failed read proves nothing.
+            if action != Action::Get || matches!(outcome, Outcome::Found(_)) {
+                self.outcomes.push((key, action, outcome));
             }
         }
     }
 
-    pub(super) fn is_scan(&self) -> bool {
-        matches!(self, Task::Scan(_))
-    }
-
-    /// Builds the request for the next attempt.
-    pub(super) fn build_request(&mut self, route: &Route) -> Asked {
-        match self {
-            Task::One { key, action } => build_request(key, action),
-            Task::Together(actions) => Asked::Together(together::request(actions)),
-            Task::Scan(pages) => Asked::Scan(pages.request(route)),
-            Task::BatchGet(parts) => Asked::BatchGet(kvrpcpb::RawBatchGetRequest {
-                keys: parts.part(route).to_vec(),
-                ..Default::default()
-            }),
-            Task::BatchPut(parts) => {
-                let pair = |(key, value): &(Bytes, Bytes)| KvPair {
-                    error: None,
-                    key: key.clone(),
-                    value: value.clone(),
-                };
-                Asked::BatchPut(kvrpcpb::RawBatchPutRequest {
-                    pairs: parts.part(route).iter().map(pair).collect(),
-                    ..Default::default()
-                })
-            }
-            Task::Remove(removal) => Asked::DeleteRange(removal.request(route)),
+    async fn scan(&mut self, scan: Scan) {
+        self.result.is_scan = true;
+        let (mut keys, limit) = (self.keys_in(&scan.lower, &scan.upper), scan.limit);
+        if scan.direction != Direction::Forward {
+            keys.reverse();
         }
-    }
-
-    /// Processes a response and returns the operations that it confirms. `point` then shows whether
-    /// more calls remain.
-    pub(super) fn on_response(
-        &mut self,
-        told: StoreResponse,
-        route: &Route,
-        span: Span,
-        keys: &[String],
-    ) -> Vec<Operation> {
-        match (self, told) {
-            (Task::One { key, action }, told) => {
-                vec![span.operation(key, action.clone(), outcome(told), false)]
-            }
-            (Task::Together(actions), StoreResponse::Together(answer)) => {
-                span.transaction_operations(actions, together::outcomes(actions, &answer))
-            }
-            (Task::Scan(pages), StoreResponse::Scan(response)) => {
-                let asked = pages.request(route);
-                pages.on_answer(route, response);
-                let visited = covered_range(asked, pages.rest());
-                span.reads(&in_range(keys, &visited), &pages.page)
-            }
-            (Task::BatchGet(parts), StoreResponse::BatchGet(response)) => {
-                let names: Vec<String> = parts.take().iter().map(text).collect();
-                span.reads(&names, &response.pairs)
-            }
-            (Task::BatchPut(parts), StoreResponse::Done) => span.puts(parts.take(), &Outcome::Done),
-            (Task::Remove(removal), StoreResponse::DeleteRange(response)) => {
-                let asked = removal.request(route);
-                removal.on_answer(route, response);
-                let visited = (asked.start_key, asked.end_key);
-                span.deletions(&in_range(keys, &visited), &Outcome::Done)
-            }
-            (task, told) => panic!("{task:?} is answered by {told:?}"),
-        }
-    }
-
-    /// Returns the operations to record for a failed call, and whether the task continues. Only a
-    /// batch of writes continues, with its remaining parts.
-    pub(super) fn on_failed(
-        &mut self,
-        outcome: &Outcome,
-        span: Span,
-        keys: &[String],
-    ) -> (Vec<Operation>, ShouldContinue) {
-        match self {
-            Task::One { key, action } => {
-                let operation = span.operation(key, action.clone(), outcome.clone(), false);
-                (vec![operation], ShouldContinue::No)
-            }
-            Task::Together(actions) => (
-                span.transaction_operations(actions, vec![outcome.clone(); actions.len()]),
-                ShouldContinue::No,
-            ),
-            Task::Scan(_) | Task::BatchGet(_) => (Vec::new(), ShouldContinue::No),
-            Task::BatchPut(parts) => (span.puts(parts.take(), outcome), ShouldContinue::Yes),
-            Task::Remove(removal) => {
-                // The end of the last region contacted is unknown, so record the whole remaining
-                // range.
-                let (lower, upper) = removal.rest();
-                let rest = in_range(keys, &(lower.clone(), upper.clone()));
-                let deletions = span.deletions(&rest, outcome);
-                (deletions, ShouldContinue::No)
+        let (mut stream, mut pairs) = (self.raw.scan(scan), Vec::new());
+        while self.result.succeeded
+            && let Some(next) = stream.next().await.transpose()
+        {
+            match next {
+                Ok(pair) => pairs.push(pair),
+                Err(error) => drop(self.on_error(&error)),
             }
         }
-    }
-}
-
-/// Whether a task continues after one of its calls has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ShouldContinue {
-    Yes,
-    No,
-}
-
-impl Span {
-    fn operation(self, key: &str, action: Action, outcome: Outcome, shared: bool) -> Operation {
-        Operation {
-            client: self.client as u64,
-            key: key.to_owned(),
-            action,
-            outcome,
-            begin: self.begin.as_nanos() as u64,
-            end: self.end.as_nanos() as u64,
-            at_once: shared.then_some(self.call),
+        // A scan that ended early has read nothing beyond its last pair.
+        if !self.result.succeeded || limit == Some(pairs.len() as u64) {
+            let last = pairs
+                .last()
+                .and_then(|(last, _)| keys.iter().position(|it| last == it));
+            keys.truncate(last.map_or(0, |it| it + 1));
         }
+        self.on_read(keys, pairs);
     }
 
-    /// Returns a read for each of `keys`. Keys missing from `pairs` were read as absent (C4).
-    fn reads(self, keys: &[String], pairs: &[KvPair]) -> Vec<Operation> {
-        let stray = pairs.iter().find(|pair| !keys.contains(&text(&pair.key)));
-        assert!(
-            stray.is_none(),
-            "C4: asked for {keys:?}, a region answers {stray:?}"
+    /// Records a read of each key. `pairs` has those that exist, in the same order.
+    fn on_read(&mut self, keys: Vec<String>, pairs: Vec<(Bytes, Bytes)>) {
+        let mut pairs = pairs.into_iter().peekable();
+        for key in keys {
+            let value = pairs.next_if(|(it, _)| *it == key).map(|(_, it)| text(&it));
+            self.outcomes
+                .push((key, Action::Get, Outcome::Found(value)));
+        }
+        assert_eq!(
+            pairs.next(),
+            None,
+            "C4: a key is returned unasked, twice or out of order"
         );
-        let ordered = |less: fn(&Bytes, &Bytes) -> bool| {
-            pairs.is_sorted_by(|one, other| less(&one.key, &other.key))
-        };
-        assert!(
-            ordered(|one, other| one < other) || ordered(|one, other| one > other),
-            "C4: a region answers keys twice or out of order: {pairs:?}"
-        );
-        let read = |key: &String| {
-            let pair = pairs.iter().find(|pair| pair.key == key.as_bytes());
-            let value = pair.map(|pair| text(&pair.value));
-            self.operation(key, Action::Get, Outcome::Found(value), true)
-        };
-        keys.iter().map(read).collect()
     }
 
-    /// Returns the operations of a transaction, omitting failed reads because they prove nothing.
-    fn transaction_operations(
-        self,
-        actions: &[(String, Action)],
-        outcomes: Vec<Outcome>,
-    ) -> Vec<Operation> {
-        let all = actions.iter().zip(outcomes);
-        let all =
-            all.map(|((key, action), outcome)| self.operation(key, action.clone(), outcome, true));
-        all.filter(|it| it.succeeded() || it.action != Action::Get)
-            .collect()
-    }
-
-    fn puts(self, part: &[(Bytes, Bytes)], outcome: &Outcome) -> Vec<Operation> {
-        let put = |(key, value): &(Bytes, Bytes)| {
-            let action = Action::Put(text(value));
-            self.operation(&text(key), action, outcome.clone(), true)
-        };
-        part.iter().map(put).collect()
-    }
-
-    fn deletions(self, keys: &[String], outcome: &Outcome) -> Vec<Operation> {
-        let delete = |key: &String| self.operation(key, Action::Delete, outcome.clone(), true);
-        keys.iter().map(delete).collect()
-    }
-}
-
-fn build_request(key: &str, action: &Action) -> Asked {
-    let key = Bytes::from(key.to_owned());
-    let bytes = |value: &Value| Bytes::from(value.clone());
-    match action {
-        Action::Get => Asked::Get(kvrpcpb::RawGetRequest {
-            key,
-            ..Default::default()
-        }),
-        Action::Put(value) => Asked::Put(kvrpcpb::RawPutRequest {
-            key,
-            value: bytes(value),
-            ..Default::default()
-        }),
-        Action::Delete => Asked::Delete(kvrpcpb::RawDeleteRequest {
-            key,
-            ..Default::default()
-        }),
-        Action::CompareAndSwap { expected, new } => Asked::Swap(kvrpcpb::RawCasRequest {
-            key,
-            value: bytes(new),
-            previous_not_exist: expected.is_none(),
-            previous_value: expected.as_ref().map(bytes).unwrap_or_default(),
-            ..Default::default()
-        }),
-        Action::Append(element) => Asked::Append(store::RawAppendRequest {
-            key,
-            value: bytes(element),
-            ..Default::default()
-        }),
-        Action::Increment(delta) => Asked::Increment(store::RawIncrementRequest {
-            key,
-            delta: *delta,
-            ..Default::default()
-        }),
-    }
-}
-
-fn outcome(told: StoreResponse) -> Outcome {
-    match told {
-        StoreResponse::Get(response) => {
-            Outcome::Found((!response.not_found).then(|| text(&response.value)))
+    /// Records a failed call, and returns the outcome of its keys.
+    fn on_error(&mut self, error: &Error) -> Outcome {
+        self.result.succeeded = false;
+        self.result.unknown |= error.is_undetermined();
+        if error.is_undetermined() {
+            Outcome::Unknown
+        } else {
+            Outcome::DefinitelyNot
         }
-        StoreResponse::Done => Outcome::Done,
-        StoreResponse::Swap(response) => Outcome::Swapped {
-            swapped: response.succeed,
-            previous: (!response.previous_not_exist).then(|| text(&response.previous_value)),
-        },
-        StoreResponse::Append(response) => Outcome::Appended(response.length),
-        StoreResponse::Increment(response) => Outcome::Sum(response.value),
-        other => panic!("one operation is answered by {other:?}"),
+    }
+
+    /// Returns the run's keys in a range, in ascending order.
+    fn keys_in(&self, lower: &[u8], upper: &[u8]) -> Vec<String> {
+        let inside = self
+            .keys
+            .iter()
+            .filter(|it| is_in_range(it.as_bytes(), lower, upper));
+        let mut keys = Vec::from_iter(inside.cloned());
+        keys.sort();
+        keys
     }
 }
 
-/// Returns the part of the requested range that a page covered. It extends to the start of the
-/// remaining scan, or over the whole request.
-fn covered_range(asked: kvrpcpb::RawScanRequest, rest: (&Bytes, &Bytes)) -> (Bytes, Bytes) {
-    let kvrpcpb::RawScanRequest {
-        start_key,
-        end_key,
-        reverse,
-        ..
-    } = asked;
-    match reverse {
-        true if *rest.1 == start_key => (end_key, start_key),
-        true => (end_key.max(rest.1.clone()), start_key),
-        false if *rest.0 == start_key => (start_key, end_key),
-        false if end_key.is_empty() => (start_key, rest.0.clone()),
-        false => (start_key, end_key.min(rest.0.clone())),
+async fn call(raw: &RawClient, key: String, action: Action) -> Result<Outcome, Error> {
+    Ok(match action {
+        Action::Get => Outcome::Found(raw.get(key).await?.as_ref().map(text)),
+        Action::Put(value) => raw.put(key, value).await.map(|()| Outcome::Done)?,
+        Action::Delete => raw.delete(key).await.map(|()| Outcome::Done)?,
+        Action::CompareAndSwap { expected, new } => {
+            let swap = raw
+                .compare_and_swap(key, expected.map(Bytes::from), new)
+                .await?;
+            Outcome::Swapped {
+                swapped: swap.swapped,
+                previous: swap.previous.as_ref().map(text),
+            }
+        }
+        Action::Append(element) => Outcome::Appended(raw.append(key, element).await?),
+        Action::Increment(delta) => Outcome::Sum(raw.increment(key, delta).await?),
+    })
+}
+
+/// Returns whether a request concerns this key of its task.
+fn covers(request: &Asked, key: &[u8]) -> bool {
+    match request {
+        Asked::Scan(it) if it.reverse => is_in_range(key, &it.end_key, &it.start_key),
+        Asked::Scan(it) => is_in_range(key, &it.start_key, &it.end_key),
+        Asked::DeleteRange(it) => is_in_range(key, &it.start_key, &it.end_key),
+        Asked::BatchGet(it) => it.keys.iter().any(|it| it == key),
+        Asked::BatchPut(it) => it.pairs.iter().any(|it| it.key == key),
+        _ => true,
     }
 }
 
-/// Returns the keys in the half-open `range`. An empty bound means unbounded.
-fn in_range(keys: &[String], range: &(Bytes, Bytes)) -> Vec<String> {
-    let (lower, upper) = range;
-    let inside = |key: &&String| {
-        let key = key.as_bytes();
-        key >= &lower[..] && (upper.is_empty() || key < &upper[..])
-    };
-    keys.iter().filter(inside).cloned().collect()
+/// An empty `upper` means unbounded.
+fn is_in_range(key: &[u8], lower: &[u8], upper: &[u8]) -> bool {
+    lower <= key && (upper.is_empty() || key < upper)
 }
 
 pub(super) fn text(bytes: &Bytes) -> String {

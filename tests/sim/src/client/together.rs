@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use tinykv_checker::{Action, Outcome};
 use tinykv_command::steps::{Change, NextExpiry, Step, StepList, StepsOutcome, When};
-use tinykv_proto::store::RawWriteRequest;
 
-pub(super) fn request(actions: &[(String, Action)]) -> RawWriteRequest {
+pub(super) fn steps(actions: &[(String, Action)]) -> StepList {
     let step = |(key, action): &(String, Action)| {
         let put = |value: &String| Change::Put {
             payload: value.clone().into(),
@@ -36,18 +35,11 @@ pub(super) fn request(actions: &[(String, Action)]) -> RawWriteRequest {
         }
     };
     let (expected, steps) = (Vec::new(), actions.iter().map(step).collect());
-    RawWriteRequest {
-        command: StepList { expected, steps }.encode(),
-        ..RawWriteRequest::default()
-    }
+    StepList { expected, steps }
 }
 
-pub(super) fn outcomes(actions: &[(String, Action)], answer: &Bytes) -> Vec<Outcome> {
-    // The store has not learned the cluster version yet.
-    if answer.is_empty() {
-        return vec![Outcome::DefinitelyNot; actions.len()];
-    }
-    let Ok(StepsOutcome::Done(steps)) = StepsOutcome::decode(answer) else {
+pub(super) fn outcomes(actions: &[(String, Action)], answer: StepsOutcome) -> Vec<Outcome> {
+    let StepsOutcome::Done(steps) = answer else {
         panic!("{actions:?} are answered by {answer:?}");
     };
     let outcomes = actions.iter().zip(steps).map(|((_, action), step)| {

@@ -60,7 +60,9 @@ impl Store {
             life.runtime.spawn(match method.access() {
                 // Transactions are not tracked, because a coordinator proposes many commands for
                 // one call.
-                Access::Write if !matches!(method, Method::Together | Method::Units) => {
+                Access::Write
+                    if !matches!(method, Method::Together | Method::Transact | Method::Units) =>
+                {
                     writes.execute(mark, serve)
                 }
                 _ => serve,

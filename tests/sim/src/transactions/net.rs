@@ -227,7 +227,7 @@ impl Net {
             let State {
                 replicas, routes, ..
             } = &mut *self.state();
-            replicas.direct(&mut call, &routes[view], &point, Duration::ZERO);
+            replicas.direct(&mut call, &routes[view], &point);
         }
         loop {
             let (now, step) = {

@@ -9,7 +9,7 @@ use tinykv_replica::{Peer, Region, StoreId};
 
 use tinykv_checker::Action;
 
-use super::super::client::{AttemptId, NextAction, Packet, TaskResult};
+use super::super::client::{AttemptId, Completion, NextAction, Packet, TaskResult};
 use super::super::event::{DISCONNECT_DELAY, SimEvent, client_address};
 use super::super::placement::lookup_response;
 use super::super::workload::{self, ClientOperation};
@@ -37,33 +37,34 @@ impl World {
                 (None, None) => return,
             },
         };
-        let next = self.clients[client].begin(now, wanted);
-        self.perform_action(client, next);
+        for next in self.clients[client].begin(now, wanted) {
+            self.perform_action(client, next)
+        }
     }
 
-    pub(super) fn perform_action(&mut self, client: usize, next: NextAction) {
+    /// Ends an action of a client, and performs its next ones.
+    pub(super) fn complete(&mut self, client: usize, attempt: u64, completion: Completion) {
+        for next in self.clients[client].complete(self.context.now(), attempt, completion) {
+            self.perform_action(client, next);
+        }
+    }
+
+    fn perform_action(&mut self, client: usize, next: NextAction) {
         let context = &mut self.context;
         match next {
-            NextAction::Nothing => {}
             NextAction::Send { to, packet, remind } => {
                 let attempt = packet.mark.attempt;
                 context.call(client, to, packet);
                 let reminder = SimEvent::ClientTimer { client, attempt };
                 context.schedule.after(remind, reminder);
             }
-            NextAction::Locate {
-                key,
-                attempt,
-                remind,
-            } => {
+            NextAction::Locate { key, attempt } => {
                 let locate = SimEvent::Locate {
                     client,
                     attempt,
                     key,
                 };
                 context.schedule.after(Duration::ZERO, locate);
-                let reminder = SimEvent::ClientTimer { client, attempt };
-                context.schedule.after(remind, reminder);
             }
             NextAction::Wait { attempt, remind } => {
                 let reminder = SimEvent::ClientTimer { client, attempt };
@@ -82,9 +83,7 @@ impl World {
             let bytes = packet.bytes.clone();
             return self.with_bank(|bank| bank.on_answer(attempt, Ok(bytes)));
         }
-        let now = self.context.now();
-        let next = self.clients[client].on_answer(now, attempt, &packet.bytes);
-        self.perform_action(client, next);
+        self.complete(client, attempt, Completion::Answer(packet.bytes.clone()));
     }
 
     /// Notifies a client that its connection to a store broke.
@@ -93,8 +92,7 @@ impl World {
             let cause = "it broke".to_owned();
             return self.with_bank(|bank| bank.on_answer(attempt, Err(Failure::Lost { cause })));
         }
-        let next = self.clients[client].on_broken(self.context.now(), attempt, sent);
-        self.perform_action(client, next);
+        self.complete(client, attempt, Completion::Broken { sent });
     }
 
     /// Fires a client's timer.
@@ -102,8 +100,7 @@ impl World {
         if self.is_bank(client) {
             return self.with_bank(|bank| bank.on_time(attempt));
         }
-        let next = self.clients[client].on_timer(self.context.now(), attempt);
-        self.perform_action(client, next);
+        self.complete(client, attempt, Completion::Timer);
     }
 
     /// Refuses a connection to a stopped store. The client may get no response at all, as from a
@@ -132,10 +129,10 @@ impl World {
     /// Breaks the connections of the clients that are waiting for a stopped process.
     pub(super) fn break_connections(&mut self, at: StoreId) {
         for client in 0..self.clients.len() {
-            let is_cut = self.context.network.is_cut(at.0, client_address(client));
-            if let Some(attempt) = self.clients[client].waits_for(at)
-                && !is_cut
-            {
+            if self.context.network.is_cut(at.0, client_address(client)) {
+                continue;
+            }
+            for attempt in self.clients[client].waits_for(at) {
                 let broken = SimEvent::Broken {
                     client,
                     attempt,
@@ -157,8 +154,7 @@ impl World {
             self.find_newest_region(|region| region.contains(&key)),
             KeyView::Raw,
         );
-        let next = self.clients[client].on_route(self.context.now(), attempt, route);
-        self.perform_action(client, next);
+        self.complete(client, attempt, Completion::Route(Box::new(route)));
     }
 
     /// Returns the newest region that satisfies `holds`, and its leader.

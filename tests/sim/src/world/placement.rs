@@ -9,6 +9,7 @@ use tinykv_proto::pdpb;
 use tinykv_raft::GroupId;
 use tinykv_replica::{Region, StoreId};
 
+use super::super::client::Completion;
 use super::super::event::{Caller, PlacementCall, PlacementResponse, SimEvent};
 use super::super::placement::{Member, Question, Reply, request};
 use super::{World, index_of};
@@ -127,8 +128,7 @@ impl World {
                 if response.region.is_some() {
                     self.context.report.probe("route_from_placement");
                 }
-                let next = self.clients[client].on_route(now, call, response);
-                self.perform_action(client, next);
+                self.complete(client, call, Completion::Route(Box::new(response)));
             }
             Reply::Failed { was_locating } => {
                 if self.contacts[client].presumed_leader() == Some(by) {
@@ -136,8 +136,7 @@ impl World {
                 }
                 if was_locating {
                     let nobody = pdpb::GetRegionResponse::default();
-                    let next = self.clients[client].on_route(now, call, nobody);
-                    self.perform_action(client, next);
+                    self.complete(client, call, Completion::Route(Box::new(nobody)));
                 }
             }
             Reply::Timestamps(response) => {
