@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tinykv_proto::placement::{OverviewResponse, StoreStatus};
 
+use crate::view::StoreState;
+
 /// The zones of a cluster, and the links between its stores.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Network {
@@ -38,7 +40,10 @@ pub struct StoreLinks {
 impl Network {
     /// Collects the reports of the stores.
     pub fn of(overview: &OverviewResponse) -> Network {
-        let present = overview.stores.iter().filter(|it| it.state != "tombstone");
+        let present = overview
+            .stores
+            .iter()
+            .filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone);
         let risky = overview.zones.iter().filter(|it| it.majorities > 0).map(|zone| {
             format!(
                 "{} has the majority of {} of {} regions, which stop if it is lost: spread the stores over three locations",
@@ -79,10 +84,10 @@ fn links_of(status: &StoreStatus, overview: &OverviewResponse) -> StoreLinks {
     let id = id_of(status);
     let zone = overview.zones.iter().find(|it| it.stores.contains(&id));
     let links = status.network.iter().flat_map(|it| &it.links);
-    let broken = overview
-        .stores
-        .iter()
-        .filter(|it| it.state != "tombstone" && it.unreachable_from.contains(&id));
+    let broken = overview.stores.iter().filter(|it| {
+        StoreState::from_name(&it.state) != StoreState::Tombstone
+            && it.unreachable_from.contains(&id)
+    });
     StoreLinks {
         id,
         zone: zone.map(|it| it.name.clone()),

@@ -1,14 +1,20 @@
 //! Detects cluster problems, for both `tinykv-ctl status` and the dashboard.
 
+mod kind;
+
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use serde::Serialize;
-use tinykv_proto::metapb::StoreState;
+use tinykv_proto::metapb;
 use tinykv_proto::placement::{OverviewResponse, StoreStatus};
 
 use crate::integrity::Integrity;
 use crate::network::id_of;
 use crate::rules::RuleSummary;
+use crate::view::StoreState;
+
+pub use kind::ProblemKind;
 
 /// Minimum duration of a reported disk stall. A shorter one may be a single slow write, because a
 /// store takes five seconds to consider its disk healthy again.
@@ -34,6 +40,9 @@ pub type Probes = BTreeMap<u64, Probe>;
 /// A condition that makes a cluster unhealthy.
 #[derive(Clone, Debug, Serialize)]
 pub struct Problem {
+    /// The kind of the problem.
+    #[serde(skip)]
+    pub kind: ProblemKind,
     /// An identifier that is stable while the problem lasts.
     pub id: String,
     /// A one-sentence description.
@@ -44,27 +53,36 @@ pub struct Problem {
 
 impl Problem {
     /// Creates a problem that suggests running `tinykv-ctl` with `arguments`.
-    pub fn new(id: impl Into<String>, text: impl Into<String>, arguments: &str) -> Problem {
+    pub fn new(kind: ProblemKind, text: impl Into<String>, arguments: &str) -> Problem {
         Problem {
-            id: id.into(),
+            kind,
+            id: format!("{kind:?}").to_lowercase(),
             text: text.into(),
             command: format!("tinykv-ctl {arguments}"),
         }
     }
 
+    /// Like [`Problem::new`], for a problem of one store, member or rule.
+    fn about(kind: ProblemKind, subject: impl Display, text: String, arguments: &str) -> Problem {
+        let mut problem = Problem::new(kind, text, arguments);
+        problem.id += &format!(" {subject}");
+        problem
+    }
+
     /// Returns whether the problem concerns only stored data, and so can outlast a complete start.
     pub fn is_about_data(&self) -> bool {
-        let kind = self.id.split(' ').next();
+        use ProblemKind::{Backup, Damage, Different, Irreparable, Rule, Task};
         matches!(
-            kind,
-            Some("damage" | "irreparable" | "different" | "task" | "backup" | "rule")
+            self.kind,
+            Damage | Irreparable | Different | Task | Backup | Rule
         )
     }
 
     /// Creates the problem for a placement member that does not respond.
     pub fn silent_member(name: &str, cause: &str) -> Problem {
-        Problem::new(
-            format!("member {name}"),
+        Problem::about(
+            ProblemKind::Member,
+            name,
             format!("placement member {name} does not answer ({cause})"),
             "member list",
         )
@@ -76,7 +94,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
     let (mut problems, total) = (Vec::new(), overview.regions_total);
     if overview.leader_member_id == 0 {
         problems.push(Problem::new(
-            "leader",
+            ProblemKind::Leader,
             "the placement driver has no leader",
             "member list",
         ));
@@ -85,17 +103,21 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         let command = "tinykv-store --data-dir DIR --placement HOST:PORT".to_owned();
         problems.push(Problem {
             command,
-            ..Problem::new("stores", "no store has joined", "")
+            ..Problem::new(ProblemKind::Stores, "no store has joined", "")
         });
     } else if total == 0 {
         problems.push(Problem::new(
-            "bootstrap",
+            ProblemKind::Bootstrap,
             "the cluster is not bootstrapped yet",
             "store list",
         ));
     }
     let first_of_stores = problems.len();
-    for status in overview.stores.iter().filter(|it| it.state != "tombstone") {
+    for status in overview
+        .stores
+        .iter()
+        .filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone)
+    {
         if let Some(new) = replacement_of(status, overview) {
             problems.extend(replacement_problem(status, new));
             continue;
@@ -107,7 +129,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         }
         problems.extend(own);
     }
-    let may_serve = probes.is_empty() || problems.iter().any(|it| it.id.starts_with("unheard "));
+    let may_serve = probes.is_empty() || problems.iter().any(|it| it.kind == ProblemKind::Unheard);
     problems.extend(unserved_problems(overview, may_serve));
     let incomplete = total.saturating_sub(overview.regions_complete);
     if let count @ 1.. = incomplete.saturating_sub(overview.regions_without_majority) {
@@ -115,10 +137,14 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         let silent = overview.stores.iter().filter(|it| is_silent(it));
         let is_explained = count <= silent.map(|it| u64::from(it.regions)).sum();
         let mut of_stores = problems[first_of_stores..].iter_mut();
-        match of_stores.find(|it| is_explained && it.id.starts_with("silent ")) {
+        match of_stores.find(|it| is_explained && it.kind == ProblemKind::Silent) {
             // Report a dead store and its consequences as one problem.
             Some(cause) => cause.text = format!("{}; {text}", cause.text),
-            None => problems.push(Problem::new("replicas", text, "region list --incomplete")),
+            None => problems.push(Problem::new(
+                ProblemKind::Replicas,
+                text,
+                "region list --incomplete",
+            )),
         }
     }
     problems.extend(data_problems(overview));
@@ -127,8 +153,9 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
         .filter(|it| !it.is_possible)
     {
         let text = format!("{} cannot be met: {}", rule.name, rule.state);
-        problems.push(Problem::new(
-            format!("rule {}", rule.prefix),
+        problems.push(Problem::about(
+            ProblemKind::Rule,
+            &rule.prefix,
             text,
             "rule list",
         ));
@@ -140,7 +167,7 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
     {
         let text = format!("the last backup failed: {}", backups.error);
         let arguments = format!("backup create {} --wait", schedule.url);
-        problems.push(Problem::new("backup", text, &arguments));
+        problems.push(Problem::new(ProblemKind::Backup, text, &arguments));
     }
     problems
 }
@@ -150,7 +177,11 @@ pub fn find_all(overview: &OverviewResponse, probes: &Probes) -> Vec<Problem> {
 fn unserved_problems(overview: &OverviewResponse, may_serve: bool) -> Vec<Problem> {
     let (total, mut problems) = (overview.regions_total, Vec::new());
     // Only a running store can take an empty region.
-    let can_give_up = !may_serve && overview.stores.iter().any(|it| it.state == "up");
+    let can_give_up = !may_serve
+        && overview
+            .stores
+            .iter()
+            .any(|it| StoreState::from_name(&it.state) == StoreState::Up);
     let lost = if can_give_up {
         overview.regions_lost
     } else {
@@ -159,24 +190,24 @@ fn unserved_problems(overview: &OverviewResponse, may_serve: bool) -> Vec<Proble
     if let count @ 1.. = overview.regions_without_majority.saturating_sub(lost) {
         problems.push(if may_serve {
             let text = format!("placement hears from at most half of the replicas of {count} of {total} regions");
-            Problem::new("majority", text, "doctor")
+            Problem::new(ProblemKind::Majority, text, "doctor")
         } else {
             let text = format!("{count} of {total} regions have no majority: start their stores, or recover if those are lost; `region give-up ID` replaces one that cannot be recovered");
-            Problem::new("majority", text, "recover --help")
+            Problem::new(ProblemKind::Majority, text, "recover --help")
         });
     }
     if lost > 0 {
         let text = format!(
             "{lost} of {total} regions have no good replica: start their stores, or give up their keys if those are lost"
         );
-        problems.push(Problem::new("lost", text, "region give-up"));
+        problems.push(Problem::new(ProblemKind::Lost, text, "region give-up"));
     }
     if let count @ 1.. = overview.gaps {
         let text = format!(
             "no store has reported a region for {count} of the key ranges: start the silent stores, or give up these keys if those are lost"
         );
         problems.push(Problem::new(
-            "gaps",
+            ProblemKind::Gaps,
             text,
             if can_give_up {
                 "region give-up"
@@ -201,8 +232,9 @@ fn replacement_problem(status: &StoreStatus, new: u64) -> Option<Problem> {
         );
     }
     (left > 0).then(|| {
-        Problem::new(
-            format!("silent {old}"),
+        Problem::about(
+            ProblemKind::Silent,
+            old,
             text,
             &format!("region list --store {old}"),
         )
@@ -214,8 +246,11 @@ fn replacement_of(status: &StoreStatus, overview: &OverviewResponse) -> Option<u
     let old = status
         .store
         .as_ref()
-        .filter(|it| is_silent(status) && it.state() == StoreState::Offline)?;
-    let running = overview.stores.iter().filter(|it| it.state == "up");
+        .filter(|it| is_silent(status) && it.state() == metapb::StoreState::Offline)?;
+    let running = overview
+        .stores
+        .iter()
+        .filter(|it| StoreState::from_name(&it.state) == StoreState::Up);
     Some(
         running
             .flat_map(|it| &it.store)
@@ -231,12 +266,12 @@ fn data_problems(overview: &OverviewResponse) -> impl Iterator<Item = Problem> {
     let irreparable = irreparable.map(|id| {
         let text = format!("every replica of region {id} is damaged: some keys need a backup");
         let arguments = format!("region give-up {id}  # export its readable keys first");
-        Problem::new("irreparable", text, &arguments)
+        Problem::new(ProblemKind::Irreparable, text, &arguments)
     });
     let different = Integrity::of(overview).different_regions.first().map(|id| {
         let arguments = format!("check {id}  # then `region remove-peer` for the one that differs");
         Problem::new(
-            "different",
+            ProblemKind::Different,
             format!("the replicas of region {id} differ"),
             &arguments,
         )
@@ -266,11 +301,12 @@ fn damage_problem(status: &StoreStatus, address: &str) -> Option<Problem> {
         ),
     };
     let text = format!("store {id} ({address}) {state}");
-    Some(Problem::new(format!("damage {id}"), text, &arguments))
+    Some(Problem::about(ProblemKind::Damage, id, text, &arguments))
 }
 
 fn is_silent(status: &StoreStatus) -> bool {
-    !["up", "offline", "tombstone"].contains(&status.state.as_str())
+    let state = StoreState::from_name(&status.state);
+    !state.is_running() && state != StoreState::Tombstone
 }
 
 /// Returns whether a probe or another store has reached the store well after its last heartbeat.
@@ -301,8 +337,9 @@ fn readiness_problem(status: &StoreStatus, probe: Option<&Probe>) -> Option<Prob
     };
     let store = status.store.as_ref()?;
     let text = format!("store {} ({}) {state}", store.id, store.address);
-    Some(Problem::new(
-        format!("unready {}", store.id),
+    Some(Problem::about(
+        ProblemKind::Unready,
+        store.id,
         text,
         &format!("explain store {}", store.id),
     ))
@@ -321,7 +358,7 @@ fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
             let text = format!(
                 "store {id} ({address}) runs, but does not reach placement: {silence}; check its --placement and the network"
             );
-            return vec![Problem::new(format!("unheard {id}"), text, "doctor")];
+            return vec![Problem::about(ProblemKind::Unheard, id, text, "doctor")];
         }
         let text = format!("store {id} ({address}) is {}: {silence}", status.state);
         let arguments = match status.is_needed {
@@ -329,14 +366,15 @@ fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
             false => format!("store drain {id}  # only if it cannot be started again"),
         };
         // The store's last report is stale, so skip the other checks.
-        return vec![Problem::new(format!("silent {id}"), text, &arguments)];
+        return vec![Problem::about(ProblemKind::Silent, id, text, &arguments)];
     }
     if status.is_out_of_space {
         let text = format!(
             "store {id} ({address}) has no space for writes: add a store, make its disk larger, or delete data"
         );
-        problems.push(Problem::new(
-            format!("full {id}"),
+        problems.push(Problem::about(
+            ProblemKind::Full,
+            id,
             text,
             "simulate add-store",
         ));
@@ -347,20 +385,20 @@ fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
             "the disk of store {id} ({address}) has been stalled for {} s: check the disk, and replace the store if it stays so",
             ms / 1000
         );
-        problems.push(Problem::new(format!("stalled {id}"), text, "doctor"));
+        problems.push(Problem::about(ProblemKind::Stalled, id, text, "doctor"));
     }
     if !status.maintenance_failure.is_empty() {
         let text = format!(
             "store {id} ({address}) cannot flush or compact, and will refuse writes if that lasts: {}",
             status.maintenance_failure
         );
-        problems.push(Problem::new(format!("maintenance {id}"), text, "doctor"));
+        problems.push(Problem::about(ProblemKind::Maintenance, id, text, "doctor"));
     }
     problems.extend(damage_problem(status, &address));
     // A full, stalled or damaged disk already explains a failing task.
     if problems.is_empty() && !status.task_failure.is_empty() {
         let text = format!("store {id} ({address}) {}", status.task_failure);
-        problems.push(Problem::new(format!("task {id}"), text, "doctor"));
+        problems.push(Problem::about(ProblemKind::Task, id, text, "doctor"));
     }
     if !status.unreachable_from.is_empty() {
         let from: Vec<String> = status.unreachable_from.iter().map(u64::to_string).collect();
@@ -369,7 +407,7 @@ fn store_problems(status: &StoreStatus, is_running: bool) -> Vec<Problem> {
             from.join(", "),
             status.unreachable_reason
         );
-        problems.push(Problem::new(format!("unreachable {id}"), text, "doctor"));
+        problems.push(Problem::about(ProblemKind::Unreachable, id, text, "doctor"));
     }
     problems
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tinykv_client::Credentials;
 use tinykv_console::failure::Failure;
+use tinykv_placement::view::StoreState;
 use tinykv_proto::explain::process_client::ProcessClient;
 use tinykv_proto::explain::{ExamineRequest, Vitals};
 use tinykv_tls::{Channel, Recipient};
@@ -37,7 +38,10 @@ pub(crate) fn list_all(
             it.leader,
         )
     });
-    let stores = overview.stores.iter().filter(|it| it.state != "tombstone");
+    let stores = overview
+        .stores
+        .iter()
+        .filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone);
     let stores = stores.map(|it| {
         (
             format!("store {} ({})", it.id, it.address),

@@ -13,8 +13,9 @@ use tinykv_console::profile::address_from_url;
 use tinykv_placement::feeds::Feeds;
 use tinykv_placement::integrity::Integrity;
 use tinykv_placement::network::Network;
-use tinykv_placement::problems::{self, Probe, Probes, Problem};
+use tinykv_placement::problems::{self, Probe, Probes, Problem, ProblemKind};
 use tinykv_placement::rules::RuleSummary;
+use tinykv_placement::view::StoreState;
 use tinykv_proto::placement::{
     OperatorStatus, OverviewRequest, OverviewResponse, RegionStatus, StoreStatus,
 };
@@ -286,7 +287,7 @@ impl Overview {
                     Problem::silent_member(&member.name, &format!("{}: {cause}", member.address))
                 }
                 Probe::NotReady(reason) => Problem::new(
-                    "member",
+                    ProblemKind::Member,
                     format!("placement member {} is not ready: {reason}", member.name),
                     "member list",
                 ),
@@ -312,7 +313,7 @@ impl Overview {
     pub(crate) fn stores_up(&self) -> usize {
         self.stores
             .iter()
-            .filter(|store| store.state == "up")
+            .filter(|store| StoreState::from_name(&store.state) == StoreState::Up)
             .count()
     }
 

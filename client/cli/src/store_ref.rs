@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
+use tinykv_placement::view;
 use tinykv_proto::metapb::{Store, StoreState};
 use tinykv_proto::placement::StoreStatus;
 
@@ -79,11 +80,11 @@ fn at_address<'a>(
 
 /// Prefers a running store, then one that is not draining, then a draining one, then the last tombstone.
 fn holder(stores: &[StoreStatus], address: &str) -> Result<u64, Failure> {
-    let ranked = at_address(stores, address).map(|(state, store)| match (state, store.state()) {
-        ("up" | "offline", _) => (3, store.id),
-        (_, StoreState::Up) => (2, store.id),
-        (_, StoreState::Offline) => (1, store.id),
-        (_, StoreState::Tombstone) => (0, store.id),
+    let ranked = at_address(stores, address).map(|(state, store)| match store.state() {
+        _ if view::StoreState::from_name(state).is_running() => (3, store.id),
+        StoreState::Up => (2, store.id),
+        StoreState::Offline => (1, store.id),
+        StoreState::Tombstone => (0, store.id),
     });
     let mut ranked: Vec<(u8, u64)> = ranked.collect();
     ranked.sort_unstable();

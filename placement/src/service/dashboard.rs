@@ -25,6 +25,7 @@ use crate::network::Network;
 use crate::problems::{self, Probes, Problem};
 use crate::rules::RuleSummary;
 use crate::schedule::{MoveSpeed, Operator};
+use crate::view::StoreState;
 
 /// Timeout for a response from a store or another member.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -101,7 +102,7 @@ impl Service {
             "backup_age_ms": backups.completed_age_ms,
             "verified_age_ms": backups.verified_age_ms,
             "backup_error": backups.error,
-            "stores": overview.stores.iter().filter(|it| it.state != "tombstone").map(store_to_json).collect::<Vec<_>>(),
+            "stores": overview.stores.iter().filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone).map(store_to_json).collect::<Vec<_>>(),
             "operators": operators,
             "feeds": feeds,
             "integrity": integrity,
@@ -128,7 +129,7 @@ impl Service {
         let heard = overview
             .stores
             .into_iter()
-            .filter(|it| ["up", "offline"].contains(&it.state.as_str()));
+            .filter(|it| StoreState::from_name(&it.state).is_running());
         let stores: Vec<_> = heard.filter_map(|it| it.store).collect();
         channels.retain(|address, _| stores.iter().any(|it| it.address == *address));
         let cluster = self.cluster_id().ok()?;

@@ -289,9 +289,21 @@ impl StoreView {
     }
 }
 
-impl fmt::Display for StoreState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+impl StoreState {
+    /// Returns the state with this name in a response. A name of a later release is unknown.
+    pub fn from_name(name: &str) -> StoreState {
+        use StoreState::{Disconnected, Down, Joined, Offline, Tombstone, Unknown, Up};
+        let mut all = [Joined, Up, Disconnected, Down, Offline, Tombstone].into_iter();
+        all.find(|it| it.name() == name).unwrap_or(Unknown)
+    }
+
+    /// Returns whether the store sends heartbeats.
+    pub fn is_running(self) -> bool {
+        matches!(self, StoreState::Up | StoreState::Offline)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
             StoreState::Unknown => "unknown",
             StoreState::Joined => "joined",
             StoreState::Up => "up",
@@ -299,6 +311,12 @@ impl fmt::Display for StoreState {
             StoreState::Down => "down",
             StoreState::Offline => "offline",
             StoreState::Tombstone => "tombstone",
-        })
+        }
+    }
+}
+
+impl fmt::Display for StoreState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
     }
 }

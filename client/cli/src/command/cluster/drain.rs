@@ -7,6 +7,7 @@ use serde::Serialize;
 use tinykv_client::placement::Link;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
+use tinykv_placement::view::StoreState;
 use tinykv_proto::placement::{DrainRequest, Leaving};
 
 use super::simulate::{Change, forecast};
@@ -64,8 +65,8 @@ impl Drain {
             progress =
                 poll_until_done(global, &not_yet, "store list", progress, stage, look).await?;
         }
-        let sentence = match progress.state.as_str() {
-            "tombstone" => format!("store {id} has left the cluster"),
+        let sentence = match StoreState::from_name(&progress.state) {
+            StoreState::Tombstone => format!("store {id} has left the cluster"),
             _ => format!(
                 "store {id} is being drained: {}; see `store list`",
                 progress.describe_remaining()
@@ -110,7 +111,7 @@ impl Progress {
     }
 
     fn stage(&self) -> Stage {
-        if self.state == "tombstone" {
+        if StoreState::from_name(&self.state) == StoreState::Tombstone {
             return Stage::Done;
         }
         if !self.is_leaving {

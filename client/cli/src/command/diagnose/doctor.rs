@@ -9,6 +9,7 @@ use serde::Serialize;
 use tinykv_console::failure::Failure;
 use tinykv_console::global::Global;
 use tinykv_console::output::{self, format_count, format_duration};
+use tinykv_placement::view::StoreState;
 use tinykv_proto::explain::Vitals;
 use tokio::time::Instant;
 
@@ -158,7 +159,7 @@ fn cluster_findings(overview: &Overview) -> Vec<Finding> {
     let filling = overview
         .stores
         .iter()
-        .filter(|it| it.state != "tombstone")
+        .filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone)
         .filter_map(|store| {
             let when = match store.is_out_of_space {
                 true => "now".to_owned(),
@@ -230,10 +231,9 @@ fn data_findings(overview: &Overview) -> Vec<Finding> {
         warnings
             .extend((count > 0).then(|| format!("{}: see `status`", format_count(count, what))));
     }
-    let failing = overview
-        .stores
-        .iter()
-        .filter(|it| it.state == "up" && !it.task_failure.is_empty());
+    let failing = overview.stores.iter().filter(|it| {
+        StoreState::from_name(&it.state) == StoreState::Up && !it.task_failure.is_empty()
+    });
     warnings.extend(failing.map(|it| format!("store {} {}", it.id, it.task_failure)));
     warning_findings(
         "data",

@@ -20,6 +20,7 @@ use tinykv_console::key_kind::KeyKind;
 use tinykv_console::output;
 use tinykv_console::range::prefix_end;
 use tinykv_keys::cluster_version::FEEDS_FROM;
+use tinykv_placement::view::StoreState;
 use tinykv_records::text::escaped;
 
 use crate::status::fetch_overview;
@@ -92,10 +93,13 @@ impl Watch {
             Err(error) => return Err(self.explain_error(error)),
         };
         let feed = Feed::new(&self, global, client, watcher)?;
-        let states = cluster.stores.iter().map(|it| it.state.as_str());
+        let states = cluster
+            .stores
+            .iter()
+            .map(|it| StoreState::from_name(&it.state));
         announce_start(
             states
-                .filter(|it| ["joined", "up", "offline"].contains(it))
+                .filter(|it| it.is_running() || *it == StoreState::Joined)
                 .count(),
         );
         feed.run().await

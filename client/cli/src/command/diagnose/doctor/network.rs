@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tinykv_console::output::{format_count, format_size};
+use tinykv_placement::view::StoreState;
 
 use super::{Finding, new_finding, warning_findings};
 use crate::status::Overview;
@@ -27,7 +28,10 @@ pub(super) fn findings(overview: &Overview) -> Vec<Finding> {
             Vec::from_iter(zones).join(" or ")
         ),
     };
-    let unreachable = overview.stores.iter().filter(|it| it.state != "tombstone");
+    let unreachable = overview
+        .stores
+        .iter()
+        .filter(|it| StoreState::from_name(&it.state) != StoreState::Tombstone);
     let broken = unreachable.flat_map(|to| {
         let from = to.unreachable_from.iter();
         from.map(|from| {
