@@ -52,7 +52,7 @@ fn scans_end_while_keys_keep_expiring() {
 }
 
 #[test]
-fn many_long_reads_succeed_or_are_refused_as_busy() {
+fn the_excess_of_long_reads_is_refused_as_busy() {
     let cluster = one_store(&[]);
     fill(
         &mut connect(&cluster),
@@ -60,12 +60,22 @@ fn many_long_reads_succeed_or_are_refused_as_busy() {
         (30_000, 1_000),
         "redis.call('SADD', 's', n)",
     );
-    let mut clients = Vec::from_iter((0..48).map(|_| connect(&cluster)));
+    // A larger machine has more slots.
+    assert!(
+        [48, 192, 768]
+            .into_iter()
+            .any(|count| refused_long_reads(&cluster, count) > 0)
+    );
+}
+
+/// Sends `count` long reads at once and a short one, and returns the number of refusals.
+fn refused_long_reads(cluster: &Cluster, count: usize) -> usize {
+    let mut clients = Vec::from_iter((0..count).map(|_| connect(cluster)));
     for client in &mut clients {
         client.send(b"SINTERCARD 2 s s\r\n").expect("it is open");
     }
     assert_eq!(
-        ask(&mut connect(&cluster), "SISMEMBER s 7"),
+        ask(&mut connect(cluster), "SISMEMBER s 7"),
         Answer::Integer(1)
     );
     let replies = Vec::from_iter(clients.iter_mut().map(|it| it.read().expect("a reply")));
@@ -77,6 +87,7 @@ fn many_long_reads_succeed_or_are_refused_as_busy() {
         refused.iter().all(|it| it.is_error("TRYAGAIN")),
         "{refused:?}"
     );
+    refused.len()
 }
 
 #[test]

@@ -66,7 +66,10 @@ async fn the_dashboard_shows_the_cluster_state() {
     let _load: JoinSet<()> = (0..4)
         .map(|seed| load(client(&cluster), keys.clone(), seed))
         .collect();
-    let without = percent_of_a_core(&cluster).await;
+    let baseline = match Duration::from_secs(size("TINYKV_TEST_SECONDS", 0)) {
+        Duration::ZERO => None,
+        time => Some((time, percent_of_a_core(&cluster, time).await)),
+    };
 
     let mut browser = Command::new("node")
         .args([
@@ -89,10 +92,14 @@ async fn the_dashboard_shows_the_cluster_state() {
     let mut watchers = Vec::new();
     while let Some(line) = lines.next_line().await.expect("text") {
         match line.as_str() {
-            "measure" => println!(
-                "all members: {without:.2} % of a core without the page, {:.2} with it",
-                percent_of_a_core(&cluster).await
-            ),
+            "measure" => {
+                if let Some((time, without)) = baseline {
+                    let with = percent_of_a_core(&cluster, time).await;
+                    println!(
+                        "all members: {without:.2} % of a core without the page, {with:.2} with it"
+                    );
+                }
+            }
             "watch" => {
                 let mut watch = ctl(&cluster, "watch a --to p");
                 watchers.push(watch.stdout(Stdio::null()).spawn().expect("it starts"));
@@ -108,14 +115,13 @@ async fn the_dashboard_shows_the_cluster_state() {
     assert!(browser.wait().await.expect("it ends").success());
 }
 
-async fn percent_of_a_core(cluster: &Cluster) -> f64 {
+async fn percent_of_a_core(cluster: &Cluster, time: Duration) -> f64 {
     let ids = || (0..3).filter_map(|at| cluster.process_id(Node::Placement(at)));
     let cpu = || {
         ids()
             .map(|id| Usage::of(id).expect("it runs").cpu)
             .sum::<Duration>()
     };
-    let time = Duration::from_secs(size("TINYKV_TEST_SECONDS", 1));
     // Allow time for leader balancing before measuring.
     sleep(time / 2).await;
     let before = cpu();

@@ -17,14 +17,14 @@ fn a_write_does_not_wait_for_a_silent_leader() {
         assert_eq!(redis(&cluster, 1, "SET key 1"), Answer::ok());
         assert_eq!(redis(&cluster, 2, "GET key"), Answer::bulk("1"));
         network.unplug(Host::Own(Node::Store(0)));
-        let begin = tokio::time::Instant::now();
-        until(&cluster, || redis(&cluster, 1, "SET key 2") == Answer::ok());
-        // Half the deadline of a command.
-        assert!(
-            begin.elapsed() < Duration::from_secs(5),
-            "{}",
-            cluster.logs()
-        );
+        // A write that waited for its deadline would fail with another cause.
+        until(&cluster, || match redis(&cluster, 1, "SET key 2") {
+            Answer::Error(text) if text.contains("the region has another leader") => false,
+            reply => {
+                assert_eq!(reply, Answer::ok(), "{}", cluster.logs());
+                true
+            }
+        });
         assert_eq!(redis(&cluster, 2, "GET key"), Answer::bulk("2"));
     });
 }
