@@ -24,6 +24,7 @@ use tinykv_console::output;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
+use crate::build_profile::warn_if_unoptimised;
 use keys::{Distribution, Keys, PREFIX, PREFIX_END, key};
 use load::{Clients, Load, Pacer, Values};
 use measure::Measurements;
@@ -90,6 +91,7 @@ impl Bench {
         for _ in 0..self.connections.get() {
             clients.push(self.connect(global).await?);
         }
+        warn_if_unoptimised();
         let values = Values::new(self.value_size as usize);
         let outcome = tokio::select! {
             outcome = self.measure(global, &clients, values) => outcome,

@@ -11,6 +11,7 @@
 
 mod authority;
 mod bench;
+mod build_profile;
 mod command;
 mod playground;
 mod probes;

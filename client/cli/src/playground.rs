@@ -25,6 +25,7 @@ use tinykv_console::signals::Signals;
 use tinykv_process::memory::{BUDGET_MIN, system_budget};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 
+use crate::build_profile::warn_if_unoptimised;
 use crate::probes::overview_with_probes;
 use crate::status::Overview;
 use certificates::Certificates;
@@ -144,6 +145,7 @@ pub(crate) async fn run(args: PlaygroundArgs, report: ReportFormat) -> Result<()
             false => " (removed at the end; keep it with --tag NAME or --data-dir DIR)",
         }
     ));
+    warn_if_unoptimised();
     let mut processes = Vec::new();
     let result = supervise(
         report,
