@@ -9,7 +9,7 @@
 //! A store holds thousands of waiting calls for its watchers, so the server frees the state that
 //! receives a request before it runs the method.
 
-use std::pin::Pin;
+use std::convert::Infallible;
 
 use bytes::{Buf, Bytes};
 use prost::Message;
@@ -19,7 +19,7 @@ use tonic::codec::{DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::tokio_stream::{Once, once};
 use tonic::codegen::{BoxFuture, StdError, http};
 use tonic::server::{StreamingService, UnaryService};
-use tonic::{Request, Response, Status, Streaming, client, server};
+use tonic::{GrpcMethod, Request, Response, Status, Streaming, client, server};
 
 /// A message to send, of any type.
 pub(crate) type Outgoing = Box<dyn Encode>;
@@ -74,12 +74,11 @@ impl Decoder for Codec {
     }
 }
 
-/// Makes a unary call.
+/// Makes a unary call to the method with the path `/SERVICE/METHOD`.
 pub(crate) async fn call<T, M, A>(
     client: &mut client::Grpc<T>,
     request: Request<M>,
-    path: http::uri::PathAndQuery,
-    codec: Codec,
+    path: &'static str,
 ) -> Result<Response<A>, Status>
 where
     T: GrpcService<Body>,
@@ -88,17 +87,55 @@ where
     M: Message + 'static,
     A: Message + Default,
 {
-    let response = client.unary(request.map(outgoing), path, codec).await?;
+    let response = call_erased(client, request.map(outgoing), path).await?;
     let (metadata, bytes, extensions) = response.into_parts();
     Ok(Response::from_parts(metadata, decode(bytes)?, extensions))
 }
 
+async fn call_erased<T>(
+    client: &mut client::Grpc<T>,
+    mut request: Request<Outgoing>,
+    path: &'static str,
+) -> Result<Response<Bytes>, Status>
+where
+    T: GrpcService<Body>,
+    T::ResponseBody: Send + 'static,
+    <T::ResponseBody as tonic::codegen::Body>::Error: Into<StdError>,
+{
+    let not_ready =
+        |error: T::Error| Status::unknown(format!("Service was not ready: {}", error.into()));
+    client.ready().await.map_err(not_ready)?;
+    let (service, method) = path[1..].split_once('/').expect("a path has two parts");
+    request
+        .extensions_mut()
+        .insert(GrpcMethod::new(service, method));
+    client
+        .unary(request, http::uri::PathAndQuery::from_static(path), Codec)
+        .await
+}
+
+/// Returns tonic's server with the settings of a generated one. Those share their fields, but no trait.
+macro_rules! configured_server {
+    ($it:ident) => {
+        tonic::server::Grpc::new(crate::unary::Codec)
+            .apply_compression_config(
+                $it.accept_compression_encodings,
+                $it.send_compression_encodings,
+            )
+            .apply_max_message_size_config(
+                $it.max_decoding_message_size,
+                $it.max_encoding_message_size,
+            )
+    };
+}
+pub(crate) use configured_server;
+
 /// Serves a unary call with `method`.
 pub(crate) fn serve<S, M, B>(
-    server: &mut server::Grpc<Codec>,
+    server: server::Grpc<Codec>,
     mut method: S,
     request: http::Request<B>,
-) -> BoxedFuture<'_, http::Response<Body>>
+) -> BoxFuture<http::Response<Body>, Infallible>
 where
     S: UnaryService<M, Response: Message + 'static, Future: Send + 'static> + Send + 'static,
     M: Message + Default,
@@ -119,8 +156,6 @@ where
 
 /// The future of a method's response.
 type ResponseFuture = BoxFuture<Response<Outgoing>, Status>;
-
-type BoxedFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Starts a method of any service. It fails at once if the request cannot be decoded.
 type MethodHandler = Box<dyn FnOnce(Request<Bytes>) -> Result<ResponseFuture, Status> + Send>;
@@ -155,11 +190,11 @@ async fn receive(mut request: Request<Streaming<Bytes>>) -> Result<Request<Bytes
 
 /// Returns a boxed future, because an `async fn` is compiled in each crate that awaits it.
 fn serve_erased(
-    server: &mut server::Grpc<Codec>,
+    mut server: server::Grpc<Codec>,
     method: Method,
     request: http::Request<Body>,
-) -> BoxedFuture<'_, http::Response<Body>> {
-    Box::pin(server.streaming(method, request))
+) -> BoxFuture<http::Response<Body>, Infallible> {
+    Box::pin(async move { Ok(server.streaming(method, request).await) })
 }
 
 fn outgoing(message: impl Message + 'static) -> Outgoing {

@@ -77,29 +77,44 @@ fn it_is_up_to_date() -> Result<(), Box<dyn Error>> {
 
 /// Rewrites the unary methods of clients and servers to use `proto/src/unary.rs`.
 fn share_unary_code(generated: &str) -> String {
-    const CODEC: &str = "tonic_prost::ProstCodec::default()";
-    const CALLS: [(&str, &str); 2] = [
-        (
-            "self.inner.unary(req, path, codec)",
-            "crate::unary::call(&mut self.inner, req, path, codec)",
-        ),
-        (
-            "grpc.unary(method, req)",
-            "crate::unary::serve(&mut grpc, method, req)",
-        ),
+    let client = [
+        "self.inner\n                .ready()",
+        "self.inner.unary(req, path, codec).await",
     ];
-    // Each method makes its codec and then its call.
-    let mut methods = generated.split(CODEC);
-    let mut code = methods.next().unwrap_or_default().to_owned();
-    for method in methods {
-        match CALLS.iter().find(|(call, _)| method.contains(call)) {
-            Some((call, shared)) => {
-                code.push_str("crate::unary::Codec");
-                code.push_str(&method.replace(call, shared));
-            }
-            None => code.extend([CODEC, method]),
-        }
-    }
+    let code = replace_bodies(generated, client, |body| {
+        let path = body.split('"').find(|it| it.starts_with('/'));
+        let path = path.expect("a method has a path");
+        format!("crate::unary::call(&mut self.inner, request.into_request(), {path:?}).await")
+    });
+    let server = [
+        "let accept_compression_encodings =",
+        "grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)",
+    ];
+    let code = replace_bodies(&code, server, |body| {
+        let method = body.split([' ', '(']).find(|it| it.ends_with("Svc"));
+        let method = method.expect("a method has a type");
+        format!(
+            "crate::unary::serve(crate::unary::configured_server!(self), {method}(self.inner.clone()), req)"
+        )
+    });
     assert!(!code.contains(".unary("), "tonic generates other code now");
     code.replace("B: Body + ", "B: Body<Data = Bytes> + ")
+}
+
+/// Replaces each text that ends with `last`, from the nearest `first` on.
+fn replace_bodies(
+    mut rest: &str,
+    [first, last]: [&str; 2],
+    new: impl Fn(&str) -> String,
+) -> String {
+    let mut code = String::new();
+    while let Some((before, after)) = rest.split_once(last) {
+        let (kept, body) = before.rsplit_once(first).expect("tonic's usual code");
+        code.extend([kept, &new(body)]);
+        rest = after;
+    }
+    code + rest
 }

@@ -1628,19 +1628,7 @@ pub mod pd_client {
             tonic::Response<super::GetMembersResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetMembers");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetMembers"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/GetMembers").await
         }
         /// Returns the service mode.
         pub async fn get_cluster_info(
@@ -1650,19 +1638,7 @@ pub mod pd_client {
             tonic::Response<super::GetClusterInfoResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetClusterInfo");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetClusterInfo"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/GetClusterInfo").await
         }
         /// Allocates timestamps: one response per request, in order.
         pub async fn tso(
@@ -1694,19 +1670,7 @@ pub mod pd_client {
             tonic::Response<super::GetRegionResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetRegion");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetRegion"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/GetRegion").await
         }
         /// Returns the region before the one that contains a key.
         pub async fn get_prev_region(
@@ -1716,19 +1680,7 @@ pub mod pd_client {
             tonic::Response<super::GetRegionResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetPrevRegion");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetPrevRegion"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/GetPrevRegion").await
         }
         /// Returns the region with the given ID.
         pub async fn get_region_by_id(
@@ -1738,19 +1690,7 @@ pub mod pd_client {
             tonic::Response<super::GetRegionResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetRegionByID");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetRegionByID"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/GetRegionByID").await
         }
         /// Returns the regions of a range, in key order.
         pub async fn scan_regions(
@@ -1760,19 +1700,7 @@ pub mod pd_client {
             tonic::Response<super::ScanRegionsResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/ScanRegions");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "ScanRegions"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/ScanRegions").await
         }
         /// Returns the regions of several ranges, in key order.
         pub async fn batch_scan_regions(
@@ -1782,19 +1710,7 @@ pub mod pd_client {
             tonic::Response<super::BatchScanRegionsResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/BatchScanRegions");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "BatchScanRegions"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/BatchScanRegions").await
         }
         /// Looks up many regions at once: one response per request, in order.
         pub async fn query_region(
@@ -1828,19 +1744,7 @@ pub mod pd_client {
             tonic::Response<super::GetStoreResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetStore");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetStore"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/GetStore").await
         }
         /// Returns all stores.
         pub async fn get_all_stores(
@@ -1850,19 +1754,7 @@ pub mod pd_client {
             tonic::Response<super::GetAllStoresResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetAllStores");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetAllStores"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/GetAllStores").await
         }
         /// Bootstraps the cluster with its first store and regions; the first caller wins.
         pub async fn bootstrap(
@@ -1872,19 +1764,7 @@ pub mod pd_client {
             tonic::Response<super::BootstrapResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/Bootstrap");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "Bootstrap"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/Bootstrap").await
         }
         /// Returns whether the cluster is bootstrapped.
         pub async fn is_bootstrapped(
@@ -1894,19 +1774,7 @@ pub mod pd_client {
             tonic::Response<super::IsBootstrappedResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/IsBootstrapped");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "IsBootstrapped"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/IsBootstrapped").await
         }
         /// Allocates unique IDs.
         pub async fn alloc_id(
@@ -1916,19 +1784,7 @@ pub mod pd_client {
             tonic::Response<super::AllocIdResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/AllocID");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "AllocID"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/AllocID").await
         }
         /// Registers a store. A store calls this at every start.
         pub async fn put_store(
@@ -1938,19 +1794,7 @@ pub mod pd_client {
             tonic::Response<super::PutStoreResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/PutStore");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "PutStore"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/PutStore").await
         }
         /// Reports a store's liveness and disk usage.
         pub async fn store_heartbeat(
@@ -1960,19 +1804,7 @@ pub mod pd_client {
             tonic::Response<super::StoreHeartbeatResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/StoreHeartbeat");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "StoreHeartbeat"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/StoreHeartbeat").await
         }
         /// Streams reports from region leaders, and returns scheduling orders.
         pub async fn region_heartbeat(
@@ -2006,19 +1838,7 @@ pub mod pd_client {
             tonic::Response<super::AskBatchSplitResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/AskBatchSplit");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "AskBatchSplit"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/AskBatchSplit").await
         }
         /// Reports that a split was applied.
         pub async fn report_batch_split(
@@ -2028,19 +1848,7 @@ pub mod pd_client {
             tonic::Response<super::ReportBatchSplitResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/ReportBatchSplit");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "ReportBatchSplit"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/ReportBatchSplit").await
         }
         /// Returns the earliest timestamp at which transactional keys can be read.
         pub async fn get_gc_safe_point(
@@ -2050,19 +1858,7 @@ pub mod pd_client {
             tonic::Response<super::GetGcSafePointResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetGCSafePoint");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetGCSafePoint"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/GetGCSafePoint").await
         }
         /// Allows garbage collection of the history before a timestamp.
         pub async fn update_gc_safe_point(
@@ -2072,21 +1868,7 @@ pub mod pd_client {
             tonic::Response<super::UpdateGcSafePointResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/pdpb.PD/UpdateGCSafePoint",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "UpdateGCSafePoint"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/UpdateGCSafePoint").await
         }
         /// Retains history on behalf of a service.
         pub async fn update_service_gc_safe_point(
@@ -2096,22 +1878,7 @@ pub mod pd_client {
             tonic::Response<super::UpdateServiceGcSafePointResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/pdpb.PD/UpdateServiceGCSafePoint",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("pdpb.PD", "UpdateServiceGCSafePoint"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/UpdateServiceGCSafePoint").await
         }
         /// Returns the cluster's settings.
         pub async fn get_cluster_config(
@@ -2121,19 +1888,7 @@ pub mod pd_client {
             tonic::Response<super::GetClusterConfigResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetClusterConfig");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetClusterConfig"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/GetClusterConfig").await
         }
         /// Changes settings of the cluster.
         pub async fn put_cluster_config(
@@ -2143,19 +1898,7 @@ pub mod pd_client {
             tonic::Response<super::PutClusterConfigResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/PutClusterConfig");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "PutClusterConfig"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/PutClusterConfig").await
         }
         /// Returns a region's running operator, or its last one.
         pub async fn get_operator(
@@ -2165,19 +1908,7 @@ pub mod pd_client {
             tonic::Response<super::GetOperatorResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/pdpb.PD/GetOperator");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("pdpb.PD", "GetOperator"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/pdpb.PD/GetOperator").await
         }
     }
 }
@@ -2543,27 +2274,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetMembersSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), GetMembersSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/GetClusterInfo" => {
                     #[allow(non_camel_case_types)]
@@ -2586,27 +2297,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetClusterInfoSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), GetClusterInfoSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/Tso" => {
                     #[allow(non_camel_case_types)]
@@ -2673,27 +2364,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetRegionSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), GetRegionSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/GetPrevRegion" => {
                     #[allow(non_camel_case_types)]
@@ -2716,27 +2387,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetPrevRegionSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), GetPrevRegionSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/GetRegionByID" => {
                     #[allow(non_camel_case_types)]
@@ -2759,27 +2410,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetRegionByIDSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), GetRegionByIDSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/ScanRegions" => {
                     #[allow(non_camel_case_types)]
@@ -2802,27 +2433,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ScanRegionsSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), ScanRegionsSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/BatchScanRegions" => {
                     #[allow(non_camel_case_types)]
@@ -2847,27 +2458,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = BatchScanRegionsSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), BatchScanRegionsSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/QueryRegion" => {
                     #[allow(non_camel_case_types)]
@@ -2938,27 +2529,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetStoreSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), GetStoreSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/GetAllStores" => {
                     #[allow(non_camel_case_types)]
@@ -2981,27 +2552,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetAllStoresSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), GetAllStoresSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/Bootstrap" => {
                     #[allow(non_camel_case_types)]
@@ -3024,27 +2575,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = BootstrapSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), BootstrapSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/IsBootstrapped" => {
                     #[allow(non_camel_case_types)]
@@ -3067,27 +2598,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = IsBootstrappedSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), IsBootstrappedSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/AllocID" => {
                     #[allow(non_camel_case_types)]
@@ -3110,27 +2621,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AllocIDSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), AllocIDSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/PutStore" => {
                     #[allow(non_camel_case_types)]
@@ -3153,27 +2644,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PutStoreSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), PutStoreSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/StoreHeartbeat" => {
                     #[allow(non_camel_case_types)]
@@ -3196,27 +2667,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = StoreHeartbeatSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), StoreHeartbeatSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/RegionHeartbeat" => {
                     #[allow(non_camel_case_types)]
@@ -3287,27 +2738,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = AskBatchSplitSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), AskBatchSplitSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/ReportBatchSplit" => {
                     #[allow(non_camel_case_types)]
@@ -3332,27 +2763,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReportBatchSplitSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), ReportBatchSplitSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/GetGCSafePoint" => {
                     #[allow(non_camel_case_types)]
@@ -3375,27 +2786,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetGCSafePointSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), GetGCSafePointSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/UpdateGCSafePoint" => {
                     #[allow(non_camel_case_types)]
@@ -3420,27 +2811,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateGCSafePointSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), UpdateGCSafePointSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/UpdateServiceGCSafePoint" => {
                     #[allow(non_camel_case_types)]
@@ -3468,27 +2839,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UpdateServiceGCSafePointSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), UpdateServiceGCSafePointSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/GetClusterConfig" => {
                     #[allow(non_camel_case_types)]
@@ -3513,27 +2864,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetClusterConfigSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), GetClusterConfigSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/PutClusterConfig" => {
                     #[allow(non_camel_case_types)]
@@ -3558,27 +2889,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PutClusterConfigSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), PutClusterConfigSvc(self.inner.clone()), req)
                 }
                 "/pdpb.PD/GetOperator" => {
                     #[allow(non_camel_case_types)]
@@ -3601,27 +2912,7 @@ pub mod pd_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetOperatorSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), GetOperatorSvc(self.inner.clone()), req)
                 }
                 _ => {
                     Box::pin(async move {

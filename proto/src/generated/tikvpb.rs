@@ -445,19 +445,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::GetResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvGet");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvGet"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvGet").await
         }
         /// Reads a range as of a version, in either direction.
         pub async fn kv_scan(
@@ -467,19 +455,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::ScanResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvScan");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvScan"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvScan").await
         }
         /// Locks keys with their new values: the first phase of a commit.
         pub async fn kv_prewrite(
@@ -489,19 +465,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::PrewriteResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvPrewrite");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvPrewrite"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvPrewrite").await
         }
         /// Commits keys that are locked.
         pub async fn kv_commit(
@@ -511,19 +475,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::CommitResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvCommit");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvCommit"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvCommit").await
         }
         /// Reads several keys of one region as of a version.
         pub async fn kv_batch_get(
@@ -533,19 +485,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::BatchGetResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvBatchGet");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvBatchGet"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvBatchGet").await
         }
         /// Rolls keys back.
         pub async fn kv_batch_rollback(
@@ -555,22 +495,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::BatchRollbackResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/KvBatchRollback",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tikvpb.Tikv", "KvBatchRollback"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvBatchRollback").await
         }
         /// Extends the TTL of a transaction.
         pub async fn kv_txn_heart_beat(
@@ -580,22 +505,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::TxnHeartBeatResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/KvTxnHeartBeat",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tikvpb.Tikv", "KvTxnHeartBeat"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvTxnHeartBeat").await
         }
         /// Checks a transaction's status.
         pub async fn kv_check_txn_status(
@@ -607,22 +517,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::CheckTxnStatusResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/KvCheckTxnStatus",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tikvpb.Tikv", "KvCheckTxnStatus"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvCheckTxnStatus").await
         }
         /// Legacy form of `KvCheckTxnStatus`.
         pub async fn kv_cleanup(
@@ -632,19 +527,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::CleanupResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvCleanup");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvCleanup"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvCleanup").await
         }
         /// Checks the secondary locks of an async commit.
         pub async fn kv_check_secondary_locks(
@@ -656,22 +539,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::CheckSecondaryLocksResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/KvCheckSecondaryLocks",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tikvpb.Tikv", "KvCheckSecondaryLocks"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvCheckSecondaryLocks").await
         }
         /// Acquires pessimistic locks on keys.
         pub async fn kv_pessimistic_lock(
@@ -683,22 +551,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::PessimisticLockResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/KvPessimisticLock",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tikvpb.Tikv", "KvPessimisticLock"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvPessimisticLock").await
         }
         /// Releases pessimistic locks.
         pub async fn kv_pessimistic_rollback(
@@ -710,22 +563,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::PessimisticRollbackResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/KVPessimisticRollback",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tikvpb.Tikv", "KVPessimisticRollback"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KVPessimisticRollback").await
         }
         /// Scans a range for locks.
         pub async fn kv_scan_lock(
@@ -735,19 +573,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::ScanLockResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/KvScanLock");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvScanLock"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvScanLock").await
         }
         /// Commits or rolls back the locks of finished transactions.
         pub async fn kv_resolve_lock(
@@ -757,21 +583,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::ResolveLockResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/KvResolveLock",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvResolveLock"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvResolveLock").await
         }
         /// Removes a range of transactional keys from a region.
         pub async fn kv_delete_range(
@@ -781,21 +593,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::DeleteRangeResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/KvDeleteRange",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "KvDeleteRange"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/KvDeleteRange").await
         }
         /// Removes a range of transactional keys from all regions.
         pub async fn unsafe_destroy_range(
@@ -807,22 +605,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::UnsafeDestroyRangeResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/UnsafeDestroyRange",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tikvpb.Tikv", "UnsafeDestroyRange"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/UnsafeDestroyRange").await
         }
         /// Reads one key.
         pub async fn raw_get(
@@ -832,19 +615,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawGetResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/RawGet");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "RawGet"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawGet").await
         }
         /// Reads several keys of one region.
         pub async fn raw_batch_get(
@@ -854,19 +625,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawBatchGetResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/RawBatchGet");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "RawBatchGet"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawBatchGet").await
         }
         /// Stores one value.
         pub async fn raw_put(
@@ -876,19 +635,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawPutResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/RawPut");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "RawPut"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawPut").await
         }
         /// Stores several values of one region at once.
         pub async fn raw_batch_put(
@@ -898,19 +645,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawBatchPutResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/RawBatchPut");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "RawBatchPut"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawBatchPut").await
         }
         /// Removes one key.
         pub async fn raw_delete(
@@ -920,19 +655,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawDeleteResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/RawDelete");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "RawDelete"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawDelete").await
         }
         /// Removes several keys of one region at once.
         pub async fn raw_batch_delete(
@@ -944,22 +667,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawBatchDeleteResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/RawBatchDelete",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tikvpb.Tikv", "RawBatchDelete"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawBatchDelete").await
         }
         /// Reads a range, in either direction.
         pub async fn raw_scan(
@@ -969,19 +677,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawScanResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/RawScan");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "RawScan"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawScan").await
         }
         /// Removes a range.
         pub async fn raw_delete_range(
@@ -993,22 +689,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawDeleteRangeResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/RawDeleteRange",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tikvpb.Tikv", "RawDeleteRange"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawDeleteRange").await
         }
         /// Reads several ranges.
         pub async fn raw_batch_scan(
@@ -1018,19 +699,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawBatchScanResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/RawBatchScan");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "RawBatchScan"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawBatchScan").await
         }
         /// Returns a key's remaining time to live.
         pub async fn raw_get_key_ttl(
@@ -1040,19 +709,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawGetKeyTtlResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/RawGetKeyTTL");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "RawGetKeyTTL"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawGetKeyTTL").await
         }
         /// Replaces a value if it equals the expected value.
         pub async fn raw_compare_and_swap(
@@ -1062,22 +719,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawCasResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tikvpb.Tikv/RawCompareAndSwap",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tikvpb.Tikv", "RawCompareAndSwap"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawCompareAndSwap").await
         }
         /// Computes a checksum over ranges.
         pub async fn raw_checksum(
@@ -1087,19 +729,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::RawChecksumResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/RawChecksum");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "RawChecksum"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/RawChecksum").await
         }
         /// Splits a region at keys.
         pub async fn split_region(
@@ -1109,19 +739,7 @@ pub mod tikv_client {
             tonic::Response<super::super::kvrpcpb::SplitRegionResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tikvpb.Tikv/SplitRegion");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tikvpb.Tikv", "SplitRegion"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tikvpb.Tikv/SplitRegion").await
         }
         /// Multiplexes many calls on one stream. Every request ID gets a response, in any order.
         pub async fn batch_commands(
@@ -1565,27 +1183,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvGetSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvGetSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvScan" => {
                     #[allow(non_camel_case_types)]
@@ -1610,27 +1208,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvScanSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvScanSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvPrewrite" => {
                     #[allow(non_camel_case_types)]
@@ -1657,27 +1235,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvPrewriteSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvPrewriteSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvCommit" => {
                     #[allow(non_camel_case_types)]
@@ -1702,27 +1260,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvCommitSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvCommitSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvBatchGet" => {
                     #[allow(non_camel_case_types)]
@@ -1749,27 +1287,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvBatchGetSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvBatchGetSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvBatchRollback" => {
                     #[allow(non_camel_case_types)]
@@ -1797,27 +1315,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvBatchRollbackSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvBatchRollbackSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvTxnHeartBeat" => {
                     #[allow(non_camel_case_types)]
@@ -1845,27 +1343,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvTxnHeartBeatSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvTxnHeartBeatSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvCheckTxnStatus" => {
                     #[allow(non_camel_case_types)]
@@ -1893,27 +1371,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvCheckTxnStatusSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvCheckTxnStatusSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvCleanup" => {
                     #[allow(non_camel_case_types)]
@@ -1940,27 +1398,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvCleanupSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvCleanupSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvCheckSecondaryLocks" => {
                     #[allow(non_camel_case_types)]
@@ -1988,27 +1426,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvCheckSecondaryLocksSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvCheckSecondaryLocksSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvPessimisticLock" => {
                     #[allow(non_camel_case_types)]
@@ -2036,27 +1454,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvPessimisticLockSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvPessimisticLockSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KVPessimisticRollback" => {
                     #[allow(non_camel_case_types)]
@@ -2084,27 +1482,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KVPessimisticRollbackSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KVPessimisticRollbackSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvScanLock" => {
                     #[allow(non_camel_case_types)]
@@ -2131,27 +1509,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvScanLockSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvScanLockSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvResolveLock" => {
                     #[allow(non_camel_case_types)]
@@ -2179,27 +1537,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvResolveLockSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvResolveLockSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/KvDeleteRange" => {
                     #[allow(non_camel_case_types)]
@@ -2227,27 +1565,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KvDeleteRangeSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), KvDeleteRangeSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/UnsafeDestroyRange" => {
                     #[allow(non_camel_case_types)]
@@ -2275,27 +1593,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = UnsafeDestroyRangeSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), UnsafeDestroyRangeSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawGet" => {
                     #[allow(non_camel_case_types)]
@@ -2320,27 +1618,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawGetSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawGetSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawBatchGet" => {
                     #[allow(non_camel_case_types)]
@@ -2368,27 +1646,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawBatchGetSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawBatchGetSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawPut" => {
                     #[allow(non_camel_case_types)]
@@ -2413,27 +1671,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawPutSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawPutSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawBatchPut" => {
                     #[allow(non_camel_case_types)]
@@ -2461,27 +1699,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawBatchPutSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawBatchPutSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawDelete" => {
                     #[allow(non_camel_case_types)]
@@ -2509,27 +1727,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawDeleteSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawDeleteSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawBatchDelete" => {
                     #[allow(non_camel_case_types)]
@@ -2557,27 +1755,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawBatchDeleteSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawBatchDeleteSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawScan" => {
                     #[allow(non_camel_case_types)]
@@ -2604,27 +1782,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawScanSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawScanSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawDeleteRange" => {
                     #[allow(non_camel_case_types)]
@@ -2652,27 +1810,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawDeleteRangeSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawDeleteRangeSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawBatchScan" => {
                     #[allow(non_camel_case_types)]
@@ -2700,27 +1838,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawBatchScanSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawBatchScanSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawGetKeyTTL" => {
                     #[allow(non_camel_case_types)]
@@ -2748,27 +1866,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawGetKeyTTLSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawGetKeyTTLSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawCompareAndSwap" => {
                     #[allow(non_camel_case_types)]
@@ -2793,27 +1891,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawCompareAndSwapSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawCompareAndSwapSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/RawChecksum" => {
                     #[allow(non_camel_case_types)]
@@ -2841,27 +1919,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawChecksumSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawChecksumSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/SplitRegion" => {
                     #[allow(non_camel_case_types)]
@@ -2889,27 +1947,7 @@ pub mod tikv_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SplitRegionSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), SplitRegionSvc(self.inner.clone()), req)
                 }
                 "/tikvpb.Tikv/BatchCommands" => {
                     #[allow(non_camel_case_types)]

@@ -569,44 +569,14 @@ pub mod backup_client {
             &mut self,
             request: impl tonic::IntoRequest<super::StartRequest>,
         ) -> std::result::Result<tonic::Response<super::Progress>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.backup.Backup/Start",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.backup.Backup", "Start"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.backup.Backup/Start").await
         }
         /// Returns the progress of the last backup that this process started.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchRequest>,
         ) -> std::result::Result<tonic::Response<super::Progress>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.backup.Backup/Watch",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.backup.Backup", "Watch"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.backup.Backup/Watch").await
         }
         /// Writes the files of a region.
         pub async fn export_region(
@@ -616,22 +586,7 @@ pub mod backup_client {
             tonic::Response<super::ExportRegionResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.backup.Backup/ExportRegion",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.backup.Backup", "ExportRegion"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.backup.Backup/ExportRegion").await
         }
         /// Writes the keys of a file into a region, or compares them with it.
         pub async fn restore_file(
@@ -641,44 +596,14 @@ pub mod backup_client {
             tonic::Response<super::RestoreFileResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.backup.Backup/RestoreFile",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.backup.Backup", "RestoreFile"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.backup.Backup/RestoreFile").await
         }
         /// Executes one step of taking a consistent snapshot (a moment) of all regions.
         pub async fn moment(
             &mut self,
             request: impl tonic::IntoRequest<super::MomentRequest>,
         ) -> std::result::Result<tonic::Response<super::MomentResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.backup.Backup/Moment",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.backup.Backup", "Moment"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.backup.Backup/Moment").await
         }
     }
 }
@@ -835,27 +760,7 @@ pub mod backup_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = StartSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), StartSvc(self.inner.clone()), req)
                 }
                 "/tinykv.backup.Backup/Watch" => {
                     #[allow(non_camel_case_types)]
@@ -878,27 +783,7 @@ pub mod backup_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = WatchSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), WatchSvc(self.inner.clone()), req)
                 }
                 "/tinykv.backup.Backup/ExportRegion" => {
                     #[allow(non_camel_case_types)]
@@ -923,27 +808,7 @@ pub mod backup_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ExportRegionSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), ExportRegionSvc(self.inner.clone()), req)
                 }
                 "/tinykv.backup.Backup/RestoreFile" => {
                     #[allow(non_camel_case_types)]
@@ -968,27 +833,7 @@ pub mod backup_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RestoreFileSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RestoreFileSvc(self.inner.clone()), req)
                 }
                 "/tinykv.backup.Backup/Moment" => {
                     #[allow(non_camel_case_types)]
@@ -1011,27 +856,7 @@ pub mod backup_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = MomentSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), MomentSvc(self.inner.clone()), req)
                 }
                 _ => {
                     Box::pin(async move {
@@ -1169,22 +994,7 @@ pub mod clones_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ManageRequest>,
         ) -> std::result::Result<tonic::Response<super::ManageResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.backup.Clones/Manage",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.backup.Clones", "Manage"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.backup.Clones/Manage").await
         }
     }
 }
@@ -1306,27 +1116,7 @@ pub mod clones_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ManageSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), ManageSvc(self.inner.clone()), req)
                 }
                 _ => {
                     Box::pin(async move {

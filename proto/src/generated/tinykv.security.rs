@@ -145,22 +145,7 @@ pub mod access_client {
             tonic::Response<super::GetPolicyResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.security.Access/GetPolicy",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.security.Access", "GetPolicy"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.security.Access/GetPolicy").await
         }
         /// Applies all steps of a change atomically.
         pub async fn change_policy(
@@ -170,22 +155,7 @@ pub mod access_client {
             tonic::Response<super::ChangePolicyResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.security.Access/ChangePolicy",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.security.Access", "ChangePolicy"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.security.Access/ChangePolicy").await
         }
     }
 }
@@ -321,27 +291,7 @@ pub mod access_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetPolicySvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), GetPolicySvc(self.inner.clone()), req)
                 }
                 "/tinykv.security.Access/ChangePolicy" => {
                     #[allow(non_camel_case_types)]
@@ -366,27 +316,7 @@ pub mod access_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ChangePolicySvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), ChangePolicySvc(self.inner.clone()), req)
                 }
                 _ => {
                     Box::pin(async move {
@@ -528,22 +458,7 @@ pub mod protection_client {
             tonic::Response<super::DescribeResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.security.Protection/Describe",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.security.Protection", "Describe"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.security.Protection/Describe").await
         }
     }
 }
@@ -671,27 +586,7 @@ pub mod protection_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DescribeSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), DescribeSvc(self.inner.clone()), req)
                 }
                 _ => {
                     Box::pin(async move {

@@ -579,22 +579,7 @@ pub mod store_client {
             tonic::Response<super::RawCountResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/RawCount",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "RawCount"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawCount").await
         }
         /// Adds to a decimal integer. Evaluated when the log entry is applied.
         pub async fn raw_increment(
@@ -604,22 +589,7 @@ pub mod store_client {
             tonic::Response<super::RawIncrementResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/RawIncrement",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "RawIncrement"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawIncrement").await
         }
         /// Appends bytes to a value. Evaluated when the log entry is applied.
         pub async fn raw_append(
@@ -629,22 +599,7 @@ pub mod store_client {
             tonic::Response<super::RawAppendResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/RawAppend",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "RawAppend"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawAppend").await
         }
         /// Sets a value conditionally. Evaluated when the log entry is applied.
         pub async fn raw_put_if(
@@ -654,22 +609,7 @@ pub mod store_client {
             tonic::Response<super::RawPutIfResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/RawPutIf",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "RawPutIf"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawPutIf").await
         }
         /// Removes keys and returns how many existed. Evaluated when the log entry is applied.
         pub async fn raw_remove(
@@ -679,22 +619,7 @@ pub mod store_client {
             tonic::Response<super::RawRemoveResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/RawRemove",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "RawRemove"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawRemove").await
         }
         /// Sets or removes the expiry of an existing key. Evaluated when the log entry is applied.
         pub async fn raw_expire(
@@ -704,22 +629,7 @@ pub mod store_client {
             tonic::Response<super::RawExpireResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/RawExpire",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "RawExpire"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawExpire").await
         }
         /// Returns a key's remaining time to live, in milliseconds.
         pub async fn raw_get_expiry(
@@ -729,22 +639,7 @@ pub mod store_client {
             tonic::Response<super::RawGetExpiryResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/RawGetExpiry",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "RawGetExpiry"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawGetExpiry").await
         }
         /// Executes several steps atomically on the keys of one region. Evaluated when the log entry is
         /// applied. Stores call this on each other, so the steps use the encoding of a region's log.
@@ -755,22 +650,7 @@ pub mod store_client {
             tonic::Response<super::RawTransactResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/RawTransact",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "RawTransact"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawTransact").await
         }
         /// Writes keys of any regions atomically. The request goes to the region of the lowest key, whose
         /// store coordinates the others.
@@ -781,22 +661,7 @@ pub mod store_client {
             tonic::Response<super::RawWriteResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/RawWrite",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "RawWrite"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawWrite").await
         }
         /// Executes one step of a `RawWrite` in one region. Only stores make this call.
         pub async fn raw_locking(
@@ -806,22 +671,7 @@ pub mod store_client {
             tonic::Response<super::RawLockingResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/RawLocking",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "RawLocking"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawLocking").await
         }
         /// Executes Redis commands at the leader of their first key. Only TinyKV's own programs make this call.
         pub async fn raw_units(
@@ -831,22 +681,7 @@ pub mod store_client {
             tonic::Response<super::RawUnitsResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/RawUnits",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "RawUnits"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/RawUnits").await
         }
         /// Reads one page of a change feed.
         pub async fn read_feed(
@@ -856,22 +691,7 @@ pub mod store_client {
             tonic::Response<super::super::feed::ReadFeedResponse>,
             tonic::Status,
         > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static(
-                "/tinykv.store.Store/ReadFeed",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("tinykv.store.Store", "ReadFeed"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Store/ReadFeed").await
         }
     }
 }
@@ -1109,27 +929,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawCountSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawCountSvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/RawIncrement" => {
                     #[allow(non_camel_case_types)]
@@ -1154,27 +954,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawIncrementSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawIncrementSvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/RawAppend" => {
                     #[allow(non_camel_case_types)]
@@ -1197,27 +977,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawAppendSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawAppendSvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/RawPutIf" => {
                     #[allow(non_camel_case_types)]
@@ -1240,27 +1000,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawPutIfSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawPutIfSvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/RawRemove" => {
                     #[allow(non_camel_case_types)]
@@ -1283,27 +1023,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawRemoveSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawRemoveSvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/RawExpire" => {
                     #[allow(non_camel_case_types)]
@@ -1326,27 +1046,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawExpireSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawExpireSvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/RawGetExpiry" => {
                     #[allow(non_camel_case_types)]
@@ -1371,27 +1071,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawGetExpirySvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawGetExpirySvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/RawTransact" => {
                     #[allow(non_camel_case_types)]
@@ -1414,27 +1094,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawTransactSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawTransactSvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/RawWrite" => {
                     #[allow(non_camel_case_types)]
@@ -1457,27 +1117,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawWriteSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawWriteSvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/RawLocking" => {
                     #[allow(non_camel_case_types)]
@@ -1500,27 +1140,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawLockingSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawLockingSvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/RawUnits" => {
                     #[allow(non_camel_case_types)]
@@ -1543,27 +1163,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RawUnitsSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), RawUnitsSvc(self.inner.clone()), req)
                 }
                 "/tinykv.store.Store/ReadFeed" => {
                     #[allow(non_camel_case_types)]
@@ -1588,27 +1188,7 @@ pub mod store_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReadFeedSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), ReadFeedSvc(self.inner.clone()), req)
                 }
                 _ => {
                     Box::pin(async move {
@@ -2075,19 +1655,7 @@ pub mod bus_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ProbeRequest>,
         ) -> std::result::Result<tonic::Response<super::ProbeResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::unary::Codec;
-            let path = http::uri::PathAndQuery::from_static("/tinykv.store.Bus/Probe");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("tinykv.store.Bus", "Probe"));
-            crate::unary::call(&mut self.inner, req, path, codec).await
+            crate::unary::call(&mut self.inner, request.into_request(), "/tinykv.store.Bus/Probe").await
         }
     }
 }
@@ -2264,27 +1832,7 @@ pub mod bus_server {
                             Box::pin(fut)
                         }
                     }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ProbeSvc(inner);
-                        let codec = crate::unary::Codec;
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = crate::unary::serve(&mut grpc, method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    crate::unary::serve(crate::unary::configured_server!(self), ProbeSvc(self.inner.clone()), req)
                 }
                 _ => {
                     Box::pin(async move {
