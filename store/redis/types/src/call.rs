@@ -5,6 +5,7 @@
 
 mod attempts;
 mod codec;
+mod in_place;
 
 use bytes::Bytes;
 use tinykv_command::effects::{CallId, Check, PageChange, PageId};

@@ -53,6 +53,8 @@ pub struct UnitResult {
     pub messages: Vec<Message>,
     /// The state of the keys in [`Unit::observed`].
     pub observed: Vec<Check>,
+    /// The allocation of a large first reply, with room for a response around it. It is not sent.
+    pub buffer: Bytes,
 }
 
 /// The way in which a unit ended.

@@ -1,6 +1,6 @@
 //! Runs units one after the other, and collects their writes.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use tinykv_command::effects::{Check, KeyChange};
 use tinykv_command::limits::Allowance;
 use tinykv_command::value::PlacementTime;
@@ -205,9 +205,7 @@ fn evaluate(cx: &mut Context<'_>, unit: &Unit) -> Outcome<UnitResult> {
         let reply = commands::execute(cx, words)?;
         let len = reply.encoded_len_max();
         cx.meter.charge_output(len)?;
-        let mut out = BytesMut::with_capacity(len);
-        reply.encode(unit.protocol, &mut out);
-        result.replies.push(out.freeze());
+        result.push_reply(len, |out| reply.encode(unit.protocol, out));
     }
     for key in &unit.observed {
         result.observed.push(observe(cx, key)?);

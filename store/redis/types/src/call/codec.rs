@@ -20,12 +20,6 @@ use crate::varint;
 
 const FORMAT: u8 = 1;
 
-/// The size above which a response reuses the buffer of its reply.
-const COPIED_BYTES_MAX: usize = 64 << 10;
-
-/// The offset of the length of a response's only reply. It follows the format, the tag and two counts.
-const ONLY_REPLY_AT: usize = 4;
-
 /// Maximum memory of a decoded message's lists. An item can take far more memory than input.
 const LIST_BYTES_MAX: usize = 128 << 20;
 
@@ -116,28 +110,6 @@ impl Response {
                 next.put(out);
             }
         })
-    }
-
-    /// Like [`Response::encode`], but encodes a single large reply in its own buffer.
-    pub fn into_encoded(mut self) -> Bytes {
-        let reply = if let Response::Ran(results) = &mut self
-            && let [result] = &mut results[..]
-            && let [reply] = &mut result.replies[..]
-            && reply.len() > COPIED_BYTES_MAX
-        {
-            std::mem::take(reply)
-        } else {
-            return self.encode();
-        };
-        let without_reply = self.encode();
-        let mut head = BytesMut::from(&without_reply[..ONLY_REPLY_AT]);
-        (reply.len() as u64).put(&mut head);
-        let tail = &without_reply[ONLY_REPLY_AT + 1..];
-        let mut encoded = Vec::from(reply);
-        encoded.reserve_exact(head.len() + tail.len());
-        encoded.splice(..0, head);
-        encoded.extend_from_slice(tail);
-        encoded.into()
     }
 
     /// Decodes a response. Its byte strings share the input's allocation.
@@ -366,7 +338,7 @@ converted! {
 /// The fields after a semicolon need cluster version 7, and end the message. They are left out if all have
 /// their default.
 macro_rules! structs {
-    ($($name:ident { $($field:ident),* $(; $($later:ident),*)? })*) => {$(
+    ($($name:ident { $($field:ident),* $(; $($later:ident),*)? } $(..$rest:expr;)?)*) => {$(
         impl Wire for $name {
             fn put(&self, out: &mut BytesMut) {
                 $(self.$field.put(out);)*
@@ -376,7 +348,7 @@ macro_rules! structs {
             }
 
             fn get(input: &mut Input) -> Option<$name> {
-                Some($name { $($field: input.get()?,)* $($($later: input.get_or_default()?,)*)? })
+                Some($name { $($field: input.get()?,)* $($($later: input.get_or_default()?,)*)? $(..$rest)? })
             }
         }
     )*};
@@ -392,7 +364,7 @@ structs! {
     Check { key, digest }
     Search { database, pattern }
     Times { placement, wall_ms }
-    UnitResult { replies, ending, messages, observed }
+    UnitResult { replies, ending, messages, observed } ..UnitResult::default();
     Blocked { keys, is_exclusive, timeout_ms, retry }
     Message { channel, payload, is_sharded }
     Wait { keys, is_exclusive, since; waiter }

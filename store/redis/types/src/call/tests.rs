@@ -52,19 +52,25 @@ fn the_fields_of_version_7_are_encoded_only_if_they_are_used() {
 }
 
 #[test]
-fn a_large_reply_is_encoded_in_its_own_buffer() {
-    let ran = |reply: Vec<u8>| {
-        Response::Ran(vec![UnitResult {
-            replies: vec![reply.into()],
-            ..UnitResult::default()
-        }])
+fn a_large_reply_is_not_moved_by_its_encoding() {
+    let ran = |lens: &[usize]| {
+        let mut result = UnitResult::default();
+        for len in lens {
+            result.push_reply(*len, |out| out.extend((0..*len).map(|it| it as u8)));
+        }
+        (result.replies[0].as_ptr(), Response::Ran(vec![result]))
     };
-    let mut reply = Vec::with_capacity(1 << 20);
-    reply.extend((0..100_000).map(|it| it as u8));
-    let (buffer, expected) = (reply.as_ptr(), ran(reply.clone()).encode());
-    let encoded = ran(reply).into_encoded();
-    assert!(encoded == expected);
-    assert_eq!(encoded.as_ptr(), buffer);
+    for lens in [&[100][..], &[100_000], &[100_000, 5], &[5, 100_000]] {
+        assert!(
+            ran(lens).1.into_encoded() == ran(lens).1.encode(),
+            "{lens:?}"
+        );
+    }
+    let (address, response) = ran(&[100_000]);
+    let Ok(Response::Ran(results)) = Response::decode(&response.into_encoded()) else {
+        panic!("the response has changed");
+    };
+    assert_eq!(results[0].replies[0].as_ptr(), address);
 }
 
 #[test]
